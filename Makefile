@@ -16,9 +16,9 @@ FIRST  ?= 1
 SECONDS ?= 30
 PICKS  ?= 24
 MINUTES ?= 5
-FIGURES := footprint events growth pysyncobj fanout watchers leases idle_cluster command_line pauses restart snapshots \
-  browsing scrape overwrite catch_up steps parts shares layers floor curves distance elections storm keys \
-  features silent_names
+FIGURES := footprint watch_latency growth pysyncobj fanout watchers leases idle_cluster command_line pauses restart \
+  snapshots page_latency metrics_scrape overwrite catch_up steps parts shares layers timeline floor curves \
+  distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
 .PHONY: help run test sim faults lab kubernetes patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv

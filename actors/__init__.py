@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from actors.address import Address, address_of
     from actors.clock import Clock, ManualClock, SystemClock
     from actors.codec import Codec
+    from actors.drop_counters import Counters
     from actors.errors import EndpointUnusable, MalformedFrame, UnusableLibrary
-    from actors.loss_counters import Counters
     from actors.memory_transport import (
         MemoryClient,
         MemoryFrame,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         StandIn,
         WorkerTransport,
     )
-    from actors.zeromq import ZeroMqTransport
+    from actors.zeromq_transport import ZeroMqTransport
 
 __all__ = [
     "Actor",

@@ -25,7 +25,7 @@ from zmq.utils import z85
 
 from actors.authenticated_connections import KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
-from actors.loss_counters import Counters
+from actors.drop_counters import Counters
 from actors.sockets import Socket, cut, descriptor
 from actors.transport import PEER_PORT, TransportLimits
 

@@ -18,7 +18,7 @@ import zmq
 from actors import sockets
 from actors.authenticated_connections import KeyedConnection, KeyedConnections
 from actors.connection_permissions import Guard, KeyPair
-from actors.loss_counters import Counters
+from actors.drop_counters import Counters
 from actors.sockets import Socket
 from actors.transport import TransportLimits, is_subscription
 

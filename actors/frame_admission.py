@@ -14,8 +14,9 @@ from collections.abc import Iterator
 from itertools import count
 
 from actors.address import Address
+from actors.drop_counters import Counters
 from actors.errors import MalformedFrame
-from actors.header import (
+from actors.frame_header import (
     FIRST_EXPRESS_BYTE,
     FIRST_EXPRESS_SEQUENCE,
     LONGEST_HEADER_BYTES,
@@ -26,7 +27,6 @@ from actors.header import (
     encode_prefix,
     encode_sequence,
 )
-from actors.loss_counters import Counters
 
 # Each process of a peer has a random incarnation, which does not tell the old process from the new one. Only
 # a living process goes on to send. So after this silence of the process that was heard last, another one is

@@ -21,8 +21,8 @@ from typing import NamedTuple, TypeVar
 
 from actors.authenticated_connections import HANDLE, HANDLE_BYTES
 from actors.connection_permissions import AskLater, Guard
+from actors.drop_counters import Counters
 from actors.errors import EndpointUnusable
-from actors.loss_counters import Counters
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
 Item = TypeVar("Item")

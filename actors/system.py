@@ -23,10 +23,10 @@ from actors.actor import NEVER, Actor
 from actors.address import Address, address_of
 from actors.clock import Clock
 from actors.codec import MOST_MESSAGES_IN_FRAME, Codec
+from actors.drop_counters import Counters
 from actors.errors import MalformedFrame
 from actors.frame_admission import FrameFilter, Prefixes
 from actors.histogram import Histogram
-from actors.loss_counters import Counters
 from actors.transport import PEER_PORT, Transport
 
 # A longer turn endangers heartbeats, and is logged.

@@ -1,9 +1,9 @@
 """The interface between a system and the network, and its limits. No I/O.
 
-`zeromq.py` implements it with sockets, `memory_transport.py` with queues; the frames have the same bytes.
-Rules for every implementation: only `wait` blocks, everything has a bound, and a frame that cannot be sent is
-dropped and counted. Frames between two actors of a node keep their order. One thread owns a transport; only
-`wake` may be called from others.
+`zeromq_transport.py` implements it with sockets, `memory_transport.py` with queues; the frames have the same
+bytes. Rules for every implementation: only `wait` blocks, everything has a bound, and a frame that cannot be
+sent is dropped and counted. Frames between two actors of a node keep their order. One thread owns a
+transport; only `wake` may be called from others.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Collection, Set
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from actors.loss_counters import Counters
+from actors.drop_counters import Counters
 
 PEER_PORT = "peer"  # the name under which `endpoint` gives the address that other nodes connect to
 

@@ -1,4 +1,4 @@
-"""Connects the worker processes of a node with its own process: may know zmq and bytes, as `zeromq` does.
+"""Connects the worker processes of a node with its own process: knows zmq and bytes, not messages.
 
 The node's own process is called home. A worker is another process, with one actor, and is connected to the
 home over ipc://. Senders need not know where an actor runs: a message for an actor in another process leaves
@@ -22,7 +22,7 @@ from actors import sockets
 from actors.actor import Actor
 from actors.connection_permissions import Guard
 from actors.transport import TransportLimits
-from actors.zeromq import Port, ZeroMqTransport
+from actors.zeromq_transport import Port, ZeroMqTransport
 
 _LINK = "link"
 _BETWEEN = " "  # separates the names of an actor and of the worker that writes to it

@@ -4,6 +4,6 @@ from __future__ import annotations
 
 import sys
 
-from bench.run import main
+from bench.compare_with_peers import main
 
 sys.exit(main(sys.argv[1:]))

@@ -24,8 +24,8 @@ from types import FrameType
 from typing import Any
 
 from actors import ManualClock, MemoryNetwork, System
+from bench.compare_with_peers import VALUE_BYTES
 from bench.parts import by_part
-from bench.run import VALUE_BYTES
 from kvstore import protocol
 from kvstore.node.find_own_cluster import Origin
 from kvstore.node.node import LIMITS, build_system

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
-from bench.filling import fill, key_of
+from bench.fill_with_keys import fill, key_of
 from bench.peers.etcd_cluster import call, encoded, put_once
 from kvstore import protocol
 from kvstore.client import Client

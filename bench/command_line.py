@@ -25,8 +25,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, keep_bytecode, row, write_rows
-from bench.machine import machine
-from bench.processes import ROOT, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ROOT, ProcessCluster
 
 CALLS = 20
 MAX_MS = 100.0

@@ -7,10 +7,10 @@
     nodes   throughput of clusters of 1, 3 and 5 nodes, all on this machine, with 16x16 in flight
     keys    throughput of puts to all of 1 000 to 1 000 000 keys, with 16x16 in flight
 
-If etcd is installed, it runs in turns with Assent, as in `bench.run`. `keys` has Assent only, because etcd's
-load has one key. The medians of the rounds go to `--output`, and the figures are drawn from that file into
-`--figures`. `--draw` only draws them again. There are no limits: the exit code is 1 only if an operation
-failed, and then nothing is written.
+If etcd is installed, it runs in turns with Assent, as in `bench.compare_with_peers`. `keys` has Assent only,
+because etcd's load has one key. The medians of the rounds go to `--output`, and the figures are drawn from
+that file into `--figures`. `--draw` only draws them again. There are no limits: the exit code is 1 only if an
+operation failed, and then nothing is written.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from itertools import groupby
 from pathlib import Path
 from statistics import median
 
+from bench.compare_with_peers import VALUE_BYTES, WARM_UP, Measured, Side, Workload, assent_side, etcd_side
 from bench.curve_figures import Point, draw, read_points, table, write_points
-from bench.filling import fill, puts, wait_until_quiet
+from bench.fill_with_keys import fill, puts, wait_until_quiet
 from bench.harness import LATEST, data_directory, end_orderly, say
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.peers.etcd_cluster import etcd_version, find_etcd
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
-from bench.run import VALUE_BYTES, WARM_UP, Measured, Side, Workload, assent_side, etcd_side
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 CURVES = LATEST.with_name("curves.json")
 FIGURES = ROOT / "docs" / "figures"

@@ -8,8 +8,8 @@ its answer take about 15 ms, as in the paper. The time from the crash to the nex
     python -m bench.elections --svg FILE               also the figure
     python -m bench.elections --distances              nodes that are far apart, with the actors of production
 
-For distances, the leader's process ends, its machine vanishes, or it stands still for 0.3 s. bench/sites.py
-has the details.
+For distances, the leader's process ends, its machine vanishes, or it stands still for 0.3 s.
+bench/simulated_distant_elections.py has the details.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from bench import sites
+from bench import simulated_distant_elections
 from bench.svg import COLOURS, Axis, Line, figure
 from raft.core import Core, Role
 from raft.core.entries import NodeId
@@ -172,18 +172,22 @@ def distance_table(trials: int) -> str:
     ]
     for round_trip_ms in ROUND_TRIPS_MS:
         for timeout_ms in ELECTION_TIMEOUTS_MS:
-            setting = sites.Setting(round_trip_ms, timeout_ms)
+            setting = simulated_distant_elections.Setting(round_trip_ms, timeout_ms)
             cells = [str(round_trip_ms), str(timeout_ms)]
             for breaks in (True, False):
                 outages = [
-                    sites.outage(setting, str(trial), breaks_connections=breaks) for trial in range(trials)
+                    simulated_distant_elections.outage(setting, str(trial), breaks_connections=breaks)
+                    for trial in range(trials)
                 ]
                 times = sorted(1000 * each.seconds for each in outages)
                 cells.append(f"{percentile(times, 50):.0f}, {percentile(times, 99):.0f}")
-            pauses = sum(sites.elections_after_a_pause(setting, str(trial)) > 0 for trial in range(trials))
+            pauses = sum(
+                simulated_distant_elections.elections_after_a_pause(setting, str(trial)) > 0
+                for trial in range(trials)
+            )
             cells.append(f"{pauses} of {trials}")
             lossy = replace(setting, loss=LOSS)
-            cells.append(str(sites.elections_in(lossy, "lossy", 60 * LOSSY_MINUTES)))
+            cells.append(str(simulated_distant_elections.elections_in(lossy, "lossy", 60 * LOSSY_MINUTES)))
             lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)
 

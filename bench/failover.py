@@ -20,9 +20,9 @@ from pathlib import Path
 from statistics import median
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, etcd_version, find_etcd, put_once
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 
 KILLS = 20

@@ -26,10 +26,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
+from bench.watcher_processes import Heard
 from bench.watchers import PROCESSES, VALUE_BYTES, WATCHERS, Child, cpu_seconds, crowd, percentile
-from bench.watching import Heard
 
 CHANGES = 5000
 IN_FLIGHT = 256

@@ -29,13 +29,7 @@ from statistics import median
 
 import zmq
 
-from bench.harness import data_directory, end_orderly, say
-from bench.machine import machine
-from bench.peers import etcd_python_load
-from bench.peers.environments import find_interpreter
-from bench.peers.etcd_cluster import EtcdCluster, find_etcd
-from bench.peers.etcd_load import put_request
-from bench.run import (
+from bench.compare_with_peers import (
     LOAD_SECONDS,
     VALUE_BYTES,
     Measure,
@@ -46,6 +40,12 @@ from bench.run import (
     etcd_side,
     measure_in_turns,
 )
+from bench.harness import data_directory, end_orderly, say
+from bench.machine_description import machine
+from bench.peers import etcd_python_load
+from bench.peers.etcd_cluster import EtcdCluster, find_etcd
+from bench.peers.etcd_load import put_request
+from bench.peers.find_interpreter import find_interpreter
 from kvstore.client.load_generator import percentile_ms
 
 LONGEST_WAIT_MS = 10_000  # a process that waits for longer ends

@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.filling import disk_bytes, fill, key_of, wait_until_quiet
+from bench.fill_with_keys import disk_bytes, fill, key_of, wait_until_quiet
 from bench.harness import (
     LATEST,
     Row,
@@ -41,10 +41,10 @@ from bench.harness import (
     say,
     write_rows,
 )
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, call, encoded, etcd_version, find_etcd
 from bench.peers.etcd_load import lengthen_log
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from bench.restart import SERVE_SECONDS, seconds_until_it_serves
 from kvstore.client import Client
 

@@ -22,11 +22,11 @@ from statistics import median
 
 import psutil
 
-from bench.filling import fill, puts, wait_until_quiet
+from bench.fill_with_keys import fill, puts, wait_until_quiet
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.idle_connections import NotHeld, idle_connections, most_connections, raise_descriptor_limit
-from bench.machine import machine
-from bench.processes import ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 NODES = 5

@@ -14,7 +14,7 @@ from datetime import date
 from pathlib import Path
 from types import FrameType
 
-from bench.machine import cores_and_processor
+from bench.machine_description import cores_and_processor
 
 LATEST = Path(__file__).resolve().parent / "results" / "latest.json"
 

@@ -17,8 +17,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ClusterFailed, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ClusterFailed, ProcessCluster
 
 SECONDS = 20.0
 SETTLE_SECONDS = 3.0  # a node has more to do just after its start

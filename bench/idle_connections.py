@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 import zmq
 
 from actors.transport import TransportLimits
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 from kvstore import protocol
 
 DESCRIPTORS_EACH = 2  # that the holder needs: one for the connection, and one that wakes the socket

@@ -26,8 +26,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ClusterFailed, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ClusterFailed, ProcessCluster
 from kvstore.client import AsyncClient, AsyncLease, LeasesRenewed
 
 LEASES = 10_000

@@ -16,7 +16,7 @@ from typing import TypeAlias
 
 import zmq
 
-from bench.filling import key_of
+from bench.fill_with_keys import key_of
 from kvstore import protocol
 from kvstore.client.node_statuses import node_status
 
@@ -57,7 +57,7 @@ class Timeline:
 
 
 class OpenLoop:
-    """Owns its socket and its session until close(). Draws keys from those that `filling` writes."""
+    """Owns its socket and its session until close(). Draws keys from those that `fill_with_keys` writes."""
 
     def __init__(self, endpoints: Sequence[str], keys: int, value_bytes: int, *, seed: int = 1) -> None:
         self.leader = leader = leader_endpoint(endpoints)  # its client endpoint

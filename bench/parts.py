@@ -2,7 +2,7 @@
 
 `python -m bench.parts`. The system counts how much processor time a node takes for a put, as in
 `bench.shares`. This time is shared out among the parts by how often each of them was running
-(`bench.sampled_node`). `--functions 20` also shows the most expensive functions.
+(`bench.profiled_node`). `--functions 20` also shows the most expensive functions.
 
 A part is a set of files. It includes the time of Python, msgpack, libzmq and the system when these files
 call them.
@@ -19,19 +19,19 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 
+from bench.compare_with_peers import WARM_UP, Workload
 from bench.harness import data_directory, end_orderly
-from bench.machine import machine
-from bench.processes import ProcessCluster
-from bench.run import WARM_UP, Workload
-from bench.sampled_node import BEGIN, DIRECTORY, END
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
+from bench.profiled_node import BEGIN, DIRECTORY, END
 from bench.shares import PYTHON, measure
 
 PUTS = 200_000
 # A function belongs to the first part that has its file. An entry is a file, or the beginning of paths.
 PARTS = {
-    "wait for sockets, read and write them": ("actors/zeromq", "actors/sockets"),
+    "wait for sockets, read and write them": ("actors/zeromq_transport", "actors/sockets"),
     "encode and decode messages": (
-        "actors/codec", "actors/untrusted_decoding", "actors/header", "raft/message_tags",
+        "actors/codec", "actors/untrusted_decoding", "actors/frame_header", "raft/message_tags",
         "raft/core/entries",
     ),
     "the loop, and the way from actor to actor": ("actors/",),
@@ -52,7 +52,7 @@ PARTS = {
 
 class SampledCluster(ProcessCluster):
     def module_of(self, name: str) -> str:
-        return "bench.sampled_node"
+        return "bench.profiled_node"
 
 
 def part_of(function: str) -> str:

@@ -1,6 +1,6 @@
 """Measures the longest garbage collection of a loaded node, which may take at most 20 ms.
 
-`python -m bench.pauses`. Three nodes record their collections (`bench.collecting_node`). They are filled
+`python -m bench.pauses`. Three nodes record their collections (`bench.gc_timing_node`). They are filled
 with a million keys, which are then overwritten as fast as possible. A node does nothing else while it
 collects. The collection at the start, before a node serves, does not count.
 
@@ -19,11 +19,11 @@ from pathlib import Path
 from statistics import median
 from typing import TypeAlias
 
-from bench.collecting_node import DIRECTORY
-from bench.filling import fill, puts
+from bench.fill_with_keys import fill, puts
+from bench.gc_timing_node import DIRECTORY
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, write_rows
-from bench.machine import machine
-from bench.processes import ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 PUTS = 500_000
@@ -36,7 +36,7 @@ Collections: TypeAlias = list[tuple[int, float, float]]
 
 class CollectingCluster(ProcessCluster):
     def module_of(self, name: str) -> str:
-        return "bench.collecting_node"
+        return "bench.gc_timing_node"
 
 
 def measure(directory: Path, chosen: argparse.Namespace) -> list[Collections]:

@@ -22,12 +22,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
+from bench.compare_with_peers import Measure, Measured, Side, Workload, assent_side, measure_in_turns
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.peers import pysyncobj_load
-from bench.peers.environments import find_interpreter
+from bench.peers.find_interpreter import find_interpreter
 from bench.ports import free_ports
-from bench.run import Measure, Measured, Side, Workload, assent_side, measure_in_turns
 
 TARGET = 20.0
 NODES = 3

@@ -22,10 +22,10 @@ from statistics import median
 
 import msgpack
 
-from bench.filling import fill, key_of
+from bench.fill_with_keys import fill, key_of
 from bench.harness import Row, data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.state_machine.state_machine import StoreMachine

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import psutil
 
+from bench.compare_with_peers import WORKLOADS, Workload
 from bench.harness import data_directory, end_orderly
-from bench.machine import machine
-from bench.processes import ProcessCluster
-from bench.run import WORKLOADS, Workload
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import LoadSettings, run_load
 
 PYTHON, LIBZMQ = "Python", "libzmq"

@@ -23,11 +23,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.filling import fill, resident_bytes
+from bench.fill_with_keys import fill, resident_bytes
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.open_loop import OpenLoop, Timeline
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import percentile_ms
 from raft.disk.data_directory import LOG_NAME
 from raft.disk.snapshot_files import DRAFT_NAME

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import LoadResult, LoadSettings, run_load
 
 SECONDS = 300.0

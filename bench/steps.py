@@ -19,7 +19,7 @@ from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS, MAX_LEASES
 from kvstore.state_machine.leases import Leases
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.store.builder import StoreBuilder
+from kvstore.store.build_from_snapshot import StoreBuilder
 from kvstore.store.store import Store
 from kvstore.watch.watch_plane import WatchPlane
 

@@ -27,11 +27,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from bench.filling import puts, resident_bytes
+from bench.fill_with_keys import puts, resident_bytes
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
-from bench.watching import Heard
+from bench.machine_description import machine
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
+from bench.watcher_processes import Heard
 
 WATCHERS = 1000
 PROCESSES = 4  # of watchers
@@ -44,11 +44,11 @@ PUT_KEYS = 10_000
 
 
 class Child:
-    """A process of `bench.watching`. Owned by one run, which ends it."""
+    """A process of `bench.watcher_processes`. Owned by one run, which ends it."""
 
     def __init__(self, *words: str) -> None:
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "bench.watching", *words],
+            [sys.executable, "-m", "bench.watcher_processes", *words],
             cwd=ROOT, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
         )  # fmt: skip
 

@@ -41,7 +41,7 @@ from raft.core.errors import (
 from raft.core.membership import Configuration
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import Ready, Role, RoleChange
-from raft.proposer.commands import Abandonment, Command, Query, Stage
+from raft.proposer.commands_in_flight import Abandonment, Command, Query, Stage
 from raft.state_machine import (
     BaseStateMachine,
     Fingerprinted,

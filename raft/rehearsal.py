@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 
 from actors import ManualClock, MemoryFrame, MemoryNetwork
 from raft.core.entries import NodeId
-from raft.proposer.commands import Command, Errand, Query
+from raft.proposer.commands_in_flight import Command, Errand, Query
 from raft.replica import Hooks, Replica, ReplicaSettings
 from raft.state_machine import StateMachine
 from raft.storage import MemoryStorage

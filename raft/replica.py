@@ -31,7 +31,7 @@ from raft.disk.data_directory import DataDirectory
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, FenceMark, MemoryFence, restored_unless_fenced, withdraw_behind
 from raft.message_tags import register_messages
-from raft.proposer.commands import Abandonment, Command, Errand, Query, Question, Stage
+from raft.proposer.commands_in_flight import Abandonment, Command, Errand, Query, Question, Stage
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES, Hooks, ReplicaSettings

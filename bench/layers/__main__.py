@@ -4,7 +4,7 @@
 figure is in microseconds for one put or entry, also where many are handled together. For `mailbox` it is for
 one message or one turn. After a lap that does not count, each layer has `--repeat` laps. The median is the
 usual cost, and the least is the cost when nothing else is running. Processor time is measured, except for the
-syncs of `log`, which wait for the disk.
+syncs of `wal`, which wait for the disk.
 
 The layers do not add up to a put. In a cluster, three nodes append and apply it, frames pass through sockets,
 and the load decides how many puts are handled together.
@@ -18,12 +18,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.layers import applying, codec, core, edge, log, mailbox
+from bench.layers import applying, codec, core, gateway, mailbox, wal
 from bench.layers.timing import Cost, Layer, cost
-from bench.machine import machine
+from bench.machine_description import machine
 
 LAYERS: list[Layer] = [
-    layer for module in (codec, edge, mailbox, core, log, applying) for layer in module.LAYERS
+    layer for module in (codec, gateway, mailbox, core, wal, applying) for layer in module.LAYERS
 ]
 
 

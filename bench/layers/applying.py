@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.layers.material import KEYS, SESSION, bodies, new_key, overwritten_key
+from bench.layers.sample_puts import KEYS, SESSION, bodies, new_key, overwritten_key
 from bench.layers.timing import Laps, Layer
 from kvstore.protocol import NONCE_BYTES, open_session_body
 from kvstore.state_machine.state_machine import StoreMachine

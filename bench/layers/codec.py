@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.layers.material import KEYS, SESSION, TERM, VALUE, bodies, entries, node_codec, overwritten_key
+from bench.layers.sample_puts import KEYS, SESSION, TERM, VALUE, bodies, entries, node_codec, overwritten_key
 from bench.layers.timing import Laps, Layer
 from kvstore.protocol import (
     WRITE,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.layers.material import bodies
+from bench.layers.sample_puts import bodies
 from bench.layers.timing import Laps, Layer
 from raft.core import Core
 from raft.core.membership import Configuration

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 from actors import Actor, Address, MemoryNetwork, System, SystemClock, Transport, ZeroMqTransport
-from bench.layers.material import bodies, node_codec
+from bench.layers.sample_puts import bodies, node_codec
 from bench.layers.timing import Laps, Layer, MakeLaps
 from raft.actor_messages import Propose
 

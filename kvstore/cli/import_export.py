@@ -21,9 +21,9 @@ from kvstore.cli import file_formats, output
 from kvstore.cli.consul_and_etcd_dumps import DUMPS, dump_of, items_of_dump
 from kvstore.cli.exit_codes import KeyNotFound
 from kvstore.cli.global_options import Invocation, read_standard_input
+from kvstore.cli.import_replace import replace_tree
 from kvstore.cli.kv import path_bytes
 from kvstore.cli.progress import Progress
-from kvstore.cli.tree_replacement import replace_tree
 from kvstore.cli.tree_to_keys import WHOLE_FILE, Item, Tree, flatten, normal_prefix, rebuild
 from kvstore.errors import Compacted, TreeError
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
@@ -100,8 +100,8 @@ def import_file(
     invocation: Invocation = ctx.obj
     if from_etcd is not None:
         _refuse_with_etcd(ctx, "file", "prefix", "format_name", "slashes", "in_flight")
-        from kvstore.cli.etcd_source import Access
-        from kvstore.cli.etcd_takeover import import_etcd
+        from kvstore.cli.etcd_reader import Access
+        from kvstore.cli.import_from_etcd import import_etcd
 
         access = Access(etcd_cacert, etcd_cert, etcd_key, etcd_user)
         import_etcd(invocation, from_etcd, access, replace=replace)

@@ -21,7 +21,7 @@ from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, Unreachable
 
 if TYPE_CHECKING:
-    from kvstore.cli.local_cluster_layout import LocalCluster
+    from kvstore.cli.up_ports_and_folders import LocalCluster
     from kvstore.client import Alarm, Client, NodeStatus
     from kvstore.node.settings import NodeSettings
 
@@ -141,7 +141,7 @@ def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
 
 def _single_node() -> LocalCluster:
     """The cluster of one node whose data is here, or a new one."""
-    from kvstore.cli.local_cluster_layout import DEFAULT_DIRECTORY, FIRST_PORT, LocalCluster, existing_cluster
+    from kvstore.cli.up_ports_and_folders import DEFAULT_DIRECTORY, FIRST_PORT, LocalCluster, existing_cluster
 
     directory = DEFAULT_DIRECTORY.absolute()
     cluster = existing_cluster(directory) or LocalCluster(directory, 1, FIRST_PORT)

@@ -19,7 +19,7 @@ from kvstore.cli.param_types import parse_address
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient
     from kvstore.etcd.server import Server
-    from kvstore.etcd.shared_by_calls import Front
+    from kvstore.etcd.shared_client_and_header import Front
     from kvstore.etcd.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
 
@@ -88,10 +88,10 @@ def etcd(
     former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
     other calls two seconds.
     """
-    from kvstore.cli.front_port import ending_signals, open_port
-    from kvstore.etcd.processes import Processes
+    from kvstore.cli.http_and_etcd_startup import ending_signals, open_port
     from kvstore.etcd.server import MOST_CONNECTIONS, Server
-    from kvstore.etcd.shared_by_calls import Front
+    from kvstore.etcd.shared_client_and_header import Front
+    from kvstore.etcd.worker_processes import Processes
     from kvstore.node.log_format import configure
     from kvstore.node.open_files_limit import connections_of_front
 

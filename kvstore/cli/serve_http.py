@@ -84,7 +84,7 @@ def http(
 
     if remedy := remedy_if_missing():
         raise click.ClickException(f"this command needs more packages: {remedy}")
-    from kvstore.cli.front_port import ending_signals, open_port
+    from kvstore.cli.http_and_etcd_startup import ending_signals, open_port
     from kvstore.node.log_format import configure
     from kvstore.node.open_files_limit import raise_open_files
 

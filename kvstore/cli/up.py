@@ -16,7 +16,7 @@ from pathlib import Path
 import click
 
 from kvstore.cli import exit_codes
-from kvstore.cli.local_cluster_layout import (
+from kvstore.cli.up_ports_and_folders import (
     DEFAULT_DIRECTORY,
     FIRST_PORT,
     HIGHEST_FIRST_PORT,
@@ -209,7 +209,7 @@ class _Nodes:
         self._addresses = addresses
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._restart_at: dict[str, float] = {}
-        # Closed when this process ends, however it does. See kvstore.cli.up_node.
+        # Closed when this process ends, however it does. See kvstore.cli.up_child_node.
         self._nodes_input, self._held_open = os.pipe()
 
     def __enter__(self) -> _Nodes:
@@ -240,7 +240,7 @@ class _Nodes:
         environment = {key: value for key, value in os.environ.items() if key not in _NOT_FOR_THESE_NODES}
         with self._cluster.log_file(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [sys.executable, "-m", "kvstore.cli.up_node", "node", *flags],
+                [sys.executable, "-m", "kvstore.cli.up_child_node", "node", *flags],
                 env=environment,
                 stdin=self._nodes_input,
                 stdout=log,

@@ -33,7 +33,7 @@ from kvstore.client.calls import (
 )
 from kvstore.client.client_side_errors import KeyRefused, RevisionWentBack
 from kvstore.client.exactly_once_session import Session
-from kvstore.client.links import (
+from kvstore.client.links_and_leader_search import (
     CHECK_SECONDS,
     GRACE_SECONDS,
     SLOW_SECONDS,

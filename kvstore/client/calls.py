@@ -23,7 +23,7 @@ from kvstore.protocol.endpoints import EXPECTED, parse_endpoint
 from kvstore.protocol_codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
 
 if TYPE_CHECKING:
-    from kvstore.client.links import Link
+    from kvstore.client.links_and_leader_search import Link
     from kvstore.key_files import ClientKeys
 
 Consistency = Literal["linearizable", "local"]

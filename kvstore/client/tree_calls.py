@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore import errors, protocol
 from kvstore.client import calls, results
 from kvstore.client.calls import Call, Consistency
-from kvstore.client.links import Link
+from kvstore.client.links_and_leader_search import Link
 from kvstore.client.paging import Pager
 from kvstore.client.results import DeleteResult, RangeResult, TreeDeleted, WatchBatch
 from kvstore.client.watch import Watch
@@ -22,7 +22,7 @@ from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.watch import stream_topic
 
 if TYPE_CHECKING:
-    from kvstore.client.part_of_store import Part
+    from kvstore.client.prefixed_view import Part
 
 _OVERHEAD_BYTES: Final = 64
 

@@ -18,7 +18,7 @@ from typing import Final, Protocol
 from kvstore import errors, protocol
 from kvstore.client.call_routing import ClientCore
 from kvstore.client.calls import Call, history_call, status_call
-from kvstore.client.links import Link, LinkState
+from kvstore.client.links_and_leader_search import Link, LinkState
 from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, make_full_batch, split_batch
 from kvstore.client.watch_state import (
     MAX_BATCHES,

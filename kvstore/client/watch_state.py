@@ -12,13 +12,13 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from kvstore import errors
-from kvstore.client.links import Link
+from kvstore.client.links_and_leader_search import Link
 from kvstore.client.results import NodeStatus, WatchBatch
 from kvstore.protocol import CLUSTER_TOPIC, EVENT_DELETE, EVENT_PUT, watch
 from kvstore.protocol.watch import ClusterEvent, StreamHeader
 
 if TYPE_CHECKING:
-    from kvstore.client.part_of_store import Part
+    from kvstore.client.prefixed_view import Part
 
 MAX_BATCHES: Final = 1024  # in the queue of a watch; what comes then is read from the history later
 MAX_WATCH_BYTES: Final = 16 << 20  # the same limit in bytes

@@ -18,7 +18,7 @@ from kvstore.etcd.caller_identity import FRESH_SECONDS, ROLE, ROOT
 from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NO_NAME, Refusal
 from kvstore.etcd.method import Answer, Caller, Method
 from kvstore.etcd.passwords import hashed, is_right
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
 NOT_ENABLED: Final = FAILED_PRECONDITION, "etcdserver: authentication is not enabled"

@@ -32,7 +32,7 @@ from kvstore.etcd.admin_messages import (
 from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, Refusal
 from kvstore.etcd.messages import ResponseHeader
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.shared_by_calls import LEARNERS, Front, client_endpoints, member_number
+from kvstore.etcd.shared_client_and_header import LEARNERS, Front, client_endpoints, member_number
 
 # The time for a new voter to catch up. After that the client gets its answer, and the member its vote later.
 VOTE_SECONDS: Final = 1.0

@@ -13,7 +13,7 @@ from typing import Final
 from kvstore.etcd.grpc_errors import NOT_FOUND, Refusal
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.protobuf_fields import STRING, Message, field
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 
 
 class ServingStatus(IntEnum):

@@ -23,7 +23,7 @@ from kvstore.etcd.json_mapping import Unfinished, first_value, from_json, to_jso
 from kvstore.etcd.method import Caller, LongAnswer, Method
 from kvstore.etcd.protobuf import MAX_MESSAGES, Malformed, decode
 from kvstore.etcd.protobuf_fields import Message
-from kvstore.etcd.shared_by_calls import CLUSTER_VERSION, VERSION, Front
+from kvstore.etcd.shared_client_and_header import CLUSTER_VERSION, VERSION, Front
 
 Headers = list[tuple[str, str]]
 

@@ -26,7 +26,7 @@ from kvstore.etcd.messages import (
     LeaseTimeToLiveResponse,
 )
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.shared_by_calls import Front, lease_number
+from kvstore.etcd.shared_client_and_header import Front, lease_number
 
 MAX_OPEN_RENEWALS: Final = 1000  # of one stream
 

@@ -34,7 +34,7 @@ from kvstore.etcd.messages import (
     UnlockResponse,
 )
 from kvstore.etcd.method import Answer, Caller, Method
-from kvstore.etcd.shared_by_calls import Front, lease_number, record
+from kvstore.etcd.shared_client_and_header import Front, lease_number, record
 
 TTL_SECONDS: Final = 60  # of the lease of a contender that names none
 LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended

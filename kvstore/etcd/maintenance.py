@@ -38,7 +38,7 @@ from kvstore.etcd.admin_messages import (
 )
 from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNKNOWN, Refusal
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.shared_by_calls import LEARNERS, VERSION, Front, member_number
+from kvstore.etcd.shared_client_and_header import LEARNERS, VERSION, Front, member_number
 
 NODE_SECONDS: Final = 1.0  # that the own node may take, before another one is believed
 PART_BYTES: Final = 32 << 10  # of a snapshot

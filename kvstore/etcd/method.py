@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client.calls import Call
 
 if TYPE_CHECKING:
-    from kvstore.etcd.shared_by_calls import Front
+    from kvstore.etcd.shared_client_and_header import Front
 
 
 @dataclass(slots=True)

@@ -7,11 +7,20 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvstore.etcd import auth, cluster, grpc_health, keys, leases, locks_and_elections, maintenance, watches
+from kvstore.etcd import (
+    auth,
+    cluster,
+    grpc_health,
+    kv_service,
+    leases,
+    locks_and_elections,
+    maintenance,
+    watches,
+)
 from kvstore.etcd.method import Method
 
 METHODS: Final[tuple[Method, ...]] = (
-    *keys.METHODS,
+    *kv_service.METHODS,
     *watches.METHODS,
     *leases.METHODS,
     *cluster.METHODS,

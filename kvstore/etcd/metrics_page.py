@@ -14,7 +14,7 @@ from kvstore import client as assent
 from kvstore.etcd.maintenance import own_status
 from kvstore.etcd.method import Caller
 from kvstore.etcd.method_table import BY_PATH
-from kvstore.etcd.shared_by_calls import CLUSTER_VERSION, LEARNERS, VERSION, Front
+from kvstore.etcd.shared_client_and_header import CLUSTER_VERSION, LEARNERS, VERSION, Front
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 NODE_SECONDS: Final = 2.0

@@ -1,7 +1,7 @@
 """Listens for clients of etcd. One port takes gRPC and JSON, told apart by the first bytes, as etcd does.
 
-Owns the sockets and their connections. What is said on a connection is for `http2_protocol.py` and
-`http1_protocol.py`.
+Owns the sockets and their connections. What is said on a connection is for `http2_connection_handler.py` and
+`http1_connection_handler.py`.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Final
 
 from kvstore.etcd import method_table
 from kvstore.etcd.connection_info import Connection
-from kvstore.etcd.http1_protocol import Http1Protocol
-from kvstore.etcd.http2_protocol import Http2Protocol
+from kvstore.etcd.http1_connection_handler import Http1Protocol
+from kvstore.etcd.http2_connection_handler import Http2Protocol
 from kvstore.etcd.json_gateway import Gateway
 from kvstore.etcd.listening import AddressUnusable, explain
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from kvstore.etcd.tls import Certificate
 
 log = logging.getLogger("assent.etcd")

@@ -35,7 +35,7 @@ from kvstore.etcd.messages import (
     WatchResponse,
 )
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 
 ALL_FROM_KEY: Final = b"\0"  # as the end of a range: it has none
 NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream

@@ -60,6 +60,7 @@ from kvstore.key_files import read_cluster_keys
 from kvstore.node import log_format
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.connection_permissions import NodeGuard
+from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
 from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
 from kvstore.node.front_processes import etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
@@ -71,7 +72,6 @@ from kvstore.node.memory_tuning import (
     use_large_pages,
 )
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
-from kvstore.node.outgoing_ports import warn_of_outgoing_ports
 from kvstore.node.settings import NodeSettings
 from kvstore.node.signals import stopping_signals
 from kvstore.node.store_applier import StoreApplier

@@ -23,7 +23,7 @@ from kvstore.client.lock_queue import FOREVER, Ask, Change, KeptLease, Place, Pl
 from kvstore.client.results import KeyValue
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import LeaseNotFound, NotApplied
-from kvstore.recipes.held_places import Holding
+from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face, Steps, run
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from kvstore.client.argument_errors import check_function, check_seconds, wrong
 from kvstore.client.client_side_errors import NotHeld
 from kvstore.client.lock_queue import Ask, Change
 from kvstore.client.transactions import Compare, Operation, Tree
-from kvstore.recipes.held_places import Held, new_lock
+from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.party import Membership
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, Steps, both_faces, commit
 

@@ -14,7 +14,7 @@ from kvstore.client.lock_queue import Place, PlaceMaker
 from kvstore.client.lock_queue import Steps as PlaceSteps
 from kvstore.client.results import KeyValue
 from kvstore.client.transactions import Operation
-from kvstore.recipes.held_places import Holding
+from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face, Steps, both_faces, commit
 
 

@@ -27,7 +27,7 @@ from kvstore.client.lock_queue import Ask, Change, KeptLease, Place
 from kvstore.client.results import KeyValue, RangeResult
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import LeaseNotFound, NotApplied
-from kvstore.recipes.held_places import Held, new_lock
+from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, run
 
 if TYPE_CHECKING:

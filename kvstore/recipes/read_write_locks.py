@@ -15,7 +15,7 @@ from functools import partial
 
 from kvstore.client.lock_queue import Change, Place, PlaceMaker
 from kvstore.client.transactions import Tree, TxnResult
-from kvstore.recipes.held_places import Holding
+from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import MOST_HOLDERS, Face, choose_holder
 
 

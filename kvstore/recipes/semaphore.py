@@ -17,7 +17,7 @@ from kvstore.client.argument_errors import wrong
 from kvstore.client.client_side_errors import NotHeld
 from kvstore.client.lock_queue import Ask, Change, KeptLease, Place, PlaceMaker, Steps
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
-from kvstore.recipes.held_places import Holding
+from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face
 
 MOST_SLOTS = 10_000

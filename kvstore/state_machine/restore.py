@@ -18,7 +18,7 @@ from kvstore.state_machine.leases import ImpossibleLease, Leases
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import CorruptState, StateHeader, StateReader
 from kvstore.state_machine.users import Users
-from kvstore.store.builder import ImpossibleStore, StoreBuilder
+from kvstore.store.build_from_snapshot import ImpossibleStore, StoreBuilder
 from kvstore.store.store import Store
 
 

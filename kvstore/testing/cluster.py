@@ -20,7 +20,7 @@ import psutil
 
 from kvstore.client import Client, NodeStatus
 from kvstore.errors import AssentError
-from kvstore.testing.orders_to_node import CUT, HEAL
+from kvstore.testing.node_control_commands import CUT, HEAL
 from kvstore.testing.ports import free_ports
 
 WAIT_SECONDS = 30.0

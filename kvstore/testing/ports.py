@@ -9,7 +9,7 @@ import random
 import socket
 from collections.abc import Iterator
 
-from kvstore.node.outgoing_ports import outgoing_ports
+from kvstore.node.ephemeral_port_warning import outgoing_ports
 
 LOWEST = 15_000
 BLOCK_SIZE = 500  # `assent up` needs five rows of ports, each 100 above the one before

@@ -12,7 +12,7 @@ from itertools import count
 from raft.actor_messages import ChangeConfiguration, QueryStatus, TransferLeadership
 from raft.changes import Verb, check_names
 from raft.core.entries import NodeId
-from raft.proposer.commands import Errand, Question
+from raft.proposer.commands_in_flight import Errand, Question
 from raft.snapshot_actor_messages import OpenSnapshot
 
 OnEnd = Callable[[Errand], None]

@@ -35,7 +35,7 @@ from raft.core.entries import NodeId
 from raft.core.membership import Configuration
 from raft.core.ready import Role, RoleChange
 from raft.fence_mark import FenceMark
-from raft.proposer.commands import Abandonment, Answer, Command, Errand, Query, Stage, error_of
+from raft.proposer.commands_in_flight import Abandonment, Answer, Command, Errand, Query, Stage, error_of
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     OpenSnapshot,

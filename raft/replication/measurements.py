@@ -9,7 +9,7 @@ from actors.histogram import Histogram
 from raft.core import Core
 from raft.core.entries import Index, NodeId, Term
 from raft.core.messages import AppendEntries
-from raft.replication.tickets import Tickets
+from raft.replication.tickets_by_index import Tickets
 
 # An append that has no answer after this time was lost, or its peer is gone. The next one is measured.
 LOST_SECONDS: Final = 5.0

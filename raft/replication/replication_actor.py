@@ -42,14 +42,14 @@ from raft.core.errors import NotLeader, Overloaded, Transferring
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
 from raft.core.thrifty_leader import awaits_few
 from raft.replication.admin_requests import AdminRequests
-from raft.replication.delayed_commits import CommitDelay, ReadRoundDelay
+from raft.replication.commit_notice_delay import CommitDelay, ReadRoundDelay
 from raft.replication.disk_space_check import DEFAULT_RESERVE_BYTES, DiskSpace
 from raft.replication.entry_arrival_times import ArrivalTimes
 from raft.replication.measurements import Measurements
 from raft.replication.pending_reads import PendingReads
 from raft.replication.silent_members import SilentMembers
 from raft.replication.snapshot_manager import SnapshotManager
-from raft.replication.tickets import Tickets
+from raft.replication.tickets_by_index import Tickets
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     InstalledSliceWanted,

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from actors import Address, Counters, MalformedFrame, ManualClock
 from actors.frame_admission import MOST_LIVES, MOST_STRANGERS, SILENCE_SECONDS, FrameFilter, Prefixes
-from actors.header import HEADER_VERSION, Header, decode_prefix, encode_prefix
+from actors.frame_header import HEADER_VERSION, Header, decode_prefix, encode_prefix
 
 HERE = Address("n1", "replication")
 NAMES = st.text(st.characters(codec="utf-8"), min_size=1, max_size=40)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from actors import zeromq
-from actors.zeromq import ZeroMqTransport
+from actors import zeromq_transport
+from actors.zeromq_transport import ZeroMqTransport
 
 
 class Descriptors:
@@ -35,7 +35,9 @@ def looks(rings_at: int, *, awake: bool, timeout_seconds: float | None = 1.0) ->
 
 
 def test_what_comes_soon_finds_the_loop_awake(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(zeromq, "_AWAKE_SECONDS", 60.0)  # however long this machine takes for three looks
+    monkeypatch.setattr(
+        zeromq_transport, "_AWAKE_SECONDS", 60.0
+    )  # however long this machine takes for three looks
     assert looks(3, awake=True) == [0, 0, 0]
     assert looks(3, awake=False) == [1000.0]
 
@@ -55,6 +57,6 @@ def test_it_is_for_one_wait() -> None:
         transport.stay_awake()
         transport.wake()
         transport.wait(5.0)
-        assert not transport._stays_awake and zeromq._AWAKE_SECONDS < 0.001
+        assert not transport._stays_awake and zeromq_transport._AWAKE_SECONDS < 0.001
     finally:
         transport.close()

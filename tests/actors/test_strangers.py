@@ -11,7 +11,7 @@ import pytest
 
 from actors import Actor, Address
 from actors.frame_admission import Prefixes
-from actors.header import HEADER_VERSION
+from actors.frame_header import HEADER_VERSION
 from tests.actors.world import (
     CLUSTER_ID,
     Node,

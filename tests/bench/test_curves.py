@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from bench import curve_figures, curves
+from bench.compare_with_peers import Measure, Measured, Side, Workload
 from bench.curve_figures import Point
 from bench.peers.etcd_load import EtcdLoadResult
-from bench.processes import ClusterFailed
-from bench.run import Measure, Measured, Side, Workload
+from bench.process_cluster import ClusterFailed
 
 # Nothing that was ever measured.
 POINTS = [

@@ -10,7 +10,7 @@ import pytest
 from bench import fanout
 from bench.fanout import Run
 from bench.harness import exit_code
-from bench.watching import Heard
+from bench.watcher_processes import Heard
 
 
 def turn(seconds: float, missed: int = 0) -> Run:

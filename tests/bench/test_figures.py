@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import catch_up, distance, failover, run, steady, summary
+from bench import catch_up, compare_with_peers, distant_elections, failover, steady, summary
 from bench.harness import Row, exit_code, row, write_rows
 from bench.peers import etcd_load
 from bench.peers.etcd_cluster import EtcdFailed, find_etcd
@@ -93,7 +93,7 @@ def test_a_target_is_a_floor_for_rates_and_a_ceiling_for_times(
 def test_without_a_peer_there_is_no_ratio_and_no_verdict() -> None:
     alone = row("put", 5.0, "ops/s", peer=None, peer_value=None, target=1.0)
     assert (alone.ratio, alone.verdict) == (None, "")
-    assert "put" in run.table([alone])
+    assert "put" in compare_with_peers.table([alone])
 
 
 def test_programs_share_the_file_of_results(tmp_path: Path) -> None:
@@ -142,14 +142,16 @@ def test_figures_of_another_day_have_a_table_of_their_own(
 
 
 def test_medians_are_taken_over_the_rounds() -> None:
-    work = run.Workload("put", 16, 16, 100, {"ops_per_second": 1.0})
+    work = compare_with_peers.Workload("put", 16, 16, 100, {"ops_per_second": 1.0})
 
     def measured(rate: float) -> etcd_load.EtcdLoadResult:
         return etcd_load.EtcdLoadResult(rate, rate, 2.0, 3.0, 4.0, 100, 0)
 
-    ours: list[run.Measured] = [measured(rate) for rate in (30.0, 10.0, 20.0)]
-    theirs: list[run.Measured] = [measured(rate) for rate in (10.0, 90.0, 8.0)]
-    rows = run.rows_of({("assent", work.name): ours, ("etcd", work.name): theirs}, [work], "etcd 3.5.1")
+    ours: list[compare_with_peers.Measured] = [measured(rate) for rate in (30.0, 10.0, 20.0)]
+    theirs: list[compare_with_peers.Measured] = [measured(rate) for rate in (10.0, 90.0, 8.0)]
+    rows = compare_with_peers.rows_of(
+        {("assent", work.name): ours, ("etcd", work.name): theirs}, [work], "etcd 3.5.1"
+    )
     assert [(each.name, each.value, each.peer_value, each.ratio) for each in rows[:2]] == [
         ("put 16x16", 20.0, 10.0, 2.0),
         ("put 16x16 p50", 20.0, 10.0, 2.0),
@@ -179,7 +181,7 @@ def test_a_steady_run_may_have_no_election(elections: int, code: int) -> None:
 def test_nodes_that_are_far_apart_keep_their_leader_and_replace_it_soon(
     elections: int, seconds: float, code: int
 ) -> None:
-    rows = distance.rows_of(elections, 30, [0.1, seconds, 9.0], 35.0)
+    rows = distant_elections.rows_of(elections, 30, [0.1, seconds, 9.0], 35.0)
     assert rows[0].name == "35 ms apart, elections in 30 pauses"
     assert exit_code(rows) == code
 
@@ -194,19 +196,19 @@ def test_a_distant_node_is_to_have_its_snapshot_as_soon_as_one_of_etcd(seconds: 
 def test_a_missed_target_is_an_exit_code_only_after_the_whole_table(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def measured(rate: float, slower: float = 1.0) -> list[run.Measured]:
+    def measured(rate: float, slower: float = 1.0) -> list[compare_with_peers.Measured]:
         return [etcd_load.EtcdLoadResult(rate, slower, 2 * slower, 3 * slower, 4 * slower, 100, 0)]
 
     # Each target is reached; then the peer is a little faster in one workload, which is not the last.
-    results = {("assent", work.name): measured(100.0) for work in run.WORKLOADS}
-    results |= {("etcd", work.name): measured(40.0, slower=2.0) for work in run.WORKLOADS}
-    monkeypatch.setattr(run, "measure_in_turns", lambda *_: results)
-    monkeypatch.setattr(run, "find_etcd", lambda: tmp_path)
-    monkeypatch.setattr(run, "etcd_version", lambda _: "etcd 3.5.1")
-    monkeypatch.setattr(run, "end_orderly", lambda: None)
+    results = {("assent", work.name): measured(100.0) for work in compare_with_peers.WORKLOADS}
+    results |= {("etcd", work.name): measured(40.0, slower=2.0) for work in compare_with_peers.WORKLOADS}
+    monkeypatch.setattr(compare_with_peers, "measure_in_turns", lambda *_: results)
+    monkeypatch.setattr(compare_with_peers, "find_etcd", lambda: tmp_path)
+    monkeypatch.setattr(compare_with_peers, "etcd_version", lambda _: "etcd 3.5.1")
+    monkeypatch.setattr(compare_with_peers, "end_orderly", lambda: None)
     words = ["--output", str(tmp_path / "rows.json")]
-    assert run.main(words) == 0
+    assert compare_with_peers.main(words) == 0
     results["etcd", "put 16x16"] = measured(41.0, slower=2.0)
-    assert run.main(words) == 1
+    assert compare_with_peers.main(words) == 1
     shown = capsys.readouterr().out
     assert "missed" in shown and shown.rindex("missed") < shown.rindex("local-get 16x16 p99.9")

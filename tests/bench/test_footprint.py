@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from bench import filling, footprint
-from bench.filling import key_of
+from bench import fill_with_keys, footprint
+from bench.fill_with_keys import key_of
 from bench.footprint import Footprint
 from bench.harness import exit_code, keep_bytecode
 from bench.peers.etcd_load import KEY, NO_KEY, request_body
@@ -58,7 +58,7 @@ def _mebibytes(each: Footprint) -> Footprint:
 
 
 def test_a_small_node_has_a_footprint(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(filling, "QUIET_SECONDS", 0.2)
+    monkeypatch.setattr(fill_with_keys, "QUIET_SECONDS", 0.2)
     found = footprint.assent_footprint(tmp_path, 50, 10)
     assert min(found.memory, found.memory_restarted) > 1 * MIB
     assert found.restart_seconds > 0

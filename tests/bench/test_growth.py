@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench import filling, growth, idle_connections
+from bench import fill_with_keys, growth, idle_connections
 from bench.growth import BASE, Shape
 from bench.harness import exit_code
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 
 
 def test_each_growth_is_of_one_figure_alone() -> None:
@@ -60,7 +60,7 @@ def test_idle_connections_are_there_as_long_as_the_block_lasts(tmp_path: Path) -
 def test_a_run_has_a_figure_of_the_base_and_of_what_grew(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(filling, "QUIET_SECONDS", 0.2)
+    monkeypatch.setattr(fill_with_keys, "QUIET_SECONDS", 0.2)
     monkeypatch.setattr(growth, "BASE", Shape(keys=10, nodes=1))
     monkeypatch.setattr(growth, "WARM_UP_PUTS", 10)
     monkeypatch.setattr(growth, "end_orderly", lambda: None)

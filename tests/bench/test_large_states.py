@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench import filling, harness, overwrite, restart, snapshots
+from bench import fill_with_keys, harness, overwrite, restart, snapshots
 from bench.harness import exit_code
 from bench.open_loop import LoadBroken, OpenLoop, Timeline
 from bench.overwrite import Look
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from bench.snapshots import Run
 
 
@@ -64,7 +64,7 @@ def test_disk_use_counts_blocks_and_not_holes(tmp_path: Path) -> None:
         sparse.truncate(1 << 20)
         sparse.write(b"x" * 8192)
         sparse.flush()
-    assert 8192 <= filling.disk_bytes(tmp_path) < 1 << 19
+    assert 8192 <= fill_with_keys.disk_bytes(tmp_path) < 1 << 19
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +74,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> object:
 
 
 def test_every_key_is_written_once_and_puts_come_at_their_rate(cluster: ProcessCluster) -> None:
-    filling.fill(cluster.endpoints, 300, 100)
+    fill_with_keys.fill(cluster.endpoints, 300, 100)
     status = cluster.status("n1")
     assert status is not None and (status["keys"], status["revision"]) == (300, 301)
     load = OpenLoop(cluster.endpoints, 300, 100)
@@ -90,8 +90,8 @@ def test_every_key_is_written_once_and_puts_come_at_their_rate(cluster: ProcessC
 
 
 def test_the_steps_of_a_restart_are_those_of_the_nodes_own_directory(cluster: ProcessCluster) -> None:
-    filling.fill(cluster.endpoints, 300, 100)
-    assert 0 < restart.seconds_until_it_serves(cluster, "n1", filling.key_of(299, 300)) < 20
+    fill_with_keys.fill(cluster.endpoints, 300, 100)
+    assert 0 < restart.seconds_until_it_serves(cluster, "n1", fill_with_keys.key_of(299, 300)) < 20
     cluster.kill("n1")
     steps = json.loads(json.dumps(restart.look(cluster.data_directory("n1"), "n1")))
     assert steps["entries"] >= 300 and steps["apply the log"] > 0

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from bench import mixed
-from bench.mixed import mixed_load, puts_among
+from bench.mixed_load import mixed_load, puts_among
 from bench.peers.etcd_cluster import EtcdFailed
 from bench.peers.etcd_load import mixed_parts, together
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client.load_workloads import Gets
 
 
@@ -49,6 +48,8 @@ def test_a_mixed_load_reads_and_writes_and_judges_what_it_reads(
         assert (result.completed, result.puts, result.errors) == (205, 21, 0)
         assert status is not None and (status["keys"], status["revision"]) == (40, 1 + 40 + 21)
         # Values of another size than those that are there: every read is wrong, and counts for nothing.
-        monkeypatch.setattr(mixed, "Gets", lambda kind, keys, value_bytes: Gets(kind, keys, value_bytes + 1))
+        monkeypatch.setattr(
+            "bench.mixed_load.Gets", lambda kind, keys, value_bytes: Gets(kind, keys, value_bytes + 1)
+        )
         wrong = mixed_load(cluster.endpoints, 3, 4, 100, value_bytes=32, keys=40)
         assert (wrong.completed, wrong.puts, wrong.errors) == (10, 10, 90)

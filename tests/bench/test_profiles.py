@@ -8,13 +8,19 @@ from pathlib import Path
 import pytest
 
 from bench import parts, pauses
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 
 
 def test_every_file_of_a_node_is_in_the_part_that_it_belongs_to() -> None:
     found = {
         parts.part_of(f"{file}.py:function")
-        for file in ("actors/zeromq", "actors/codec", "actors/system", "raft/disk/wal", "raft/core/core")
+        for file in (
+            "actors/zeromq_transport",
+            "actors/codec",
+            "actors/system",
+            "raft/disk/wal",
+            "raft/core/core",
+        )
     }
     assert len(found) == 5
     assert parts.part_of("kvstore/store/store.py:put") == "apply to the store"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import pysyncobj, run
+from bench import compare_with_peers, pysyncobj
 from bench.harness import exit_code
 from bench.peers import pysyncobj_load
 from bench.peers.etcd_load import EtcdLoadResult
@@ -71,7 +71,7 @@ def interpreter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pat
 
 
 def test_the_one_that_leads_makes_the_puts(interpreter: Path, tmp_path: Path) -> None:
-    work = run.Workload("put", 2, 2, 1_000)
+    work = compare_with_peers.Workload("put", 2, 2, 1_000)
     with pysyncobj.pysyncobj_side(interpreter)(tmp_path) as measure:
         assert [measure(work).errors, measure(work).errors] == [0, 0]
         assert measure(work).ops_per_second > 0

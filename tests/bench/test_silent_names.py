@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.silent_names import answer
+from bench.silent_dns import answer
 
 HEADER = bytes.fromhex("abcd 0100 0001 0000 0000 0000")
 NAME = b"\2n1\4test\0"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import command_line, floor, idle_cluster, scrape, shares
+from bench import command_line, floor, idle_cluster, metrics_scrape, shares
 from bench.harness import exit_code
 from bench.peers import etcd_python_load
 from bench.peers.etcd_load import put_request, request_body
@@ -56,18 +56,18 @@ def test_a_small_run_of_an_idle_cluster(
 
 def test_scraping_counts_with_all_processes_and_without_what_they_take_anyway() -> None:
     quiet, scraped = [(4.0, 1.0)] * 3, [(5.0, 2.0), (8.0, 3.1), (9.0, 9.0)]
-    rows = scrape.rows_of(quiet, scraped)
+    rows = metrics_scrape.rows_of(quiet, scraped)
     assert [each.value for each in rows] == [6.1, 4.0, 1.0]
-    assert exit_code(rows) == 1 and exit_code(scrape.rows_of(quiet, scraped[:1] * 3)) == 0
+    assert exit_code(rows) == 1 and exit_code(metrics_scrape.rows_of(quiet, scraped[:1] * 3)) == 0
 
 
 def test_a_small_run_of_scraping(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     output = tmp_path / "rows.json"
-    monkeypatch.setattr(scrape, "machine", lambda directory: "a machine")
+    monkeypatch.setattr(metrics_scrape, "machine", lambda directory: "a machine")
     flags = ["--seconds", "1", "--turns", "1", "--directory", str(tmp_path), "--output", str(output)]
-    scrape.main(flags)
+    metrics_scrape.main(flags)
     assert len(rows_in(output)) == 3 and "scrape" in capsys.readouterr().out
 
 

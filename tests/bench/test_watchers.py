@@ -10,8 +10,8 @@ import zmq
 
 from bench import harness, watchers
 from bench.harness import exit_code
+from bench.watcher_processes import BareWatcher, Heard, Reader
 from bench.watchers import Run
-from bench.watching import BareWatcher, Heard, Reader
 from kvstore.protocol.watch import encode_events, encode_stream_header
 
 

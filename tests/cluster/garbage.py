@@ -11,7 +11,7 @@ import msgpack
 import zmq
 
 from actors.address import Address
-from actors.header import Header, encode_prefix
+from actors.frame_header import Header, encode_prefix
 from kvstore import protocol
 
 GIANT_BYTES = 100 << 20

@@ -13,7 +13,7 @@ from typing import Self
 import zmq
 
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from kvstore.errors import AssentError

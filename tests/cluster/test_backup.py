@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes

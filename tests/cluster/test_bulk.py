@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client, Operation
 from tests.cluster.timed_node import longest_run
 

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from random import Random
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 
 INTERVAL = 200

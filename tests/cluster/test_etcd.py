@@ -14,7 +14,7 @@ import psutil
 
 from bench.peers.etcd_cluster import put_once
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 
 WAIT_SECONDS = 30.0

@@ -14,7 +14,7 @@ import pytest
 
 from bench.peers.etcd_cluster import EtcdCluster, call, encoded, find_etcd
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import Client
 from tests.kvstore.etcd.test_server import AUTHORITY, CERTIFICATES, name_of, trusting
 

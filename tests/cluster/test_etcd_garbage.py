@@ -14,7 +14,7 @@ import psutil
 
 from bench.peers.etcd_cluster import call, encoded
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.etcd import protobuf
 from kvstore.etcd.messages import PutRequest, RangeRequest, RangeResponse
 from tests.cluster.etcd_garbage import KINDS

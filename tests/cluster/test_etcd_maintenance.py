@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.backup.backup_file import reading
 from kvstore.client import AsyncClient
 from kvstore.etcd import metrics_page
@@ -18,7 +18,7 @@ from kvstore.etcd.admin_messages import AlarmAction, AlarmMember, AlarmType, Sna
 from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, NOT_FOUND, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.method_table import BY_PATH
-from kvstore.etcd.shared_by_calls import VERSION, Front, member_number
+from kvstore.etcd.shared_client_and_header import VERSION, Front, member_number
 from tests.cluster.growing import GrowingCluster
 
 SECONDS = 60.0

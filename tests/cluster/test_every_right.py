@@ -15,14 +15,14 @@ from typing import Any, Final
 import pytest
 import zmq
 
-from bench.keyed_cluster import KeyedCluster
+from bench.encrypted_cluster import KeyedCluster
 from bench.ports import free_ports
 from kvstore import protocol, protocol_codes
 from kvstore.client import Client, Compare, Operation, PermissionDenied, Right
 from kvstore.client.connection_keys import encrypt
 from kvstore.etcd.method_table import BY_GATEWAY_PATH
 from kvstore.etcd.passwords import hashed
-from kvstore.etcd.shared_by_calls import member_number
+from kvstore.etcd.shared_client_and_header import member_number
 from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, snapshot_requests
 from kvstore.protocol.leases import grant_body

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from kvstore.errors import MaybeApplied, NotApplied, SpaceExceeded

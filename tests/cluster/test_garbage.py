@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.client.load_generator import LoadResult, LoadSettings, run_load
 from raft.core.messages import (

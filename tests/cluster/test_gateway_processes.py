@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 import psutil
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from tests.cluster.garbage import Thrower

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, Membership

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import psutil
 
-from bench.keyed_cluster import KeyedCluster
+from bench.encrypted_cluster import KeyedCluster
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 
 WAIT_SECONDS = 40.0

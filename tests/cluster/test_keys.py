@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
+from bench.encrypted_cluster import KeyedCluster
+from bench.encrypted_watcher_storm import connect_again
 from bench.idle_connections import raise_descriptor_limit
-from bench.keyed_cluster import KeyedCluster
-from bench.keys import connect_again
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
 from kvstore.key_files import (

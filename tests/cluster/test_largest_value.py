@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import errors
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.protocol import MAX_PUT_BYTES

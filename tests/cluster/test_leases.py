@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 
 TTL_SECONDS = 4

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from tests.kvstore.started_commands import WAIT_SECONDS, is_running, line_of, started

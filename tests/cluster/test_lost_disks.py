@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.backup.restore import restore_node
 from kvstore.client import Client
 from kvstore.errors import AssentError

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 
 SECONDS = 20.0

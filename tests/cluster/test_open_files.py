@@ -10,7 +10,7 @@ import pytest
 import zmq
 
 from bench.idle_connections import raise_descriptor_limit
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from tests.cluster.few_files_node import FEW_FILES

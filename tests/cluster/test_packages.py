@@ -10,7 +10,7 @@ import threading
 import time
 from pathlib import Path
 
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli.tree_to_keys import encode_value, flatten
 from kvstore.client import Client, Event
 from tests.cluster.packages import installed_packages, package_tree

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import errors
 from kvstore.client import Client
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 
 WAIT_SECONDS = 20.0

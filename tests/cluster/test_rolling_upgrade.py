@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import BadFrame, Client, UsersUnsupported
 from tests.cluster import steady_client
 from tests.cluster.growing import local_read

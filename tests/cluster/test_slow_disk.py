@@ -6,7 +6,7 @@ from pathlib import Path
 
 import zmq
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from tests.cluster.growing import Load

@@ -8,7 +8,7 @@ from shutil import unpack_archive
 
 import pytest
 
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 from kvstore.client import AsyncClient, ChangeRefused, Membership
 from tests.cluster.growing import GrowingCluster
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from actors.transport import TransportLimits
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import BlockingWatch, Client
 from kvstore.protocol import MAX_PUBLISHED_BYTES
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.errors import AssentError
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 from tests.kvstore.pretended_systemd import PretendedSystemd
 

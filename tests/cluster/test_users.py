@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from bench.keyed_cluster import KeyedCluster
+from bench.encrypted_cluster import KeyedCluster
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, KeyRefused, PermissionDenied
 from kvstore.key_files import write_client_keys

@@ -9,8 +9,8 @@ import sys
 import pytest
 import zmq
 
-from bench.keyed_cluster import KeyedCluster
-from bench.processes import ROOT
+from bench.encrypted_cluster import KeyedCluster
+from bench.process_cluster import ROOT
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, PermissionDenied
 from kvstore.client.connection_keys import encrypt

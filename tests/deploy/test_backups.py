@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from bench.keyed_cluster import KeyedCluster
+from bench.encrypted_cluster import KeyedCluster
 from kvstore.key_files import write_client_keys
 from tests.project.tree import ROOT
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.settings import VARIABLES, NodeSettings, load_settings

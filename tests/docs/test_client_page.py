@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import AsyncClient, Client, Compare, Operation, Users
 from kvstore.client.cluster_admin import Cluster
 from tests.docs.markdown import ROOT, blocks

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 import pytest
 import yaml
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.test_readme import COMMAND_SECONDS, environment, shape
 from tests.kvstore.fake_server import FakeCluster

@@ -12,7 +12,7 @@ from bench.ports import free_ports
 from kvstore import errors, protocol
 from kvstore.gateway.refusals import CAUSES
 from raft.actor_messages import Reason
-from raft.proposer.commands import Abandonment
+from raft.proposer.commands_in_flight import Abandonment
 from raft.replica import Replica
 from tests.docs.markdown import ROOT, blocks
 

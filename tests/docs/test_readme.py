@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from tests.docs.markdown import ROOT, Block, blocks
 

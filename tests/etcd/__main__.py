@@ -18,7 +18,7 @@ from random import SystemRandom
 
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from tests.etcd.campaign import Campaign, Etcdctl, ServedCluster
 from tests.etcd.dialogue import Watcher, answers, wait_until_served
 from tests.etcd.random_calls import random_calls

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.ports import free_ports
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 from tests.cluster.growing import GrowingCluster
 from tests.etcd.dialogue import ENVIRONMENT, wait_until_served
 from tests.etcd.repeating import Repeating

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from tests.etcd.dialogue import wait_until_served
 from tests.etcd.repeating import Repeating
 from tests.kubernetes.api_server import FrontedCluster

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.recipes import Queue
 from tests.project.tree import ROOT

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 
 TOKEN = "a-token-for-tests"
 START_SECONDS = 120.0

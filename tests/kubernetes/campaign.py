@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import quote
 
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 from kvstore.client import Client
 from tests.kubernetes.api_server import EVENT_SECONDS, ApiServer, Caller, FrontedCluster, Refused
 

@@ -10,7 +10,7 @@ from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.actor_messages import ApplierAttended, LocalRead, ReadReady
 from raft.applier.applier_actor import TICK_SECONDS, WATCH_PORT
-from raft.replication.delayed_commits import APPLY_DELAY_SECONDS
+from raft.replication.commit_notice_delay import APPLY_DELAY_SECONDS
 from tests.kvstore.memory_cluster import MemoryCluster
 from tests.raft.lone_actor import Surroundings
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.cli.exit_codes import BadKey
-from kvstore.cli.run_with_keys import variables_of
+from kvstore.cli.run_with_environment import variables_of
 from kvstore.client import Client, KeyValue
 from tests.kvstore.fake_clients import FakeCluster, WatchBatch, event
 from tests.kvstore.test_cli import run

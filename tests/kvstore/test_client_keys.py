@@ -16,8 +16,8 @@ import pytest
 import zmq
 
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable, sockets
+from kvstore.client.encryption_probe import WITH_KEYS, Greeting
 from kvstore.client.load_generator import LoadSettings, run_load
-from kvstore.client.mechanism_probe import WITH_KEYS, Greeting
 from kvstore.client.node_statuses import node_status
 from kvstore.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.key_files import new_pair, write_client_keys

@@ -8,7 +8,7 @@ from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch, KeyRefused, RevisionWentBack, State
 from kvstore.client.calls import Call, admin_call, status_call
 from kvstore.client.connection_keys import Refusal
-from kvstore.client.links import (
+from kvstore.client.links_and_leader_search import (
     MAX_IDLE_SEARCH_SECONDS,
     MAX_OPEN_PROBES,
     MAX_SEARCH_SECONDS,

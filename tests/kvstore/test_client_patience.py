@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client.calls import status_call
-from kvstore.client.links import (
+from kvstore.client.links_and_leader_search import (
     DEAD_SECONDS,
     MAX_IDLE_SEARCH_SECONDS,
     SLOW_SECONDS,

@@ -10,13 +10,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from kvstore.cli import etcd_source
-from kvstore.cli.etcd_source import Access, EtcdSource, Page, Row, SourceFailed
-from kvstore.cli.etcd_takeover import MARGIN, TakenOver, take_over
+from kvstore.cli import etcd_reader
+from kvstore.cli.etcd_reader import Access, EtcdSource, Page, Row, SourceFailed
+from kvstore.cli.import_from_etcd import MARGIN, TakenOver, take_over
 from kvstore.client import AsyncClient, ChangeRefused, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
 from kvstore.etcd.server import Server
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from tests.kvstore.fake_server import FakeCluster
 from tests.nobody import nobody
 
@@ -79,8 +79,8 @@ def both() -> Iterator[Both]:
 
 
 def test_keys_come_over_page_by_page_with_their_bytes(both, monkeypatch):
-    monkeypatch.setattr(etcd_source, "FIRST_ROWS", 2)
-    monkeypatch.setattr(etcd_source, "MOST_ROWS", 3)
+    monkeypatch.setattr(etcd_reader, "FIRST_ROWS", 2)
+    monkeypatch.setattr(etcd_reader, "MOST_ROWS", 3)
     values = {b"/registry/%d" % number: bytes([number, 0, 255]) for number in range(20)}
     for key, value in {**values, b"\x01": b"", b"\xff\xff": b"last"}.items():
         both.etcd.put(key, value)

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from actors import host_lookup
-from kvstore.cli import cli, exit_codes, front_port
+from kvstore.cli import cli, exit_codes, http_and_etcd_startup
 from kvstore.etcd import listening
 from kvstore.node import log_format
 
@@ -29,7 +29,7 @@ def bound(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     monkeypatch.setattr(listening, "bind", bind)
     monkeypatch.setattr(log_format, "configure", lambda *_: None)
-    monkeypatch.setattr(front_port, "ending_signals", set)  # those of the tests stay as they are
+    monkeypatch.setattr(http_and_etcd_startup, "ending_signals", set)  # those of the tests stay as they are
     monkeypatch.setattr(host_lookup, "_own_addresses", {})
     monkeypatch.setattr(host_lookup, "_loopback_only", set())
     return bound

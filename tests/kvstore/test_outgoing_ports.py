@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from kvstore.node.outgoing_ports import outgoing_ports, warn_of_outgoing_ports
+from kvstore.node.ephemeral_port_warning import outgoing_ports, warn_of_outgoing_ports
 
 
 def test_a_port_that_the_system_gives_away_is_named(caplog: pytest.LogCaptureFixture) -> None:

@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.filling import disk_bytes
+from bench.fill_with_keys import disk_bytes
 from kvstore import protocol
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import OsFiles

@@ -16,7 +16,7 @@ import msgpack
 import pytest
 
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol, quick_get
 from kvstore.client import Client
 

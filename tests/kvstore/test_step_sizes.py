@@ -17,10 +17,10 @@ from kvstore.protocol import IGNORE_VALUE, MAX_TXN_KEPT_BYTES, PREV_KV
 from kvstore.protocol.watch import stream_topic
 from kvstore.state_machine import deferred_freeing, transactions
 from kvstore.state_machine.leases import Leases
-from kvstore.store import builder as store_builder
+from kvstore.store import build_from_snapshot as store_builder
 from kvstore.store import checksums
 from kvstore.store import store as store_module
-from kvstore.store.builder import StoreBuilder
+from kvstore.store.build_from_snapshot import StoreBuilder
 from kvstore.store.checksums import LARGE_VALUE_BYTES, record_sum
 from kvstore.store.frozen_view import SLICE_BYTES
 from kvstore.store.store import Store

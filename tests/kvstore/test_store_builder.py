@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from kvstore.protocol import KeyValue
-from kvstore.store.builder import ImpossibleStore, StoreBuilder
+from kvstore.store.build_from_snapshot import ImpossibleStore, StoreBuilder
 from kvstore.store.checksums import LARGE_VALUE_BYTES
 from kvstore.store.store import Store
 from tests.kvstore.counted_calls import calls_of

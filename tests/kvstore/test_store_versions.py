@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.protocol import KeyValue, prefix_range
-from kvstore.store.builder import ImpossibleStore, StoreBuilder
+from kvstore.store.build_from_snapshot import ImpossibleStore, StoreBuilder
 from kvstore.store.change_history import HistoryPage
 from kvstore.store.store import Store
 from raft.core.errors import StateDamaged

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.processes import ProcessCluster
-from kvstore.cli.tree_replacement import replace_tree
+from bench.process_cluster import ProcessCluster
+from kvstore.cli.import_replace import replace_tree
 from kvstore.client import Client
 
 

@@ -14,7 +14,7 @@ from raft.storage import Storage
 
 MODULES = [
     "changes",
-    "proposer.commands",
+    "proposer.commands_in_flight",
     "proposer.replica_settings",
     "rehearsal",
     "replica",

@@ -65,7 +65,9 @@ TABLE = {
         ("actors", "raft.core", "raft.proposer", "raft.changes", "raft.fence_mark", *RAFT_MESSAGES), ACTOR
     ),
     "raft": Room(("raft.core", *RAFT_INTERFACES, *RAFT_MESSAGES), PURE | {"pathlib"}),
-    "raft/__init__.py": Room(("raft.core", "raft.proposer.commands", *RAFT_INTERFACES, *RAFT_MESSAGES)),
+    "raft/__init__.py": Room(
+        ("raft.core", "raft.proposer.commands_in_flight", *RAFT_INTERFACES, *RAFT_MESSAGES)
+    ),
     "raft/message_tags.py": Room(("actors", "raft.core", *RAFT_MESSAGES)),
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
     # Where all of raft meets: threads, chance and the machine's clock come in here, and nowhere else.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raft.actor_messages import ApplierAttended, ApplierBehind, Campaign, Committed
 from raft.core.messages import Heartbeat, PreVoteResponse, VoteResponse
 from raft.core.ready import Role
-from raft.replication.delayed_commits import APPLY_DELAY_SECONDS, MAX_APPLY_DELAY_ENTRIES
+from raft.replication.commit_notice_delay import APPLY_DELAY_SECONDS, MAX_APPLY_DELAY_ENTRIES
 from tests.raft.test_replication_turns import Node, append
 
 

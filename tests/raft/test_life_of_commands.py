@@ -13,7 +13,7 @@ import pytest
 
 from raft.core.errors import NotApplied, Transferring
 from raft.core.raft_config import RaftConfig
-from raft.proposer.commands import Command, Stage
+from raft.proposer.commands_in_flight import Command, Stage
 from raft.rehearsal import Rehearsal
 from raft.replica import ReplicaSettings
 from raft.state_machine import Restorer, WholeRestorer

@@ -17,7 +17,7 @@ from raft.core.errors import (
     Transferring,
 )
 from raft.core.raft_config import RaftConfig
-from raft.proposer.commands import Abandonment, Command, Stage
+from raft.proposer.commands_in_flight import Abandonment, Command, Stage
 from raft.replica import Replica, ReplicaSettings
 from tests.raft.replicas import HandCluster
 

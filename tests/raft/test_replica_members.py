@@ -21,7 +21,7 @@ from raft.core.errors import (
 )
 from raft.core.membership import Configuration
 from raft.core.ready import Role
-from raft.proposer.commands import Errand
+from raft.proposer.commands_in_flight import Errand
 from raft.proposer.proposer_actor import DISCONNECT_DELAY_SECONDS
 from raft.replica import Hooks, Replica, ReplicaSettings
 from raft.storage import MemoryStorage

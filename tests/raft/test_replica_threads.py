@@ -10,7 +10,7 @@ import pytest
 
 from actors import EndpointUnusable
 from raft.core.errors import NotApplied, NotLeader, OutcomeUnknown, ShuttingDown
-from raft.proposer.commands import Command
+from raft.proposer.commands_in_flight import Command
 from raft.replica import MOST_COMMAND_BYTES, Hooks, Replica, ReplicaSettings
 from raft.storage import DirectoryInUse, MemoryStorage
 from tests.raft.replicas import Adder

@@ -25,7 +25,7 @@ from raft.core.entries import EntryBatch, EntryKind
 from raft.core.errors import OutcomeUnknown
 from raft.core.messages import AppendEntries, AppendResponse, PreVoteResponse, VoteResponse
 from raft.message_tags import register_messages
-from raft.proposer.commands import Abandonment
+from raft.proposer.commands_in_flight import Abandonment
 from raft.replication.replication_actor import ReplicationActor
 from raft.storage import MemoryStorage
 

@@ -8,7 +8,7 @@ from raft.actor_messages import HeartbeatDue, Propose, Read
 from raft.core import Core
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, HeartbeatResponse, ReadIndexRequest
 from raft.core.raft_config import RaftConfig
-from raft.replication.delayed_commits import ASK_DELAY_SECONDS, TELL_DELAY_SECONDS
+from raft.replication.commit_notice_delay import ASK_DELAY_SECONDS, TELL_DELAY_SECONDS
 from tests.raft.cores import settled_leader
 from tests.raft.network import drain, outgoing
 from tests.raft.test_replication_turns import Node

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from raft.replication.tickets import Tickets
+from raft.replication.tickets_by_index import Tickets
 
 
 def test_a_ticket_leaves_whole_when_its_entries_commit_together() -> None:

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.recipes import Queue, Semaphore
 from tests.project.tree import ROOT

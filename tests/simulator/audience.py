@@ -19,7 +19,7 @@ from kvstore import errors
 from kvstore.client import watch as watching
 from kvstore.client import watch_state
 from kvstore.client.call_routing import ClientCore
-from kvstore.client.links import Link
+from kvstore.client.links_and_leader_search import Link
 from kvstore.client.tree_calls import TreeWatch
 from kvstore.client.watch import Watch, Watches
 from kvstore.watch import streams

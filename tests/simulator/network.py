@@ -12,7 +12,7 @@ from collections.abc import Callable
 from random import Random
 
 from actors import MemoryNetwork
-from actors.header import FIRST_EXPRESS_SEQUENCE, SEQUENCE_BYTES
+from actors.frame_header import FIRST_EXPRESS_SEQUENCE, SEQUENCE_BYTES
 from actors.memory_transport import MemoryFrame
 from tests.simulator.clocks import Schedule
 from tests.simulator.swarm import Swarm

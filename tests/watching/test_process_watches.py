@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.client.blocking.watch import BlockingWatch

@@ -469,7 +469,7 @@ class AsyncClient(AsyncRequester):
 
         See Client.under().
         """
-        from kvstore.client.aio.part_of_store import AsyncClientOfPart
+        from kvstore.client.aio.prefixed_view import AsyncClientOfPart
 
         return AsyncClientOfPart(self, path)
 

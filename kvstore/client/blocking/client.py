@@ -518,7 +518,7 @@ class Client(Requester):
         return. Only PermissionDenied names whole keys, as the rights do. Both clients have one connection, so
         closing one closes both.
         """
-        from kvstore.client.blocking.part_of_store import ClientOfPart
+        from kvstore.client.blocking.prefixed_view import ClientOfPart
 
         return ClientOfPart(self, path)
 

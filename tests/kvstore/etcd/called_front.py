@@ -12,7 +12,7 @@ from kvstore.etcd.messages import Message
 from kvstore.etcd.method import Caller, LongAnswer
 from kvstore.etcd.method_table import BY_PATH
 from kvstore.etcd.protobuf import decode
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from tests.kvstore.fake_server import FakeCluster
 
 WAIT_SECONDS = 10.0

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
-from kvstore.etcd.http2 import MAX_STREAMS, DataReceived, Event, Http2Connection, RequestStarted, StreamReset
+from kvstore.etcd.http2_state_machine import (
+    MAX_STREAMS,
+    DataReceived,
+    Event,
+    Http2Connection,
+    RequestStarted,
+    StreamReset,
+)
 from tests.kvstore.etcd.http2_client import (
     AROUND,
     CONTINUATION,

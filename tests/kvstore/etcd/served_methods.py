@@ -19,8 +19,8 @@ from kvstore.etcd import protobuf
 from kvstore.etcd.call_counters import CallCounters
 from kvstore.etcd.connection_info import Connection
 from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, Refusal
-from kvstore.etcd.http1_protocol import Http1Protocol
-from kvstore.etcd.http2_protocol import Http2Protocol
+from kvstore.etcd.http1_connection_handler import Http1Protocol
+from kvstore.etcd.http2_connection_handler import Http2Protocol
 from kvstore.etcd.json_gateway import Gateway
 from kvstore.etcd.messages import KeyValue, PutRequest, PutResponse, RangeResponse, ResponseHeader
 from kvstore.etcd.method import Caller, LongAnswer, Method

@@ -17,7 +17,7 @@ from kvstore.etcd.fast_encoders import (
 )
 from kvstore.etcd.messages import EventType, PutResponse, RangeResponse, ResponseHeader, WatchResponse
 from kvstore.etcd.protobuf import encode
-from kvstore.etcd.shared_by_calls import record
+from kvstore.etcd.shared_client_and_header import record
 
 NUMBERS = (1, 127, 128, 16_383, 16_384, 2**21, 2**35, 2**63 - 1)
 

@@ -13,7 +13,7 @@ from kvstore.etcd.grpc_health import HealthCheckRequest
 from kvstore.etcd.listening import bind
 from kvstore.etcd.messages import PutRequest, WatchCreateRequest, WatchRequest
 from kvstore.etcd.server import Server
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from tests.kvstore.etcd.called_front import CalledFront
 from tests.kvstore.etcd.served_methods import until
 from tests.kvstore.fake_server import FakeCluster

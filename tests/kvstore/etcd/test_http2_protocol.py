@@ -7,11 +7,11 @@ import struct
 
 import pytest
 
-from kvstore.etcd import http2_protocol, protobuf
+from kvstore.etcd import http2_connection_handler, protobuf
 from kvstore.etcd.grpc_errors import CANCELLED, FAILED_PRECONDITION, UNFINISHED
 from kvstore.etcd.grpc_framing import MOST_REQUEST_BYTES
+from kvstore.etcd.http2_connection_handler import MOST_WAITING_BYTES
 from kvstore.etcd.http2_frames import ErrorCode
-from kvstore.etcd.http2_protocol import MOST_WAITING_BYTES
 from kvstore.etcd.messages import PutRequest, PutResponse
 from tests.kvstore.etcd.served_methods import PART, Served, framed, until, with_served
 
@@ -114,7 +114,7 @@ def test_messages_may_be_compressed():
 
 def test_a_call_waits_its_turn_while_enough_answers_are_under_way(monkeypatch):
     """Only a call that may wait for days takes no turn from others, and needs none."""
-    monkeypatch.setattr(http2_protocol, "MOST_EXPECTED_BYTES", 1)
+    monkeypatch.setattr(http2_connection_handler, "MOST_EXPECTED_BYTES", 1)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -133,7 +133,7 @@ def test_a_call_waits_its_turn_while_enough_answers_are_under_way(monkeypatch):
 
 
 def test_a_call_waits_while_its_client_has_much_to_read(monkeypatch):
-    monkeypatch.setattr(http2_protocol, "MOST_UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(http2_connection_handler, "MOST_UNREAD_BYTES", 100_000)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -152,8 +152,8 @@ def test_a_call_waits_while_its_client_has_much_to_read(monkeypatch):
 
 
 def test_requests_that_wait_for_their_turn_are_bounded(monkeypatch):
-    monkeypatch.setattr(http2_protocol, "MOST_EXPECTED_BYTES", 1)
-    monkeypatch.setattr(http2_protocol, "MOST_HELD_BYTES", 250)
+    monkeypatch.setattr(http2_connection_handler, "MOST_EXPECTED_BYTES", 1)
+    monkeypatch.setattr(http2_connection_handler, "MOST_HELD_BYTES", 250)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -189,7 +189,7 @@ def test_a_message_that_is_too_large_is_refused_before_it_has_come():
 
 
 def test_a_request_whose_rest_does_not_come_is_refused_and_others_go_on(monkeypatch):
-    monkeypatch.setattr(http2_protocol, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(http2_connection_handler, "SILENCE_SECONDS", 0.1)
 
     async def scenario(served):
         client = await served.connect()
@@ -222,7 +222,7 @@ def test_a_client_that_gives_up_ends_the_work_for_it():
 
 
 def test_a_long_answer_is_read_while_its_client_reads_it(monkeypatch):
-    monkeypatch.setattr(http2_protocol, "MOST_WAITING_BYTES", 1)
+    monkeypatch.setattr(http2_connection_handler, "MOST_WAITING_BYTES", 1)
 
     async def scenario(served):
         client = await served.connect()

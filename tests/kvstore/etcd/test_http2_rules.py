@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.etcd.http2 import (
+from kvstore.etcd.http2_request_rules import MAX_HEADER_LIST_BYTES
+from kvstore.etcd.http2_state_machine import (
     CONNECTION_WINDOW_BYTES,
     MAX_IDLE_FRAMES,
     MAX_STREAMS,
@@ -16,7 +17,6 @@ from kvstore.etcd.http2 import (
     RequestStarted,
     StreamReset,
 )
-from kvstore.etcd.http2_request_rules import MAX_HEADER_LIST_BYTES
 from tests.kvstore.etcd.http2_client import (
     ACK,
     AROUND,

@@ -45,7 +45,7 @@ from kvstore.etcd.messages import (
 )
 from kvstore.etcd.method import Caller
 from kvstore.etcd.method_table import METHODS
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 from kvstore.etcd.tokens import sign
 from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.kvstore.etcd.called_front import CalledFront, with_front

@@ -6,7 +6,7 @@ import asyncio
 import tracemalloc
 from collections.abc import Awaitable
 
-from kvstore.etcd.keys import LONG_ANSWER_BYTES
+from kvstore.etcd.kv_service import LONG_ANSWER_BYTES
 from kvstore.etcd.messages import RangeRequest, SortTarget
 from kvstore.etcd.server import Server
 from tests.kvstore.etcd.http2_client import (

@@ -323,7 +323,7 @@ def test_a_client_that_begins_and_says_no_more_is_disconnected(begun, monkeypatc
 
 
 def test_a_client_of_http_1_may_pause_between_two_requests(monkeypatch):
-    monkeypatch.setattr("kvstore.etcd.http1_protocol.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.etcd.http1_connection_handler.SILENCE_SECONDS", 0.01)
 
     async def scenario(server: Server, port: int) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.harness import say
-from bench.processes import ClusterFailed, ProcessCluster
+from bench.process_cluster import ClusterFailed, ProcessCluster
 from kvstore.client.load_generator import LoadResult, LoadSettings, run_load
 from kvstore.key_files import ClientKeys
 from raft.disk.data_directory import LOG_NAME

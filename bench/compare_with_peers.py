@@ -17,16 +17,16 @@ from pathlib import Path
 from statistics import median
 from typing import Literal, Protocol, TypeAlias
 
-from bench.front import front_of
+from bench.etcd_front_process import front_of
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.mixed import PUT_EVERY, mixed_load
+from bench.machine_description import machine
+from bench.mixed_load import PUT_EVERY, mixed_load
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.peers.etcd_load import etcd_load, etcd_mixed_load
 from bench.peers.zookeeper_cluster import ZooKeeperCluster, zookeeper_version
 from bench.peers.zookeeper_load import KINDS as OF_ZOOKEEPER
 from bench.peers.zookeeper_load import zookeeper_load
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
 
 VALUE_BYTES = 256

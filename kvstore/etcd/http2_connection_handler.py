@@ -29,13 +29,13 @@ from kvstore.etcd.grpc_errors import (
     Refusal,
     refusal_of,
 )
-from kvstore.etcd.http2 import DataReceived, Http2Connection, RequestStarted
 from kvstore.etcd.http2_frames import ErrorCode
 from kvstore.etcd.http2_request_rules import Headers as Http2Headers
 from kvstore.etcd.http2_responses import envelope
+from kvstore.etcd.http2_state_machine import DataReceived, Http2Connection, RequestStarted
 from kvstore.etcd.json_gateway import Exchange, Gateway, Headers
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
-from kvstore.etcd.shared_by_calls import Front
+from kvstore.etcd.shared_client_and_header import Front
 
 log = logging.getLogger("assent.etcd")
 

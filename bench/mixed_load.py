@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 import zmq
 
-from bench.filling import key_of, puts
+from bench.fill_with_keys import key_of, puts
 from kvstore import protocol
 from kvstore.client.connection_keys import encrypt
 from kvstore.client.load_generator import percentile_ms

@@ -1,6 +1,6 @@
 """The command line of a node that records how long each garbage collection took.
 
-    COLLECTING_NODE_DIRECTORY=DIR python -m bench.collecting_node node --name n1 --data-dir DATA …
+    COLLECTING_NODE_DIRECTORY=DIR python -m bench.gc_timing_node node --name n1 --data-dir DATA …
 
 A clean end writes the records to `DIR/PID.json`: a list of [generation, seconds, seconds of processor
 time], in order of time.

@@ -1,7 +1,7 @@
 """Measures real nodes that are far apart: elections while the leader stands still, and after `kill -9`.
 
-    python -m bench.distance                          35 ms there and back
-    python -m bench.distance --round-trip-ms 125 --arguments="--election-timeout-ms 800"
+    python -m bench.distant_elections                          35 ms there and back
+    python -m bench.distant_elections --round-trip-ms 125 --arguments="--election-timeout-ms 800"
 
 Three nodes and a client run on this machine, each on a host with a network of its own. Only the links between
 nodes are slow, so a put takes one round trip. The leader is stopped for 0.3 s, many times. Then it is killed,
@@ -24,8 +24,8 @@ from pathlib import Path
 from statistics import median
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ClusterFailed
+from bench.machine_description import machine
+from bench.process_cluster import ClusterFailed
 from tests.lab.hosts import Lab
 from tests.lab.switch import Settings
 
@@ -56,7 +56,7 @@ class FarCluster:
         for name in NODES:
             self.start(name)
         endpoints = [f"tcp://{lab.hosts[name].address}:7001" for name in NODES]
-        command = [sys.executable, "-m", "bench.steady_puts", *endpoints]
+        command = [sys.executable, "-m", "bench.timed_put_client", *endpoints]
         lab.hosts[CLIENT].start(command, self._log(CLIENT))
         self.wait_for("puts", self.puts)
 
@@ -136,7 +136,7 @@ def rows_of(elections: int, pauses: int, outages: Sequence[float], round_trip_ms
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.distance")
+    parser = argparse.ArgumentParser(prog="python -m bench.distant_elections")
     parser.add_argument("--round-trip-ms", type=float, default=ROUND_TRIP_MS, help="between two nodes")
     parser.add_argument("--pauses", type=int, default=PAUSES)
     parser.add_argument("--kills", type=int, default=KILLS)

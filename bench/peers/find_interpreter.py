@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from bench.processes import ROOT
+from bench.process_cluster import ROOT
 
 _LOOK_SECONDS: Final = 20.0
 

@@ -1,9 +1,9 @@
 """Measures how soon thousands of clients are served that connect at the same moment.
 
-`python -m bench.storm`. Three nodes are started with a soft limit of 1024 open files, as most systems set
-it. Then `--clients` clients in a few processes connect, all with the same list of endpoints. Each reads a
-key, and later puts one. Another client puts one key after the other, before and during the storm. The leader
-is the second endpoint of the clients, unless `--leader` says another position.
+`python -m bench.connection_storm`. Three nodes are started with a soft limit of 1024 open files, as most
+systems set it. Then `--clients` clients in a few processes connect, all with the same list of endpoints. Each
+reads a key, and later puts one. Another client puts one key after the other, before and during the storm. The
+leader is the second endpoint of the clients, unless `--leader` says another position.
 
 The nodes and all clients share the cores of one machine. The exit code is 1 if a client is not served, or if
 the first answer of one in a hundred takes longer than `MOST_SECONDS`.
@@ -24,10 +24,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO
 
-from bench.crowd import Served
+from bench.connection_storm_clients import Served
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, write_rows
-from bench.machine import machine
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from bench.watchers import percentile
 from kvstore.client import Client
 from kvstore.key_files import ClientKeys
@@ -74,7 +74,7 @@ class SteadyPuts:
 def crowd(endpoints: Sequence[str], count: int, stack: ExitStack) -> tuple[IO[str], IO[str]]:
     """Starts a process of clients. Returns its standard input and output."""
     process = subprocess.Popen(
-        [sys.executable, "-m", "bench.crowd", ",".join(endpoints), str(count)],
+        [sys.executable, "-m", "bench.connection_storm_clients", ",".join(endpoints), str(count)],
         cwd=ROOT, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
     )  # fmt: skip
     stack.enter_context(process)
@@ -139,7 +139,7 @@ def started(directory: Path) -> Iterator[ProcessCluster]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.storm")
+    parser = argparse.ArgumentParser(prog="python -m bench.connection_storm")
     parser.add_argument("--clients", type=int, default=CLIENTS)
     parser.add_argument("--processes", type=int, default=PROCESSES, help="that hold them")
     parser.add_argument(

@@ -36,7 +36,13 @@ from kvstore.etcd.messages import (
 )
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
 from kvstore.etcd.request_checks import check_key, check_put, check_transaction
-from kvstore.etcd.shared_by_calls import ASK_AGAIN_SECONDS, OVERLOAD_SECONDS, Front, lease_number, record
+from kvstore.etcd.shared_client_and_header import (
+    ASK_AGAIN_SECONDS,
+    OVERLOAD_SECONDS,
+    Front,
+    lease_number,
+    record,
+)
 from kvstore.protocol_codes import MAX_INTEGER
 
 ATTEMPTS: Final = 3  # to read the present in pages, if compactions overtake them

@@ -1,4 +1,4 @@
-"""Elections of nodes that are far apart, as the simulation of bench/sites.py has them, with the defaults."""
+"""Simulated elections of nodes that are far apart, with the default settings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import fields
 
 import pytest
 
-from bench.sites import Setting, elections_after_a_pause, elections_in, outage
+from bench.simulated_distant_elections import Setting, elections_after_a_pause, elections_in, outage
 from kvstore.node.settings import NodeSettings
 from raft.proposer.replica_settings import ReplicaSettings
 

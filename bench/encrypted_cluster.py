@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client.node_statuses import node_status
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 

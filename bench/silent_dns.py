@@ -1,6 +1,6 @@
 """Measures whether puts go on when the name server falls silent and a node dies.
 
-`python -m bench.silent_names`. Three nodes and their clients know each other by host name. The program runs
+`python -m bench.silent_dns`. Three nodes and their clients know each other by host name. The program runs
 itself again in a network and a list of mounts of its own (`unshare`), with its own name server there.
 
 A node is killed: first a follower, then the leader. While it is dead, the name server is silent and answers
@@ -25,8 +25,8 @@ from pathlib import Path
 from statistics import median
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
+from bench.machine_description import machine
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from kvstore.client import AsyncClient
 from kvstore.errors import AssentError
 
@@ -153,12 +153,12 @@ def run_inside(arguments: Sequence[str]) -> int:
     if shutil.which("unshare") is None:
         raise SystemExit("this needs unshare, of util-linux")
     as_root = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
-    command = ["unshare", *as_root, "--mount", "--net", sys.executable, "-m", "bench.silent_names"]
+    command = ["unshare", *as_root, "--mount", "--net", sys.executable, "-m", "bench.silent_dns"]
     return subprocess.run([*command, INSIDE, *arguments], cwd=ROOT).returncode
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.silent_names")
+    parser = argparse.ArgumentParser(prog="python -m bench.silent_dns")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="of each node that is dead")
     parser.add_argument("--seconds", type=float, default=SECONDS, help="of each measurement")
     parser.add_argument("--directory", type=Path, help="where the data go while it runs (default: temporary)")

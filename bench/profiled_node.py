@@ -1,6 +1,6 @@
 """The command line of a node that records which function runs, some hundred times per second of work.
 
-    SAMPLED_NODE_DIRECTORY=DIR python -m bench.sampled_node node --name n1 --data-dir DATA …
+    SAMPLED_NODE_DIRECTORY=DIR python -m bench.profiled_node node --name n1 --data-dir DATA …
 
 It records from the signal BEGIN until the signal END. A clean end writes `DIR/PID.json`, which has
 {"file:function": count}. Code in C counts for the function of this project that called it.

@@ -1,7 +1,7 @@
 """Measures whether a thousand watchers that connect at once upset nodes with keys.
 
-`python -m bench.keys`. Encrypted watchers connect to the leader at the same moment, again and again, while it
-works. The exit code is 1 if this causes an election.
+`python -m bench.encrypted_watcher_storm`. Encrypted watchers connect to the leader at the same moment, again
+and again, while it works. The exit code is 1 if this causes an election.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from pathlib import Path
 
 import zmq
 
+from bench.connection_storm import SteadyPuts
+from bench.encrypted_cluster import KeyedCluster
 from bench.harness import LATEST, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.idle_connections import raise_descriptor_limit
-from bench.keyed_cluster import KeyedCluster
-from bench.machine import machine
-from bench.processes import ClusterFailed
-from bench.storm import SteadyPuts
+from bench.machine_description import machine
+from bench.process_cluster import ClusterFailed
 from kvstore.client import Client
 from kvstore.client.connection_keys import encrypt
 
@@ -72,7 +72,7 @@ def _watchers(cluster: KeyedCluster, name: str) -> int:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.keys")
+    parser = argparse.ArgumentParser(prog="python -m bench.encrypted_watcher_storm")
     parser.add_argument("--watchers", type=int, default=WATCHERS)
     parser.add_argument("--directory", type=Path, help="where the data go while it runs (default: temporary)")
     parser.add_argument("--output", type=Path, default=LATEST, help="rows as JSON")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from bench.layers.material import TERM, entries
+from bench.layers.sample_puts import TERM, entries
 from bench.layers.timing import Laps, Layer
 from raft.core.entries import EntryBatch, HardState
 from raft.disk.data_directory import DataDirectory

@@ -1,6 +1,6 @@
 """Measures how long the page waits for what it shows of a store with a million keys.
 
-`python -m bench.browsing`. A node has a million keys in one folder, and `FOLDERS` more folders with
+`python -m bench.page_latency`. A node has a million keys in one folder, and `FOLDERS` more folders with
 `KEYS_IN_FOLDER` keys each. `LOCKS` locks are held. `assent http` runs beside it, and is asked as the page
 asks: each question `--rounds` times, in turns, over a connection that stays open. The slowest answer to each
 counts. The exit code is 1 if one takes longer than `MAX_MS`.
@@ -21,7 +21,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
 
-from bench.filling import fill, key_of
+from bench.fill_with_keys import fill, key_of
 from bench.harness import (
     LATEST,
     Row,
@@ -32,9 +32,9 @@ from bench.harness import (
     row,
     write_rows,
 )
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.ports import free_ports
-from bench.processes import ROOT, ProcessCluster
+from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import AsyncClient
 
 KEYS = 1_000_000
@@ -128,7 +128,7 @@ def measure(directory: Path, keys: int, rounds: int) -> list[Row]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.browsing")
+    parser = argparse.ArgumentParser(prog="python -m bench.page_latency")
     parser.add_argument("--keys", type=int, default=KEYS)
     parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--directory", type=Path, help="where the node's data go while it runs")

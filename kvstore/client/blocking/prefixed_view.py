@@ -1,6 +1,6 @@
 """What `Client.under()` returns: a client of a part of the store.
 
-May know: the client that has all of it. What happens to keys is in `client/part_of_store.py`.
+May know: the client that has all of it. What happens to keys is in `client/prefixed_view.py`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.watch import BlockingWatch
 from kvstore.client.calls import Call
-from kvstore.client.part_of_store import Part, copy_under
+from kvstore.client.prefixed_view import Part, copy_under
 from kvstore.client.watch import Watch
 
 

@@ -27,10 +27,10 @@ from actors import sockets
 from actors.authenticated_connections import HANDLE_BYTES
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
+from actors.drop_counters import Counters
 from actors.encrypted_port import Frames, KeyedPort
 from actors.errors import EndpointUnusable
 from actors.host_lookup import NamedEndpoint, Names
-from actors.loss_counters import Counters
 from actors.peer_link import PeerLink, Sender
 from actors.peer_public_key_search import PeerKeys
 from actors.sockets import Socket

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from actors import Actor, Address
 from bench.layers.codec import TIMEOUT_MILLISECONDS, results_of
-from bench.layers.material import bodies
+from bench.layers.sample_puts import bodies
 from bench.layers.timing import Laps, Layer
 from kvstore.gateway.connected_nodes import Announce
 from kvstore.gateway.gateway_actor import CLIENT_PORT, GatewayActor

@@ -1,6 +1,6 @@
 """Puts one key again and again, and prints for each put when it began and ended, by the monotonic clock.
 
-    python -m bench.steady_puts ENDPOINT…
+    python -m bench.timed_put_client ENDPOINT…
 
 All processes of a machine have the same monotonic clock, whatever network they are in.
 """

@@ -1,9 +1,9 @@
 """Measures what it costs to collect metrics.
 
-`python -m bench.scrape`. Three nodes run with `assent http` beside each, as `make run` has them. Every second
-the metrics of all three are collected, as Prometheus does. The figure is the processor time of all six
-processes, beyond what they take without that. Both are measured in turns, because a machine is not equally
-fast all the time.
+`python -m bench.metrics_scrape`. Three nodes run with `assent http` beside each, as `make run` has them.
+Every second the metrics of all three are collected, as Prometheus does. The figure is the processor time of
+all six processes, beyond what they take without that. Both are measured in turns, because a machine is not
+equally fast all the time.
 
 The exit code is 1 if this takes more than `MAX_PERCENT` of one core.
 """
@@ -22,9 +22,9 @@ from statistics import median
 import psutil
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.ports import free_ports
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 
 SECONDS = 10.0  # of each turn
@@ -105,7 +105,7 @@ def rows_of(quiet: Sequence[tuple[float, float]], scraped: Sequence[tuple[float,
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
-        prog="python -m bench.scrape", description=__doc__.partition("\n")[0] if __doc__ else ""
+        prog="python -m bench.metrics_scrape", description=__doc__.partition("\n")[0] if __doc__ else ""
     )
     parser.add_argument("--seconds", type=float, default=SECONDS, help="of each turn (default 10)")
     parser.add_argument("--turns", type=int, default=TURNS, help="of each kind (default 5)")

@@ -1,6 +1,6 @@
 """Measures how soon watchers hear of a lone put, at each node, for Assent and etcd.
 
-    python -m bench.events
+    python -m bench.watch_latency
 
 One process makes a put, waits until a watcher at each of the three nodes has its event, and pauses. The time
 counts from just before the put is sent. Both sides have a client that does no more than is needed. etcd and
@@ -22,11 +22,11 @@ import msgpack
 import zmq
 
 from bench.harness import data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
-from bench.machine import machine
+from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
+from bench.peers.etcd_grpc_client import PUT, WATCH, GrpcConnection
 from bench.peers.etcd_load import KEY, put_request, watch_request
-from bench.peers.etcd_streams import PUT, WATCH, GrpcConnection
-from bench.processes import ProcessCluster
+from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client.connection_keys import encrypt
 from kvstore.client.load_workloads import Connection, OpenSessions, Puts
@@ -187,7 +187,7 @@ def by_role(leader: str, milliseconds: Mapping[str, float]) -> dict[str, float]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.events")
+    parser = argparse.ArgumentParser(prog="python -m bench.watch_latency")
     parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--puts", type=int, default=PUTS)
     parser.add_argument("--directory", type=Path, help="where the data go while it runs (default: temporary)")

@@ -1,6 +1,6 @@
 """Measures what features cost the requests of all clients: keys and rights, metrics, and host names.
 
-`python -m bench.features`. Four clusters run beside each other: one without these features, and one with
+`python -m bench.feature_costs`. Four clusters run beside each other: one without these features, and one with
 each. They do the same work in short turns, there and back again. So other work of the machine disturbs all
 alike. Each such lap gives one ratio to the cluster without features, and the median counts. The program also
 prints its 95 % confidence interval. Each round has new clusters, because one process may be slower than
@@ -25,13 +25,13 @@ from pathlib import Path
 from statistics import fmean, median
 from typing import Literal, NamedTuple
 
-from bench import events
+from bench import watch_latency
+from bench.encrypted_cluster import KeyedCluster
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.keyed_cluster import KeyedCluster
-from bench.machine import machine
-from bench.mixed import mixed_load
-from bench.processes import ClusterFailed, ProcessCluster
-from bench.scrape import PERIOD_SECONDS, ObservedCluster
+from bench.machine_description import machine
+from bench.metrics_scrape import PERIOD_SECONDS, ObservedCluster
+from bench.mixed_load import mixed_load
+from bench.process_cluster import ClusterFailed, ProcessCluster
 from bench.watchers import cpu_seconds
 from kvstore.client import Client
 from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
@@ -158,8 +158,8 @@ def _seconds(cluster: ProcessCluster, keys: ClientKeys | None, work: Work) -> fl
     """Returns how long one request takes."""
     kind, connections, in_flight, total, value_bytes = work
     if kind == "event":
-        with events.watched(cluster, keys) as (leader, putter, watchers):
-            return events.measure(putter, watchers, total)[leader] / 1000
+        with watch_latency.watched(cluster, keys) as (leader, putter, watchers):
+            return watch_latency.measure(putter, watchers, total)[leader] / 1000
     if kind == "mixed":
         mixed = mixed_load(cluster.endpoints, connections, in_flight, total, client_keys=keys)
         if mixed.errors:
@@ -248,7 +248,7 @@ def limits_of_median(ordered: Sequence[float]) -> tuple[float, float]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.features")
+    parser = argparse.ArgumentParser(prog="python -m bench.feature_costs")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="each with new clusters")
     parser.add_argument("--laps", type=int, default=LAPS, help="of each work in a round")
     parser.add_argument("--only", default="", help="works whose name begins so, such as put or 'put 16'")

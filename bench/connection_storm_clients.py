@@ -1,8 +1,8 @@
-"""Many clients in one process, which connect at the same moment; `bench.storm` starts several of these.
+"""One of the processes of `bench.connection_storm`: many clients that connect at the same moment.
 
-`python -m bench.crowd ENDPOINTS COUNT` prints "ready" and waits for a line on standard input. Then each
-client reads a key. When all have their answers, each puts a key of its own. The process prints what came of
-it, and keeps all connections until standard input ends.
+`python -m bench.connection_storm_clients ENDPOINTS COUNT` prints "ready" and waits for a line on standard
+input. Then each client reads a key. When all have their answers, each puts a key of its own. The process
+prints what came of it, and keeps all connections until standard input ends.
 """
 
 from __future__ import annotations

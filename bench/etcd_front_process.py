@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from bench.peers.etcd_cluster import put_once
 from bench.ports import free_ports
-from bench.processes import ROOT, ClusterFailed, ProcessCluster
+from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0

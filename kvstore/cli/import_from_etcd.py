@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.cli import output
-from kvstore.cli.etcd_source import Access, EtcdSource, Page
+from kvstore.cli.etcd_reader import Access, EtcdSource, Page
+from kvstore.cli.import_replace import commit_all
 from kvstore.cli.progress import Progress
-from kvstore.cli.tree_replacement import commit_all
 from kvstore.errors import AssentError, ChangeRefused, Compacted, LeaseExists, TooLarge
 
 if TYPE_CHECKING:
