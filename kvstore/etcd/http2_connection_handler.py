@@ -309,8 +309,8 @@ class Http2Protocol(Connection):
         if error is None:
             self._respond(stream_id, message)
         elif isinstance(error, Overloaded) and method.is_one_step and self._may_repeat(stream_id, call):
-            patient = self._front.answer_when_possible(method, call.request, call.caller)
-            self._work[stream_id] = again = self._loop.create_task(patient)
+            retry = self._front.answer_when_possible(method, call.request, call.caller)
+            self._work[stream_id] = again = self._loop.create_task(retry)
             again.add_done_callback(partial(self._on_task_end, stream_id, call))
             return
         else:
@@ -486,7 +486,7 @@ class Http2Protocol(Connection):
             data = self._http2.take()
             self._traffic.sent_bytes += len(data)
             self.transport.write(data)
-            self.transport.close()  # when that is written, or when `_look_for_silence` loses patience
+            self.transport.close()  # when that is written, or when `_look_for_silence` gives up
 
     def _wake_slow(self) -> None:
         for stream_id, room in list(self._slow.items()):

@@ -55,7 +55,7 @@ class JsonFormatter(logging.Formatter):
         return json.dumps(fields, sort_keys=True)
 
 
-class PatientHandler(logging.StreamHandler[TextIO]):
+class NonBlockingHandler(logging.StreamHandler[TextIO]):
     """Writes to standard error, and drops lines while nobody takes them.
 
     A node has one thread. If it waited for a reader that stands still, or for a terminal after Ctrl-S, it
@@ -99,7 +99,7 @@ def _has_room(stream: TextIO) -> bool:
 
 def configure(node: str, level: str, format_name: str) -> None:
     """Sends all log lines of this process to standard error. `format_name` is text or json."""
-    handler = PatientHandler()
+    handler = NonBlockingHandler()
     handler.setFormatter(JsonFormatter(node) if format_name == "json" else KeyValueFormatter(node))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from raft.actor_messages import Committed
-from raft.applier.long_queries import Slice
+from raft.applier.long_queries import ResultPart
 from raft.snapshot_actor_messages import RestoreSnapshot, TakeSnapshot
 
 # The part of a heartbeat interval that one turn may take; its last command may exceed it. The node sends its
@@ -71,14 +71,14 @@ class ApplyQueue:
         self._kept: list[bytes] = []
         self._kept_bytes = 0
 
-    def take(self, message: Committed, results: list[bytes | None]) -> list[Slice]:
+    def take(self, message: Committed, results: list[bytes | None]) -> list[ResultPart]:
         """Take the results of the next entries of `message`, and return those that should leave now.
 
         Drops results that no client waits for. Removes the message after its last entry.
         """
         begin, slices, place = self.done, message.slices, self._place
         end = begin + len(results)
-        parts: list[Slice] = []
+        parts: list[ResultPart] = []
         while place < len(slices) and slices[place][3] < end:
             ticket, offset, count, start = slices[place]
             if count == 1:
@@ -99,7 +99,7 @@ class ApplyQueue:
             self.done, self._place = end, place
         return parts
 
-    def _keep(self, results: list[bytes], parts: list[Slice]) -> None:
+    def _keep(self, results: list[bytes], parts: list[ResultPart]) -> None:
         size_bytes = sum(map(len, results))
         if self._kept_bytes + size_bytes < PART_BYTES:
             self._kept += results
@@ -111,7 +111,7 @@ class ApplyQueue:
             if self._kept_bytes >= PART_BYTES:
                 parts += self.part()
 
-    def part(self) -> list[Slice]:
+    def part(self) -> list[ResultPart]:
         """Return the kept results, so that they leave, and keep them no longer."""
         kept = self._kept
         if not kept:

@@ -24,7 +24,7 @@ LONGEST_WORK_SECONDS: Final = 10.0  # for one query
 
 _ANSWERS: Final = {bytes}
 
-Slice = tuple[int, int, int, bytes]
+ResultPart = tuple[int, int, int, bytes]
 """(ticket, offset, count, results), as Applied has them."""
 
 
@@ -71,35 +71,35 @@ class LongQueries:
 
     def take(
         self, ticket: int, answers: Sequence[bytes | LongAnswer], now: float
-    ) -> tuple[list[Slice], bool]:
+    ) -> tuple[list[ResultPart], bool]:
         """Take a ticket. Returns the answers that can leave now, and whether there is room for the rest."""
         if set(map(type, answers)) == _ANSWERS:
             return [(ticket, 0, len(answers), b"".join(answers))], True  # type: ignore[arg-type]
         waiting = deque(answers)
         ready = _ready(waiting)
-        slices = [(ticket, 0, len(ready), b"".join(ready))] if ready else []
+        parts = [(ticket, 0, len(ready), b"".join(ready))] if ready else []
         kept_bytes = sum(len(answer) for answer in waiting if isinstance(answer, bytes))
         if self and (len(self) >= MAX_TICKETS or self._kept_bytes + kept_bytes > MAX_KEPT_BYTES):
-            return slices, False
+            return parts, False
         self._fresh.append(_Open(ticket, len(ready), waiting, kept_bytes, now))
         self._kept_bytes += kept_bytes
-        return slices, True
+        return parts, True
 
-    def work(self, now: Callable[[], float]) -> tuple[list[Slice], list[int]]:
+    def work(self, now: Callable[[], float]) -> tuple[list[ResultPart], list[int]]:
         """Run steps for one turn. Returns finished answers, and tickets whose other queries are refused."""
-        slices: list[Slice] = []
+        parts: list[ResultPart] = []
         at = began = now()
         overdue = self._overdue(at)
         while self and at - began < TURN_SECONDS:
             self._begin(at)
             if self._fresh and (self._is_freshs_turn or not self._at_work):
-                self._step_fresh(slices, at)
+                self._step_fresh(parts, at)
             else:
-                self._step_at_work(slices, at)
+                self._step_at_work(parts, at)
             self._is_freshs_turn = not self._is_freshs_turn
             at = now()
         refused, self._refused = self._refused, []
-        return slices, overdue + refused
+        return parts, overdue + refused
 
     def _overdue(self, at: float) -> list[int]:
         """Drop tickets that have waited or run too long, and return them."""
@@ -117,9 +117,9 @@ class LongQueries:
             entry.begun_seconds = at
             self._at_work.append(entry)
 
-    def _step_fresh(self, slices: list[Slice], at: float) -> None:
+    def _step_fresh(self, parts: list[ResultPart], at: float) -> None:
         entry = self._fresh.popleft()
-        if not self._step(entry, slices):
+        if not self._step(entry, parts):
             self._waiting.append(entry)
         else:
             self._go_on(entry, at)
@@ -130,17 +130,17 @@ class LongQueries:
             entry.since_seconds = at
             self._fresh.append(entry)
 
-    def _step_at_work(self, slices: list[Slice], at: float) -> None:
+    def _step_at_work(self, parts: list[ResultPart], at: float) -> None:
         """Run one step. The oldest query gets half of the steps, so that it ends; the others take turns."""
         self._steps += 1
         others = len(self._at_work) - 1
         place = 1 + self._steps // 2 % others if self._steps % 2 == 0 and others else 0
         entry = self._at_work[place]
-        if self._step(entry, slices):
+        if self._step(entry, parts):
             del self._at_work[place]
             self._go_on(entry, at)
 
-    def _step(self, entry: _Open, slices: list[Slice]) -> bool:
+    def _step(self, entry: _Open, parts: list[ResultPart]) -> bool:
         """Run one step of a query. True if the query is finished, with an answer or without.
 
         Without one, the later queries of its ticket are refused, too.
@@ -158,7 +158,7 @@ class LongQueries:
             return False
         entry.answers.popleft()
         ready = [answer, *_ready(entry.answers)]
-        slices.append((entry.ticket, entry.offset, len(ready), b"".join(ready)))
+        parts.append((entry.ticket, entry.offset, len(ready), b"".join(ready)))
         entry.offset += len(ready)
         kept_bytes = sum(map(len, ready)) - len(answer)
         entry.kept_bytes -= kept_bytes

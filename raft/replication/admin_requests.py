@@ -183,10 +183,10 @@ class AdminRequests:
         """Answer each change twice: when its first step is committed, and when it is complete."""
         core = self._core
         committed = core.committed_configuration
-        is_settled = committed is core.configuration and not committed.is_joint
+        is_complete = committed is core.configuration and not committed.is_joint
         still_open = []
         for change in self._changes:
-            is_done = is_settled and not change.voters_to_be & committed.incoming
+            is_done = is_complete and not change.voters_to_be & committed.incoming
             if not self._is_begun(change):
                 still_open.append(change)
             elif is_done and not change.voters_to_be <= committed.voters:
