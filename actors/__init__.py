@@ -4,7 +4,9 @@
     system.add(MyActor())
     system.run()
 
-The files are loaded when the first of these names is asked for: a short command of the client needs only
+The package knows nothing of Raft or the store, and imports no other package of this repository.
+
+The files are loaded when one of the exported names is first used: a short command of the client needs only
 `actors.host_lookup`, and should not wait for the others.
 """
 

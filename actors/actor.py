@@ -17,7 +17,7 @@ NEVER = math.inf  # the deadline of an actor that has none
 
 
 class Context(Protocol):
-    """What an actor may call of its system."""
+    """The methods of its system that an actor may call."""
 
     node: str
 
@@ -89,7 +89,7 @@ class Actor:
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
         """Takes messages from nodes that have another data directory than before.
 
-        They must not be obeyed. This method exists so that such a node can be told.
+        They must not be obeyed. This method exists so that such a node can be told that it is refused.
         """
 
     def peer_lost(self, node: str) -> None:
@@ -124,11 +124,11 @@ class Actor:
         self._outbox[to].append(message)
 
     def send_local(self, actor: str, message: object) -> None:
-        """Send to an actor of the own node."""
+        """Send to an actor of this node."""
         self._outbox[address_of(self.node, actor)].append(message)
 
     def hand_over(self, actor: str, message: object) -> None:
-        """Send the object itself to an actor of the own node, at once. It belongs to that actor then.
+        """Send the object itself to an actor of this node, at once. That actor then owns the object.
 
         For messages with much data, which would be copied several times. An actor in another process gets a
         copy, as with `send_local`.
@@ -157,7 +157,7 @@ class Actor:
 
     def refused_storage_of(self, node: str) -> int:
         """Returns the storage id of a node that has this peer's name and another data directory, and so is
-        refused; 0 if none was heard lately."""
+        refused; 0 if no such node has sent a frame recently."""
         return self._context.refused_storage_of(node)
 
     def reaches(self, node: str) -> bool:
@@ -177,10 +177,10 @@ class Actor:
         self._context.give_way()
 
     def stay_awake(self) -> None:
-        """Expect a message soon that somebody waits for.
+        """Tell the loop that an urgent message is expected soon.
 
-        The loop polls for half a millisecond before it sleeps. That costs as much processor time, unless
-        another process wants it.
+        The loop polls for half a millisecond before it sleeps. That costs the same amount of processor time,
+        unless another process needs the processor.
         """
         self._context.stay_awake()
 
@@ -189,5 +189,5 @@ class Actor:
         return self._context.now()
 
     def set_deadline(self, at: float | None) -> None:
-        """Have `on_deadline` called at this time of `now`. An actor has one deadline; None clears it."""
+        """Schedule `on_deadline` for this time (see `now`). An actor has one deadline; None clears it."""
         self._deadline = NEVER if at is None else at

@@ -4,7 +4,7 @@ libzmq gives each frame the User-Id of its connection, which the transport chose
 number of the key, and a number of the connection. A routing id would not do. Clients may choose theirs, and
 take over another one.
 
-Connections are cut by their descriptors. Which one a connection has is known from its first frame on.
+Connections are cut by their descriptors. The descriptor of a connection is known from its first frame on.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from typing import Final
 
 from actors.connection_permissions import EVERYTHING, Extent, Guard
 
-# The first bytes of the name that the owner of a port gets for a connection: its two numbers.
+# These two numbers begin the name by which the owner of a port knows a connection.
 HANDLE: Final = struct.Struct(">QQ")
 HANDLE_BYTES: Final = HANDLE.size
-# Of one connection. libzmq keeps each of them in memory.
+# The most topics of one connection. libzmq keeps each of them in memory.
 MOST_TOPICS: Final = 16_384
 # When rights shrink, this many topics are judged at once, in about 15 milliseconds.
 MOST_JUDGED_TOPICS: Final = 2048
@@ -40,7 +40,7 @@ class KeyedConnection:
         self.key_number = key_number
         self.handle = handle
         self.descriptor = descriptor
-        self.topics: set[bytes] = set()  # of a subscriber: those that it was granted
+        self.topics: set[bytes] = set()  # for a subscriber: the topics that it was granted
 
 
 class KeyedConnections:
@@ -73,14 +73,14 @@ class KeyedConnections:
         self._port = port
         self._guard = guard
         self._most_of_key = most_of_key
-        self._key_numbers: dict[bytes, int] = {}  # by public key: those that were let in
+        self._key_numbers: dict[bytes, int] = {}  # by public key, for the keys that were let in
         self._next_number = 1  # of the next connection that is let in
         # A connection with a smaller number was cut, unless it is in `by_user_id`.
         self._trusted_from = 1
         self._opened: dict[int, int] = {}  # by descriptor: the least number that its connection can have
         self._by_descriptor: dict[int, KeyedConnection] = {}
-        # Connections that were let in and have sent nothing: number to that of the key. Some may have ended.
-        # Those that may do everything, such as all peers, are not counted.
+        # Connections that were let in and have sent nothing: connection number to key number. Some may have
+        # ended. Those that may do everything, such as all peers, are not counted.
         self._silent: dict[int, int] = {}
         self._shares: Counter[int] = Counter()  # by key: how many are in _by_descriptor and in _silent
         self.by_user_id: dict[object, KeyedConnection] = {}
@@ -123,7 +123,7 @@ class KeyedConnections:
 
     def _has_room(self, key_number: int) -> bool:
         if self._shares[key_number] >= self._most_of_key:
-            # Nobody tells which silent connections have ended. But none is older than the oldest open one.
+            # Any silent connection may have ended. Those older than the oldest open one certainly have.
             open_ones = (least for number, least in self._opened.items() if number not in self._by_descriptor)
             self._forget_silent(next(open_ones, self._next_number))
         return self._shares[key_number] < self._most_of_key
@@ -133,7 +133,7 @@ class KeyedConnections:
             self._shares[self._silent.pop(number)] -= 1
 
     def meet(self, user_id: str, descriptor: int) -> KeyedConnection | None:
-        """Returns a connection of which this is the first frame; None if it was cut.
+        """Returns the connection that has just sent its first frame; None if it was cut.
 
         It may have ended by now. Then its frames still count, but nothing can be sent to it.
         """
@@ -182,9 +182,9 @@ class KeyedConnections:
     def _overreaching(self, key_numbers: Set[int]) -> Iterator[int]:
         """Yields the descriptors of connections with these keys that have a topic which they may not have.
 
-        Those with few topics are judged first. The rest may be too many for one turn, and must not hear
-        anything unjudged. So they are cut, too. They connect again, and each turn judges some of their
-        topics.
+        Those with few topics are judged first. The rest may be too many for one turn, and must not receive
+        anything before they are judged. So they are cut, too. They connect again, and each turn judges some
+        of their topics.
         """
         left = MOST_JUDGED_TOPICS
         connections = [each for each in self._by_descriptor.values() if each.key_number in key_numbers]

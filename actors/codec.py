@@ -1,7 +1,7 @@
 """Encodes messages as frames, and decodes them. Knows msgpack and the registered classes.
 
 A frame is a version byte and one msgpack array [tag, [field, ...], tag, [field, ...], ...]. All messages for
-one destination share a frame. Frames of the own process are trusted, and decoded at C speed. Frames of other
+one destination share a frame. Frames from this process are trusted, and decoded at C speed. Frames of other
 nodes are checked field by field against their classes (see untrusted_decoding.py), and raise only
 MalformedFrame. A tag is never reused.
 """

@@ -45,7 +45,8 @@ class Connections:
     """Counts the connections of one port, and decides which to let in. The time is passed in.
 
     A question does not say which descriptor it is about. But no refused connection outlives the time for a
-    handshake. So all older connections were let in, and at most as many young ones as this class admitted.
+    handshake. So all older connections were let in. The number of young ones that were let in is at most the
+    number that this class admitted within that time.
     """
 
     __slots__ = ("_let_in_at", "_most", "_old", "_young", "_youth_seconds")
@@ -113,7 +114,7 @@ class _LimitedPort:
         self.name = name
         self.monitor = monitor
         self.connections = connections
-        self.most_open = most_open  # with the refused ones
+        self.most_open = most_open  # including the refused ones
         self.keyed = keyed  # None: there are no keys
         self.excess: set[int] = set()  # descriptors of connections to cut
 
@@ -149,7 +150,7 @@ class ConnectionLimit:
         # there are no more than a machine can open and close connections in one turn of the loop.
         monitor.set(zmq.RCVHWM, 0)
         monitor.connect(endpoint)
-        monitor.get(_EVENTS)  # its descriptor tells of reports only after this has found none
+        monitor.get(_EVENTS)  # its descriptor signals reports only after this call has found none
         self._listen_to(descriptor(monitor))
         limits = self._limits
         most, most_open = limits.client_connections, limits.client_connections + limits.refused_connections
@@ -164,7 +165,7 @@ class ConnectionLimit:
     def serve(self, counters: Counters) -> bool:
         """Handle the reports, and then answer the questions.
 
-        True if more is waiting: call this again in the next turn, for no descriptor will tell of it.
+        True if more is waiting: call this again in the next turn, because no descriptor will signal it.
         """
         more = [self._take_reports(port) for port in self._ports.values()]
         for port in self._ports.values():
@@ -178,7 +179,7 @@ class ConnectionLimit:
         return True
 
     def ask_again(self) -> None:
-        """Have `serve` answer the questions that waited for the guard."""
+        """Queue the questions that waited for the guard, so that `serve` answers them."""
         self._due += self._waiting
         self._waiting.clear()
 
@@ -201,7 +202,7 @@ class ConnectionLimit:
             port.monitor.close()
 
     def _take_reports(self, port: _LimitedPort) -> bool:
-        """True if there may be more, for the next turn."""
+        """Handles the reports of a port. Returns True if there may be more, for the next turn."""
         connections, now = port.connections, time.monotonic()
         for _ in range(_MOST_IN_TURN):
             if not int(port.monitor.get(_EVENTS)) & _POLLIN:
@@ -222,7 +223,7 @@ class ConnectionLimit:
         port = self._ports[question.port]
         user_id: str | None = ""
         if port.keyed is not None:
-            while self._take_reports(port):  # the one of this connection must come first
+            while self._take_reports(port):  # the report of this connection must come first
                 pass
             try:
                 user_id = port.keyed.admit(question.public_key, question.asked_at)

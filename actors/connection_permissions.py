@@ -30,11 +30,11 @@ class KeyPair:
 
 
 class AskLater(Exception):
-    """Nobody knows yet whether a key may connect. The transport asks again when judge_waiting() is called."""
+    """It is not yet known if a key may connect. The transport asks again when judge_waiting() is called."""
 
 
 class Extent(Protocol):
-    """What the owner of a key may subscribe to. It is compared as sets are."""
+    """Everything that the owner of a key may subscribe to. Extents are compared like sets."""
 
     def __le__(self, other: Any, /) -> bool: ...
 
@@ -47,7 +47,7 @@ class Guard(Protocol):
 
     @property
     def pair(self) -> KeyPair:
-        """With this pair the node listens, and connects to other nodes."""
+        """The key pair with which the node listens, and connects to other nodes."""
         ...
 
     @property

@@ -104,7 +104,7 @@ class KeyedPort:
         return taken, True
 
     def receive_subscriptions(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
-        """Receives and judges subscriptions. Returns those that were granted, and the last end of a topic."""
+        """Receives and judges subscriptions. Returns the granted ones, and each topic's last unsubscribe."""
         connections = self.connections
         taken = [(b"", b"\0" + topic) for topic in connections.take_gone_topics(limits.drain_frames)]
         if connections.left_topics:
@@ -131,7 +131,7 @@ class KeyedPort:
         return taken, True
 
     def _judge(self, connection: KeyedConnection, payload: bytes, counters: Counters) -> bool:
-        """Carries out what a subscriber wants, if it may. Returns whether to tell the owner of the port."""
+        """Subscribes, if permitted, or unsubscribes. Returns whether to notify the owner of the port."""
         topic = payload[1:]
         if payload[0] == 0:
             self.socket.set(zmq.UNSUBSCRIBE, topic)
@@ -143,7 +143,7 @@ class KeyedPort:
         return False
 
     def _subscriber(self, frame: zmq.Frame) -> KeyedConnection | None:
-        """Returns who sent a subscription; None if it was cut, or libzmq reports the end of a connection."""
+        """Returns the sender of a subscription; None if it was cut, or libzmq reports a disconnect."""
         try:
             user_id = frame.get("User-Id")
         except zmq.ZMQError:

@@ -14,7 +14,7 @@ class MalformedFrame(Exception):
 
 
 class UnusableLibrary(Exception):
-    """The installed libzmq has known holes; the operator has to install a newer one."""
+    """The installed libzmq has known security holes; the operator has to install a newer one."""
 
     __slots__ = ("installed", "needed")
 

@@ -1,4 +1,4 @@
-"""Decides by their headers which frames from other nodes are let in, and writes the headers of own frames.
+"""Decides by their headers which frames from other nodes are let in, and writes outgoing headers.
 
 Knows headers and counters, nothing of sockets or payloads. A frame is refused and counted in these cases:
 - it has another version or cluster id, or is for another node;
@@ -29,10 +29,10 @@ from actors.frame_header import (
 )
 
 # Each process of a peer has a random incarnation, which does not tell the old process from the new one. Only
-# a living process goes on to send. So after this silence of the process that was heard last, another one is
-# heard. Without this rule, a late frame of the old process would leave the new one unheard.
+# a living process goes on to send. So once the current process has been silent this long, another incarnation
+# is admitted. Without this rule, a late frame of the old process would lock the new one out.
 SILENCE_SECONDS = 1.0
-# A refused node that was not heard for this long has ended.
+# A refused node that has sent nothing for this long is assumed to have ended.
 REFUSED_SECONDS = 3.0
 # Only senders that forge headers could make these grow.
 MOST_LIVES = 16
@@ -44,7 +44,7 @@ MOST_STRANGERS = 64
 
 
 class _Connection:
-    """What came through one of the two connections of a peer; owned by its _Life."""
+    """The receive state of one of the two connections of a peer; owned by its _Life."""
 
     __slots__ = ("heard_at", "sequence")
 
@@ -54,7 +54,7 @@ class _Connection:
 
 
 class _Life:
-    """What came from one incarnation of a peer, which is one run of its process; owned by its _Source."""
+    """The receive state of one incarnation of a peer (one run of its process); owned by its _Source."""
 
     __slots__ = ("express", "incarnation", "ordinary")
 
@@ -232,7 +232,7 @@ class FrameFilter:
 
 
 class Prefixes:
-    """Writes the headers of own frames: keeps the constant part for each pair of actors, counts the rest."""
+    """Writes outgoing headers: caches the constant part for each pair of actors, and adds the sequence."""
 
     __slots__ = ("_cluster_id", "_incarnation", "_node", "_sequences", "_storage_id", "_ways")
 

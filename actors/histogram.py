@@ -6,13 +6,13 @@ from bisect import bisect_left
 
 LEAST_SECONDS = 0.0001
 BUCKETS = 16
-# The most that each bucket takes. One more bucket has what took longer.
+# The upper bound of each bucket. One more bucket counts everything above the last bound.
 BOUNDS_SECONDS = tuple(LEAST_SECONDS * 2**number for number in range(BUCKETS))
 
 
 class Histogram:
-    """Owned by whoever measures. One observation takes about 0.2 µs, so make one for a turn, not for each
-    command in it."""
+    """Owned by the code that measures. One observation takes about 0.2 µs, so make one for a turn, not for
+    each command in it."""
 
     __slots__ = ("counts", "sum_seconds")
 

@@ -85,7 +85,7 @@ def is_own_address(address: str) -> bool:
 def bound_address(host: str) -> str:
     """Returns the address where this machine listens under a name or an address. Blocks; raises OSError.
 
-    While the name server does not answer, that is the address which it gave last.
+    While the name server does not answer, the last address that it gave is returned.
     """
     if ":" in host or _is_numeric(host):
         return host
@@ -101,7 +101,7 @@ def bound_address(host: str) -> str:
 
 
 def bind_on_loopback_only(host: str) -> None:
-    """From now on, `bound_address` raises OSError if this name leads to an address that others can reach."""
+    """From now on, `bound_address` raises OSError if this name leads to an address that is not loopback."""
     _loopback_only.add(host)
 
 
@@ -165,7 +165,7 @@ class NamedEndpoint:
     def heed(self, addresses: Addresses, *, is_connected: bool) -> bool:
         """Takes the answer of a look-up, which has no addresses if it failed.
 
-        True if `numeric` has changed, so that the connection has to move.
+        True if `numeric` has changed, which means that the connection has to move.
         """
         if not addresses or (is_connected and self.is_fresh):
             return False

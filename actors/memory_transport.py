@@ -5,8 +5,8 @@ repeated. Every frame between nodes, and between nodes and clients, passes `Memo
 can replace it, and deliver a frame now, later, twice or never. Mailboxes within a node lose frames only when
 they are full.
 
-A transport with a guard asks it for each frame of a client or subscriber whether its key may still connect,
-because there are no connections that could be cut. A frame waits if the guard does not know its key yet.
+There are no connections that could be cut. So for each frame of a client or subscriber, a transport asks its
+guard, if it has one, whether the key may still connect. A frame waits if the guard does not know its key yet.
 Nodes have no keys here.
 """
 
@@ -73,7 +73,7 @@ class MemoryNetwork:
         return MemoryTransport(self, limits or TransportLimits(), guard)
 
     def connect_client(self, endpoint: str, public_key: bytes = b"") -> MemoryClient:
-        """A connection to a client port, open or not."""
+        """Returns a connection to a client port. The port need not be open."""
         client = MemoryClient(self, f"client-{self._number()}", endpoint)
         self._clients[client.name] = client
         self._keys[client.name] = public_key
@@ -317,7 +317,7 @@ class MemoryTransport:
         return taken
 
     def judge_again(self) -> None:
-        """Clients are judged with each frame, so only topics may be left that somebody may not have."""
+        """Drops subscriptions that are no longer permitted. Clients are judged with each frame anyway."""
         for port in self._ports.values():
             for topic, names in list(port.subscriptions.items()):
                 for name in sorted(names):
@@ -401,7 +401,7 @@ class MemoryTransport:
             self._counters.report("subscription_refused", f"port={port.name}")
 
     def _unsubscribe(self, port: _Port, name: str, topic: bytes) -> None:
-        """The publisher hears only of the last one to leave."""
+        """The publisher is notified only when the last subscriber of a topic leaves."""
         subscribers = port.subscriptions.get(topic, set())
         subscribers.discard(name)
         if not subscribers:

@@ -64,7 +64,7 @@ class PeerLink:
         return self.endpoint.host != "" and not (self.is_connected and self.endpoint.is_fresh)
 
     def leave_to_libzmq(self) -> None:
-        """Have no `reconnect` for a while: the connection was just made, or just broke."""
+        """Hold off `reconnect` for a while: the connection was just made, or just broke."""
         self.reconnect_from = time.monotonic() + SHORT_PAUSES_SECONDS
 
     def rest(self, pause_seconds: float) -> None:
@@ -75,10 +75,10 @@ class PeerLink:
         self.rests_until = time.monotonic() + pause_seconds
 
     def let_go(self) -> None:
-        """Have libzmq end a connection that was replaced.
+        """Make libzmq end a connection that was replaced.
 
-        It waits until the socket is used or asked. Followers hardly ever send ordinary frames to each other.
-        Such a connection would be made again whenever it breaks, with the keys that it had.
+        libzmq does so only when the socket is used or polled. Followers hardly ever send ordinary frames to
+        each other. Such a connection would be made again whenever it breaks, with the keys that it had.
         """
         self.ordinary.socket.get(_EVENTS)
 

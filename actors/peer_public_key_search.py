@@ -32,14 +32,14 @@ _numbers = count(1)
 
 
 class PeerKeys:
-    """The keys of the connections to one peer, which all use the same; owned by them."""
+    """The keys of the connections to one peer, which all use the same keys; owned by the PeerLink."""
 
     __slots__ = ("_connections", "_failures", "_guard", "_key", "_pair", "_reports")
 
     def __init__(
         self, context: zmq.Context[Socket], connections: tuple[Socket, Socket], guard: Guard
     ) -> None:
-        """Must be made before the sockets are connected. The first one tells of failed handshakes."""
+        """Must be made before the sockets are connected. The first socket reports failed handshakes."""
         self._connections = connections
         self._guard = guard
         self._failures = 0  # since the last connection, or the last change of the guard's keys
@@ -48,7 +48,7 @@ class PeerKeys:
         self._reports = context.socket(zmq.PAIR)
         self._reports.set(zmq.LINGER, 0)
         self._reports.connect(endpoint)
-        self._reports.get(_EVENTS)  # its descriptor tells of reports only after this has found none
+        self._reports.get(_EVENTS)  # its descriptor signals only after this call has found no report
         self._use(guard.pair, guard.peer_keys[0])
 
     @property
@@ -57,7 +57,7 @@ class PeerKeys:
         return sockets.descriptor(self._reports)
 
     def follow_guard(self) -> bool:
-        """Use the present keys of the guard. True if that takes new connections."""
+        """Use the present keys of the guard. Returns True if that requires new connections."""
         pair, keys = self._guard.pair, self._guard.peer_keys
         if pair == self._pair and self._key in keys:
             return False
@@ -74,7 +74,7 @@ class PeerKeys:
         return has_failed
 
     def forget_failures(self) -> None:
-        """There is a connection."""
+        """Called when a connection was made."""
         self._failures = 0
 
     def change(self) -> float:

@@ -4,7 +4,7 @@ By default ZeroMQ queues frames silently, waits forever and accepts any size. Th
 from ever waiting for another node. libzmq must be 4.3.3 or newer: a stranger can crash or take over older
 versions.
 
-No socket has heartbeats of ZMTP. libzmq 4.3.5 aborts the process when a heartbeat is due on a connection that
+No socket uses ZMTP heartbeats. libzmq 4.3.5 aborts the process when a heartbeat is due on a connection that
 broke while its receive queue was full. The kernel looks for half-open connections instead.
 """
 
@@ -95,7 +95,7 @@ def peer_listener(context: zmq.Context[Socket], limits: TransportLimits) -> Sock
         largest_bytes=limits.peer_frame_bytes,
         handshake_seconds=limits.peer_handshake_seconds,
     )
-    # This finds nodes that vanished. Whether a node's loop still runs, the heartbeats of the actors find out.
+    # This finds nodes that vanished. The actors' heartbeats show whether a node's loop still runs.
     _set_keepalive(socket, limits.peer_heartbeat_seconds)
     return socket
 
@@ -258,7 +258,7 @@ def listen(family: int, address: str | tuple[str, int]) -> posix.socket:
             listener.setsockopt(posix.IPPROTO_IPV6, posix.IPV6_V6ONLY, 0)  # [::] means all addresses
         listener.setblocking(False)  # a new connection wakes all processes that share it, and one gets it
         listener.bind(address)
-        # At once: others replace a socket file at which nobody listens.
+        # Listen at once, because other processes replace a socket file at which nobody listens.
         listener.listen(WAITING_CONNECTIONS)
     except OSError:
         listener.close()
@@ -267,7 +267,7 @@ def listen(family: int, address: str | tuple[str, int]) -> posix.socket:
 
 
 def connect(socket: Socket, endpoint: str) -> None:
-    """Connect a socket to an endpoint without a name. Raises EndpointUnusable."""
+    """Connect a socket to an endpoint without a host name. Raises EndpointUnusable."""
     try:
         socket.set(zmq.IPV6, has_ipv6_address(endpoint))
         socket.connect(endpoint)
@@ -337,7 +337,7 @@ def _set_common(
 
 
 def _set_keepalive(socket: Socket, interval_seconds: float) -> None:
-    """Have the kernel break a connection whose other end has acknowledged nothing for three intervals.
+    """Make the kernel break a connection whose other end has acknowledged nothing for three intervals.
 
     The kernel probes an idle connection at each interval, which is at least a second. ipc:// needs no probes:
     the kernel reports at once when a process ends.

@@ -38,7 +38,7 @@ STALL_SECONDS = 0.1
 # without what those frames say. A flood of frames must not silence them for more turns than this.
 MOST_TURNS_HELD = 4
 # Messages to a peer are joined into frames up to this size. A heartbeat that is sent a moment later waits for
-# the rest of one frame at most, and the receiver hears from this node as often.
+# the rest of one frame at most, and the receiver hears from this node after each frame.
 JOINED_FRAME_BYTES = 1 << 20
 # The longest wait of a turn while an actor delays the stop of the system.
 STOPPING_TURN_SECONDS = 0.005
@@ -103,7 +103,7 @@ class System:
         # Transports that were written for version 0.1 have no such method.
         self._reconnect: Callable[[str], None] = getattr(transport, "reconnect", lambda node: None)
         self.counters = Counters(clock)
-        self.turn_seconds = Histogram()  # of the work, without the wait for it
+        self.turn_seconds = Histogram()  # the work of each turn, without the wait before it
         # Frames to and from each present peer, without their headers.
         self.sent_bytes: dict[str, int] = {}
         self.received_bytes: dict[str, int] = {}
@@ -387,7 +387,7 @@ class System:
     def _wait(self, timeout_seconds: float | None) -> float:
         """Wait, and return the time by which deadlines are judged.
 
-        So everything that had arrived before a deadline is received before it is called.
+        Everything that arrived before a deadline is thus received before `on_deadline` is called.
         """
         began_at = self.now()
         due_at: float = min(map(_deadline_of, self._cells), default=NEVER)
@@ -471,7 +471,7 @@ class System:
             self.flush(cell.actor)
 
     def _holds_deadlines(self) -> bool:
-        """Decides in a turn that leaves peers' frames unread: see MOST_TURNS_HELD."""
+        """Tells whether a turn that leaves peers' frames unread holds deadlines back: see MOST_TURNS_HELD."""
         self._turns_held = (self._turns_held + 1) % (MOST_TURNS_HELD + 1)
         return self._turns_held > 0
 

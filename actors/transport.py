@@ -24,7 +24,7 @@ class TransportLimits:
     # Taken from one socket in one turn, so that no sender can starve the others.
     drain_frames: int = 1024
     drain_bytes: int = 4 << 20
-    # A frame larger than its receiver takes would cost the connection: the sender checks first.
+    # A frame above the receiver's limit would break the connection, so the sender checks first.
     peer_frame_bytes: int = 8 << 20
     client_frame_bytes: int = 2 << 20
     # Frames that wait between two sockets. The queue to a peer is short, because old messages are of no use.
@@ -39,19 +39,19 @@ class TransportLimits:
     topic_bytes: int = 4096
     # For each client port and each publisher. All clients that write need a place at the leader.
     client_connections: int = 16_384
-    # The kernel asks idle connections for a sign of life this often, in whole seconds. It breaks those that
+    # The kernel probes idle connections this often, in whole seconds. It breaks those that
     # acknowledge nothing for three times as long.
     peer_heartbeat_seconds: float = 0.5
     client_heartbeat_seconds: float = 5.0
     # Connections that have not finished their handshake after this time are cut. When thousands come at once,
-    # each waits for those before it. To cut them sooner would have them all come again.
+    # each waits for those before it. Cutting them sooner would make them all reconnect.
     peer_handshake_seconds: float = 5.0
     client_handshake_seconds: float = 5.0
     # A subscriber over tcp:// that takes nothing for this time is cut off, and its queue is freed.
     publisher_stall_seconds: float = 10.0
-    # Frames of one connection that wait to be read: more than a client or a peer sends while the loop stands
-    # still for seconds. Clients and nodes of version 0.1 send heartbeats of ZMTP. libzmq 4.3.5 aborts the
-    # process when it finds one after a full queue whose connection broke.
+    # Frames of one connection that wait to be read: more than a client or a peer sends while the loop stalls
+    # for seconds. Clients and nodes of version 0.1 send ZMTP heartbeats. libzmq 4.3.5 aborts the process
+    # when it finds one after a full queue whose connection broke.
     unread_frames: int = 1 << 15
     # Refused connections stay until the time for their handshake is over. More than these are cut at once.
     refused_connections: int = 1 << 20
@@ -74,7 +74,7 @@ class Transport(Protocol):
 
     @property
     def peer_changes(self) -> dict[str, bool]:
-        """Peers whose connection broke or was made since the System last cleared this: is there one now?"""
+        """Peers whose connection broke or was made since the System last cleared this; True: connected."""
         ...
 
     def attach(self, node: str, counters: Counters) -> None:
@@ -100,7 +100,7 @@ class Transport(Protocol):
         ...
 
     def reconnect(self, node: str) -> None:
-        """Try now to connect to a peer that was just heard, though there is no connection to it."""
+        """Try now to connect to a peer that has just sent a frame, though there is no connection to it."""
         ...
 
     def endpoint(self, port: str) -> str:
@@ -116,7 +116,10 @@ class Transport(Protocol):
         ...
 
     def settle(self) -> None:
-        """After the process stood still: wait until frames that had reached the machine can be received."""
+        """After the process stalled: wait until frames that had reached the machine can be received.
+
+        The method keeps its name for transports that were written for version 0.1.0.
+        """
         ...
 
     def wake(self) -> None:
@@ -132,7 +135,7 @@ class Transport(Protocol):
         ...
 
     def stay_awake(self) -> None:
-        """Begin the next `wait` without sleep for a moment: a frame is expected, and waking up takes long."""
+        """Poll briefly before the next `wait` sleeps: a frame is expected, and waking up is slow."""
         ...
 
     def give_way(self) -> None:
@@ -159,14 +162,14 @@ class Transport(Protocol):
         ...
 
     def judge_again(self) -> None:
-        """Ask the guard anew for all connections, and cut those that may not stay.
+        """Ask the guard again about all connections, and cut those that may not stay.
 
         Also take the keys that the guard has now. Does nothing without a guard.
         """
         ...
 
     def judge_waiting(self) -> None:
-        """Ask the guard anew for the connections that wait, because it did not know their keys.
+        """Ask the guard again about the connections that are waiting because it did not know their keys.
 
         Does nothing without a guard.
         """

@@ -153,7 +153,7 @@ class WorkerTransport(_LinkedTransport):
         elsewhere: Mapping[str, str],
         guard: Guard | None = None,
     ) -> None:
-        """`elsewhere` has the actors in other processes by their names here, with their names at home."""
+        """`elsewhere` maps the local name of each actor in another process to its name at home."""
         super().__init__(limits, link, elsewhere, zmq.DEALER, guard)
         self._heads = {here: f"{there}{_BETWEEN}{name}".encode() for here, there in elsewhere.items()}
         self._listener = listener

@@ -4,8 +4,8 @@ Within a node, every actor has a ROUTER bound to inproc://, and every sender a D
 each node has one ROUTER, and two DEALERs for each peer, one of them for express frames. All sockets belong to
 the thread of the loop.
 
-The loop waits with one poll() of the *descriptors* of the sockets that face outward. To ask each socket would
-cost two system calls a socket, up to half of all in a wait. A descriptor signals once when something new
+The loop waits with one poll() of the *descriptors* of the sockets that face outward. Asking each socket would
+cost two system calls per socket, up to half of all in a wait. A descriptor signals once when something new
 arrives for its socket. So a socket that signalled is read until it is empty. A socket that was sent to is
 asked, because sending may use up the signal. Mailboxes need no polling: the loop knows what it has sent.
 """
@@ -133,7 +133,7 @@ class ZeroMqTransport:
         self._open(port, sockets.publisher_listener(self._context, self.limits), endpoint)
 
     def _open(self, name: str, socket: Socket, endpoint: str, listener: posix.socket | None = None) -> None:
-        """Bind a port, or have it accept connections from a listener, which then belongs to it."""
+        """Bind a port, or make it accept connections from a listener, which the port then owns."""
         assert name not in self._ports, f"port {name} is open already"
         is_peers, drain = name == PEER_PORT, None
         try:
@@ -158,9 +158,9 @@ class ZeroMqTransport:
         self._watch(Port(name, socket, real_endpoint, wrong_parts, has_head=is_peers, drain=drain))
 
     def _watch(self, port: Port) -> None:
-        """Have `wait` wait for this port, too."""
+        """Add this port to those that `wait` waits for."""
         self._ports[port.name] = port
-        # Its signal mostly means a frame. To look in vain now and then costs less than to ask first.
+        # Its signal mostly means a frame. An occasional empty read costs less than asking first.
         self._listen_to(sockets.descriptor(port.socket), partial(self.ready_ports.add, port.name))
 
     def _listen_to(self, descriptor: int, callback: Callable[[], object]) -> None:
@@ -218,7 +218,7 @@ class ZeroMqTransport:
             self._counters.report("peer_handshake_failed", detail)
 
     def _end_rests(self, timeout_seconds: float | None) -> float | None:
-        """Reconnects to the peers whose rest is over. Returns the timeout, which ends with the next rest."""
+        """Reconnects to the peers whose rest is over. Returns the timeout, cut to the next rest's end."""
         now = time.monotonic()
         for node in list(self._resting):
             peer = self._peers.get(node)
@@ -324,7 +324,7 @@ class ZeroMqTransport:
         self.wait(0.0)
 
     def wake(self) -> None:
-        with suppress(BlockingIOError, OSError):  # full: it wakes already; closed: it has ended
+        with suppress(BlockingIOError, OSError):  # full: a wake-up is pending; closed: the loop has ended
             self._wake_sender.send(b"\0")
 
     def _take_wake_bytes(self) -> None:

@@ -1,6 +1,6 @@
-"""Keeps a node's list of alarms: what is wrong, lasts, and needs a person.
+"""Keeps a node's list of alarms: problems that last and need an operator.
 
-Pure: the time comes in as an argument. Most of what goes wrong mends itself within seconds: another leader is
+Pure: the time comes in as an argument. Most of what goes wrong fixes itself within seconds: another leader is
 elected, or a process is started again. So a *cause* is an alarm only after it has lasted for the time in
 `ALARMS`. The alarm ends by itself soon after its cause. Nobody can disarm it.
 
@@ -22,7 +22,7 @@ log = logging.getLogger("assent.alarms")
 # For each alarm, the seconds that its cause has to last. docs/operations.md has a section about each.
 ALARMS: Final = {
     "no_leader": 10.0,  # the longest election timeout is 1.3 s, and few elections take three of them
-    "member_silent": 60.0,  # a process is started again, or a machine, in less
+    "member_silent": 60.0,  # a process or a machine restarts in less time
     "quorum_at_risk": 60.0,
     "space_low": 10.0,  # a snapshot that frees space may take less
     "quota_exceeded": 10.0,
@@ -32,8 +32,8 @@ ALARMS: Final = {
     "insecure": 0.0,
 }
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
-# The gateway looks each second. If a look comes later, the process did not run, and knows nothing of the time
-# between.
+# The gateway checks every second. After a longer gap than this, the process was not running, and knows
+# nothing of the time in between.
 MOST_BETWEEN_SECONDS: Final = 2.0
 
 Key: TypeAlias = tuple[str, str]
@@ -47,7 +47,7 @@ class View(NamedTuple):
     role: str  # in the membership, as MembershipRequests.role_of() says
     configuration: Configuration
     leader_id: str | None
-    silent: Mapping[str, float] = {}  # members that were not heard lately, and for how many seconds
+    silent: Mapping[str, float] = {}  # members that are silent, and for how many seconds
     spares: Collection[str] = ()
     spare_after_seconds: float = 0.0  # of silence; then a spare takes the place of a voter
     differing: Collection[str] = ()  # members whose state differs from this node's
@@ -85,7 +85,7 @@ def causes(view: View) -> dict[Key, str]:
 
 
 def _left_to_spares(view: View) -> set[str]:
-    """Returns the silent voters whose place a spare is about to take, so that they need no person."""
+    """Returns the silent voters whose place a spare is about to take, so that no operator is needed."""
     if view.leader_id is None:
         return set()
     voters = sorted(view.configuration.voters & view.silent.keys(), key=lambda voter: -view.silent[voter])
@@ -118,7 +118,7 @@ class Alarms:
 
     def __init__(self, unix_time: Callable[[], float]) -> None:
         self._unix_time = unix_time
-        self._judged_at = float("inf")  # no time has passed before the first look
+        self._judged_at = float("inf")  # no time has passed before the first check
         self._causes: dict[Key, _Cause] = {}
 
     def judge(self, found: Mapping[Key, str], now: float) -> None:

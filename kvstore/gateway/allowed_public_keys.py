@@ -1,7 +1,7 @@
 """The public keys that may connect. The applier tells the gateways of a node, and they tell its guard.
 
-Knows no sockets and no rights. The applier sends it before the results of the same turn. So when a caller
-hears that a key was added or removed, the node that told it knows, too.
+Knows no sockets and no rights. The applier sends the keys before the results of the same turn. So when a
+caller learns that a key was added or removed, the node that answered already knows it.
 
 A node that follows others, or has just started, may not have heard of a key yet. So before its guard refuses
 an unknown one, the gateway makes a linearizable read. Once that is answered, this node has applied all that
@@ -20,7 +20,7 @@ from kvstore.protocol.users import User, users_body
 from kvstore.protocol_codes import OK
 from raft.actor_messages import Applied, Read
 
-# Between two reads of a gateway: strangers may come in crowds.
+# The pause between two reads of a gateway: many unknown keys may arrive at once.
 PAUSE_SECONDS: Final = 0.05
 # After this time, the gateway reads again: there may have been no leader.
 ANSWER_SECONDS: Final = 0.25
@@ -29,7 +29,7 @@ _ANYBODY: Final = "root"  # whether there is a user with this name does not matt
 
 @dataclass(slots=True)
 class KnownKeys:
-    """applier to gateway, at the start and whenever something about users changes, also a right."""
+    """applier to gateway, at the start and whenever users or their rights change."""
 
     users_revision: int  # position in the log of the last change; 0: there never was a user
     keys: list[tuple[int, str, bytes]]  # number, name such as "web/host-a", and public key
@@ -42,7 +42,7 @@ class KnownKeys:
 
 @dataclass(slots=True)
 class KeyInDoubt:
-    """guard to gateway: somebody waits whose key is not known here."""
+    """guard to gateway: a client is waiting whose key is not known here."""
 
 
 class UserGuard(Protocol):
@@ -51,7 +51,7 @@ class UserGuard(Protocol):
     def follow_users(self, known: KnownKeys) -> None: ...
 
     def note_current(self) -> None:
-        """All keys were passed on that had been added before the guard sent KeyInDoubt."""
+        """Called once the guard has all keys that were added before it sent KeyInDoubt."""
         ...
 
 
@@ -73,7 +73,7 @@ class KeyCheck:
         self._read_at = float("-inf")
 
     def begin(self, now: float) -> None:
-        """The guard asks."""
+        """Schedules a read, because the guard has met an unknown key."""
         self.due_at = max(now, self._read_at + PAUSE_SECONDS)
 
     def is_due(self, now: float) -> bool:

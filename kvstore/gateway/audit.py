@@ -1,7 +1,7 @@
 """The audit log: who was refused, and what was done with the rights to operate and to administer.
 
 Writes to the logger `assent.audit`. Knows names of keys, commands and encoded results; the time is passed in.
-Refusals cost whoever causes them nothing, so only some of them are written, and the others are counted.
+A client can cause refusals at no cost, so only some of them are written, and the others are counted.
 """
 
 from __future__ import annotations
@@ -65,20 +65,20 @@ class Audit:
         return self._names.get(number, f"number {number}") if number else ROOT
 
     def begin(self, ticket: int, number: int, request: object) -> None:
-        """An operator's request begins. It is written together with its outcome."""
+        """Notes that an operator's request begins. It is logged later, together with its outcome."""
         self._begun[ticket] = self.name_of(number), request
 
     def end(self, ticket: int, result: bytes | None) -> None:
-        """The request has this result, or None if its outcome is unknown."""
+        """Logs the request with its outcome. `result` is None if the outcome is unknown."""
         begun = self._begun.pop(ticket, None)
         if begun is not None:
             outcome = "unknown" if result is None else CODE_NAMES[split_results(result, 1)[0][0]]
             log.info("event=operated who=%r request=%r outcome=%s", *begun, outcome)
 
     def note(self, index: int, number: int, command: list[Any], result: bytes) -> None:
-        """The log entry at `index` had this command of an operator or administrator: [op, argument, …].
+        """Logs the command of an operator or administrator in the entry at `index`: [op, argument, …].
 
-        Writes only what has changed something.
+        A command that changed nothing is not logged.
         """
         code, *about = split_results(result, 1)[0]
         operation, *arguments = command

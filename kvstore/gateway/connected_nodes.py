@@ -25,8 +25,8 @@ from raft.core.messages import Removed
 log = logging.getLogger("assent.peers")
 
 ANNOUNCE_SECONDS: Final = 1.0
-# After a change of the members, announcements are sent more often, until all members were heard or this time
-# is over: a node that waits to be added does nothing before it gets one.
+# After a change of the members, announcements are sent more often, until all members have announced
+# themselves or this time is over: a node that waits to be added does nothing before it gets one.
 FREQUENT_ANNOUNCE_SECONDS: Final = 0.1
 FREQUENT_FOR_SECONDS: Final = 5.0
 MAX_GUESTS: Final = 16
@@ -54,12 +54,12 @@ class StorageRefused:
 
 @dataclass(slots=True)
 class MemberNews:
-    """gateway to that of another member, when they connect and after a change: a committed configuration.
+    """gateway to another member's gateway, when they connect and after a change: a committed configuration.
 
-    It is answered if the receiver has a newer one. So index 0 asks for that.
+    A receiver that has a newer configuration answers with it. So index 0 asks for the receiver's.
 
-    A node that was away has an old one. There the present leader may have another address or data directory,
-    and the node would never hear it, or never be heard.
+    A node that was away has an old configuration, which may give the present leader another address or data
+    directory. The node would then ignore the leader, or never reach it.
     """
 
     index: int
@@ -79,7 +79,7 @@ class Peers:
         self._members: frozenset[str] = frozenset()  # without this node
         self._heard_at: dict[str, float] = {}  # when each member was heard last, or became a member
         self._index = 0  # of the configuration in force
-        # The newest configuration that another member has told, and its index. Only its addresses count.
+        # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
         self._frequent_until = 0.0
         self._guests: dict[str, float] = {}  # connected nodes that are no members; when each was heard last
@@ -100,9 +100,9 @@ class Peers:
         self._forget(self.announced.keys() - members - self._guests.keys())
 
     def visit(self, members: Mapping[str, str], now: float) -> None:
-        """Has this node announce itself to members of the cluster that it waits to be added to.
+        """Connects to members of the cluster that this node waits to be added to, to announce itself.
 
-        So they can say who waits, and where. They are guests here, for as long as they answer.
+        They can then report which node waits, and where. They are guests here, for as long as they answer.
         """
         for node, endpoint in members.items():
             if node not in self._members and self._connect(node, endpoint):
@@ -111,7 +111,7 @@ class Peers:
     def hear_news(self, node: str, news: MemberNews) -> None:
         """Connects to the present addresses of members, if another member knows them better.
 
-        A node that waits to be added knows no members. It has no data that wrong ones could spoil.
+        A node that waits to be added knows no members. It has no data that wrong addresses could harm.
         """
         if (not self._members or node in self._members) and news.index > max(self._index, self._news[0]):
             with suppress(CorruptConfiguration):
@@ -134,7 +134,7 @@ class Peers:
         return True
 
     def hear(self, node: str, announce: Announce, now: float) -> bool:
-        """Notes an announcement. Returns False if an endpoint in it is malformed: clients are sent there."""
+        """Notes an announcement. Returns False if an endpoint is malformed: clients would be sent there."""
         try:
             for endpoint in (announce.client_endpoint, announce.watch_endpoint, announce.peer_endpoint):
                 parse_endpoint(endpoint)
@@ -228,7 +228,7 @@ class Peers:
         reason = f"it knows {name} with another data directory, {known_storage_id[:16]}"
         self.refused_by[node] = reason
         if not self._members:
-            return  # it waits to be added, and its replication has said what to do
+            return  # it waits to be added, and its replication has logged what to do
         log.error(
             "event=refused_by node=%s reason=%r remedy=%r",
             node,

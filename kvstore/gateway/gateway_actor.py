@@ -117,8 +117,8 @@ class GatewayActor(Actor):
         """`about` and `vitals()` are fields for the status: constants, and figures of the processes.
         `measure_loop()` returns series for METRICS.
 
-        With `is_open`, other machines reach the node without a key. `unix_time` is for people alone.
-        `guard` is that of a transport whose clients have keys. It is told which ones are known. A node that
+        With `is_open`, other machines reach the node without a key. `unix_time` is only for display.
+        `guard` belongs to a transport whose clients have keys, and is told which keys are known. A node that
         waits to be added announces itself to the `hosts`: members with their peer endpoints.
         """
         super().__init__()
@@ -141,7 +141,7 @@ class GatewayActor(Actor):
         self._guard = guard
         self._key_check = KeyCheck()
         self._audit = Audit() if guard is not None else None
-        self._users_revision = 0  # 0: this node knows of no user, and of none that there was
+        self._users_revision = 0  # 0: as far as this node knows, there never was a user
         self._is_leader = False
         self._leader_id: str | None = None
         self._announce_at = 0.0
@@ -399,7 +399,7 @@ class GatewayActor(Actor):
             ticket = self._pending.add(frame)
 
             def begin() -> None:
-                if mark and not self._is_leader:  # any more
+                if mark and not self._is_leader:  # it has stepped down meanwhile
                     self._refuse_ticket(ticket, Reason.NOT_LEADER)
                     return
                 frame.is_write = True
@@ -431,7 +431,7 @@ class GatewayActor(Actor):
         self._reply(frame.connection, reply)
 
     def _take_status_requests(self, frames: list[PendingFrame]) -> None:
-        """Asks the other actors of this node for the status, and for METRICS what they have measured, too.
+        """Asks the other actors of this node for the status, and for METRICS also for their measurements.
 
         Frames of one kind that arrived together get the same answer. Each new client asks for the status, and
         thousands may come at once.
@@ -468,11 +468,11 @@ class GatewayActor(Actor):
         return {**self._vitals(), "alarms": self._alarms.listed()}
 
     def _measured(self) -> dict[str, Any]:
-        """What the gateways and loops of this node have measured."""
+        """Returns the measurements of this node's gateways and loops."""
         return {**self._measured_here(), "peer_reachable": self._peers.reachable(self.now())}
 
     def _measured_here(self) -> dict[str, Any]:
-        """What the gateway and the loop of this process have measured."""
+        """Returns the measurements of the gateway and the loop of this process."""
         pending = {"raft_proposals_pending": self._pending.request_count}
         denied = {"permission_denied": 0 if self._audit is None else self._audit.denied_count}
         return total((self._measure_loop(), self._meter.series(), pending, {"auth_refused_total": denied}))
@@ -659,7 +659,7 @@ class GatewayActor(Actor):
             self._remove(ticket)
 
     def _remove(self, ticket: int) -> PendingFrame | None:
-        """The frame is answered, or about to be refused. None if it was removed before."""
+        """Removes and returns a frame that is answered or about to be refused; None if it is gone."""
         frame = self._pending.remove(ticket)
         if frame is not None:
             self._meter.seconds[frame.kind].observe(self.now() - frame.arrived_at)
@@ -704,8 +704,8 @@ class GatewayActor(Actor):
 
 
 def marked_by_key(bodies: list[bytes], connection: bytes) -> list[bytes]:
-    """Marks the bodies of a client whose key is not root's. Its own marks would be forged, so such a body is
-    answered as malformed."""
+    """Marks the bodies of a client whose key is not root's. A mark that the client wrote itself is forged, so
+    such a body is answered as malformed."""
     number = connection[:KEY_NUMBER_BYTES]
     if number == _ROOT:
         return bodies

@@ -68,7 +68,7 @@ class AskNews:
 
 @dataclass(slots=True)
 class Measured:
-    """worker to home, each second: what it has measured since its start, by the names of the series."""
+    """worker to home, each second: its measurements since its start, by series name."""
 
     series: dict[str, Any]
 
@@ -91,7 +91,7 @@ class ProcessEnded:
 
 
 class GatewayLost(AssentError):
-    """A worker has failed, and its clients with it. The node ends, so that it is started again whole."""
+    """A worker has failed, and its clients with it. The node ends, so that it is restarted as a whole."""
 
     __slots__ = ()
 
@@ -115,7 +115,7 @@ def _overheard_of_fields(node: str, kind: int, *fields: Any) -> Overheard:
 
 
 def worker_name(number: int) -> str:
-    """The actor's name of the worker with this number, from 1 on."""
+    """Returns the actor name of the worker with this number. Numbers begin at 1."""
     return f"gateway-{number}"
 
 
@@ -192,7 +192,7 @@ class HomeGateway(GatewayActor):
 
     def _forward_answer(self, message: Any) -> None:
         if type(message) is StatusReport:
-            message.fields.update(self._own_figures())  # only this process knows those of all
+            message.fields.update(self._own_figures())  # only this process knows the figures of all
             if message.metrics is not None:
                 message.metrics = total((message.metrics, self._measured()))
         self.send_local(worker_name(message.ticket >> TICKET_BITS), message)
@@ -237,11 +237,11 @@ class WorkerGateway(GatewayActor):
             self.send_local(HOME, Measured(self._measured_here()))
 
     def _measured(self) -> dict[str, Any]:
-        """The home gateway adds what all have measured."""
+        """Returns nothing: the home gateway adds the measurements of all processes."""
         return {}
 
     def _look_for_alarms(self, now: float) -> None:
-        """The home gateway does that: a worker is not told when another node falls silent."""
+        """Left to the home gateway: a worker is not told when another node falls silent."""
 
     def may_stop(self) -> bool:
         """False while an answer may still be on its way here from the node's own process."""

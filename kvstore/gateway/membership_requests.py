@@ -70,7 +70,7 @@ _TEMPORARY: Final = frozenset(
         TransferReason.STILL_APPLYING,
     }
 )
-# What the operator of a node can do whose role is one of these.
+# The remedy that the operator is given for a node with one of these roles.
 _WITHOUT_CLUSTER: Final = {
     "waiting": "run `assent member add {node} ENDPOINT` at the cluster, with the peer endpoint of this node",
     "removed": "stop {node}. Its name cannot be used again; a node with a new name and directory can join",
@@ -120,10 +120,10 @@ class MembershipRequests:
         self._client_endpoint = client_endpoint
         self._open_requests: dict[int, _OpenRequest] = {}  # by ticket
         self.configuration = Configuration()  # in force
-        self._is_known = False  # until replication has told it once
+        self._is_known = False  # until replication has reported the configuration once
         self.is_committed = False
         self.is_removed = False
-        self._told_role = ""  # of this node, when the log was last told
+        self._told_role = ""  # this node's role at the last check; a change may be logged
 
     # -- the membership ------------------------------------------------------------------------------------
 
@@ -228,7 +228,7 @@ class MembershipRequests:
         """Returns what is wrong with the members' addresses in a request; empty if they are right.
 
         Only UpdateMember gives a member another address: the leader then checks what a mistyped one would do.
-        But a repeated request may correct the first one, while the new member was never heard.
+        But a repeated request may correct the first one, as long as the new member has never been heard from.
         """
         now = self.configuration
         match request:
@@ -265,7 +265,7 @@ class MembershipRequests:
 
     def _new_addresses(self, places: Iterable[tuple[str, str]]) -> dict[str, str]:
         """The addresses that the configuration does not have: of new members, of members that move, and of
-        learners that become spares or are none any more."""
+        learners that become spares or stop being spares."""
         known = self.configuration.addresses
         return {
             name: address
@@ -274,7 +274,7 @@ class MembershipRequests:
         }
 
     def _moved(self, name: str, endpoint: str) -> tuple[str, str]:
-        """A spare stays one when it moves."""
+        """Returns the name and the new address of a member. A spare remains a spare when it moves."""
         return name, mark_spare(endpoint) if self.role_of(name) == "spare" else endpoint
 
     def _is_fulfilled(self, open_request: _OpenRequest) -> bool:

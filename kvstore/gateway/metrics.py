@@ -40,7 +40,7 @@ _FIELDS: Final = {
     "process_start_time_seconds": "started_at",
 }
 
-# What a loop counts beside losses: what keys and rights refused, and how long turns took.
+# A loop's counters that are not losses: refused keys and subscriptions, and the duration of turns.
 _DENIED: Final = ("key_refused", "subscription_refused")
 _NO_LOSSES: Final = frozenset({*_DENIED, "slow_turn", "turn_max_microseconds"})
 
@@ -71,7 +71,7 @@ class RequestMeter:
 
 
 def series_of_loop(system: System) -> dict[str, Any]:
-    """Returns what one process of the node has counted beside its requests."""
+    """Returns the series of one process of the node, other than those of its requests."""
     counters = system.counters
     return {
         "loop_turn_seconds": system.turn_seconds.numbers(),
@@ -119,7 +119,7 @@ def series_of_status(fields: Mapping[str, Any]) -> dict[str, object]:
 
 
 def _labelled(value: object, *labels: str) -> object:
-    """Returns the value of a series with labels: a map by the first one, and so on."""
+    """Returns the value of a series with labels: nested maps, one level for each label."""
     for label in reversed(labels):
         value = {label: value}
     return value

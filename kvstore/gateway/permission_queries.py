@@ -1,4 +1,4 @@
-"""Asks the state machine whether a user may make a request that it never sees itself.
+"""Asks the state machine whether a user may make a request that the state machine itself never sees.
 
 Knows marks, rights and the messages for reads; keeps only what waits for an answer. A request without a mark
 is root's, and begins at once.
@@ -36,8 +36,8 @@ class Permissions:
     ) -> None:
         """Calls `begin` once it is known that the user has this right.
 
-        The answer has all that was acknowledged before now. With `is_local`, it is what this node knows, and
-        needs no leader.
+        The answer reflects every change acknowledged so far. With `is_local`, it reflects only what this node
+        knows, and needs no leader.
         """
         if not mark:
             begin()
@@ -50,7 +50,7 @@ class Permissions:
             self._send("replication", Read(*reads))
 
     def take_answer(self, ticket: int, result: bytes) -> bool:
-        """Begins the request if this is the answer that it waits for. A refusal is for the client."""
+        """Begins the request if this is the answer that it waits for. A refusal goes to the client."""
         begin = self.waiting.pop(ticket, None)
         if begin is None or msgpack.unpackb(result)[0] != OK:
             return False

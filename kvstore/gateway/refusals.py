@@ -62,7 +62,7 @@ def out_of_service(node: str, role: str, fence: NodeFenced | None) -> Cause | No
 
 
 def remedy_for(node: str) -> str:
-    """What an operator does about a fenced node."""
+    """Returns the operator's remedy for a fenced node."""
     return (
         f"stop {node}, move its data directory away, start it again, and run `assent member replace {node}`; "
         f"or have a new node take its place: `assent member replace {node} NEW ENDPOINT`"

@@ -47,7 +47,7 @@ ALLOWED_OPERATIONS: Final = frozenset(
 class SpaceNotice:
     """gateway to the other nodes' gateways: each second while space is low, and once when it no longer is.
 
-    It is no part of Announce, because a node of another version could then read neither.
+    It is not part of Announce, because a node of another version could then read neither.
     """
 
     is_low: bool

@@ -34,7 +34,7 @@ from kvstore.gateway.home_and_worker_gateways import HomeGateway, ProcessEnded, 
 
 log = logging.getLogger("assent.processes")
 
-# What the node sends to a worker, the first one with the listening socket. If the connection closes, the node
+# The node's messages to a worker; _BEGIN comes with the listening socket. If the connection closes, the node
 # has ended.
 _BEGIN, _END = b"b", b"e"
 _ANSWER_SECONDS = 0.1  # to deliver the last answers to clients
@@ -82,7 +82,7 @@ class _Worker:
 
 
 class WorkerProcesses:
-    """Owned by the node's own process, and used in a `with` statement. No worker is left at its end."""
+    """Owned by the node's own process, and used in a `with` statement. No worker outlives the block."""
 
     def __init__(self, count: int, build: Build) -> None:
         """Must be made before this process has a second thread."""

@@ -1,6 +1,6 @@
-"""What a leader looks at before a member gets another address, or another data directory.
+"""The checks that a leader makes before a member gets another address, or another data directory.
 
-Knows the core, and addresses with their storage ids. No actor and no socket: which node was refused is told.
+Knows the core, and addresses with their storage ids. No actors or sockets: the refused node is passed in.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ def complete(core: Core, message: ChangeConfiguration, newcomer: int, *, is_conn
     """Checks a change, and adds to its addresses what only the leader knows. Raises ConfigurationRefused.
 
     For a member that lost its disk, `newcomer` is the storage id of a node that has the member's name and
-    another data directory; 0 if none has called lately. `is_connected` tells whether the member is.
+    another data directory; 0 if none has connected recently. `is_connected` tells whether there is a
+    connection to the member.
     """
     if core.role is not Role.LEADER:
         return  # it will be refused
@@ -45,7 +46,7 @@ def complete(core: Core, message: ChangeConfiguration, newcomer: int, *, is_conn
 
 
 def _move(core: Core, message: ChangeConfiguration) -> None:
-    """The members keep their storage ids.
+    """Checks a move of members to other endpoints. The members keep their storage ids.
 
     The others lose their connection to a member until it answers at the new endpoint. If that was mistyped,
     only a majority without this member can correct it.

@@ -2,7 +2,7 @@
 
 A container often starts a moment before the name service knows its name, or its new address. Without an
 address of this machine, the program could not open its ports. Nor could it tell whether other machines reach
-it, so that a node needs keys.
+it, in which case a node needs keys.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ def await_own_names(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> bool:
-    """Returns True once all names lead here, and False if the node is told to stop before.
+    """Returns True once all names lead here, and False if the node is told to stop first.
 
     Raises OwnNameUnknown if this takes too long. Raises SettingsError if a name leads to an address where the
     node would need keys.
     """
-    from kvstore.node.settings import refuse_open_names  # which takes 2 MB that the other programs save
+    from kvstore.node.settings import refuse_open_names  # imported late: saves the other programs 2 MB
 
     endpoints = settings.peer, settings.client, settings.watch
     only_loopback = settings.keys is None and not settings.insecure
@@ -72,7 +72,7 @@ def await_hosts(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> bool:
-    """Returns True once the hosts of all endpoints lead here, and False if the program has to stop before.
+    """Returns True once the hosts of all endpoints lead here, and False if the program has to stop first.
 
     With `only_loopback`, no port will be opened where other machines reach it, should a name lead elsewhere
     later. The caller has to check where the names lead now. Raises OwnNameUnknown if this takes too long.

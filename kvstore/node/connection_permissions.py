@@ -4,7 +4,8 @@ Knows the keys of the cluster and of its users, and asks the users' table about 
 sockets.
 
 A key that this process does not know may have been added a moment ago: the node follows others, or has just
-started. So its owner waits until the gateway has learned of all that was there before the question.
+started. So its owner waits until the gateway has learned of all keys that were added before the attempt to
+connect.
 """
 
 from __future__ import annotations
@@ -39,14 +40,14 @@ class NodeGuard:
         # This process has heard of every key that was added before this time.
         self._current_at = -math.inf
         self._asked_at: float | None = None  # when the gateway was asked; None: no answer is due
-        self.ask_gateway: Callable[[], None] = lambda: None  # has note_current() called
-        self.judge_again: Callable[[], None] = lambda: None  # that of the transport
-        self.judge_waiting: Callable[[], None] = lambda: None  # and this one, too
-        # Get the keys of a changed key file before the node uses them, in the thread that reads the file.
+        self.ask_gateway: Callable[[], None] = lambda: None  # leads to a call of note_current()
+        self.judge_again: Callable[[], None] = lambda: None  # the transport's method
+        self.judge_waiting: Callable[[], None] = lambda: None  # the transport's method
+        # Called with the keys of a changed key file before the node uses them, in the thread that reads it.
         self.followers: list[Callable[[ClusterKeys], None]] = []
         # Tells whether the user with this number has a right. Set where the publisher is.
         self.may: Callable[[int, Right], bool] = lambda number, right: False
-        # Returns what `may` goes by for topics. Set there, too.
+        # Returns the rights by which `may` judges topics. Also set where the publisher is.
         self.extent_of: Callable[[int], Extent] = lambda number: frozenset()
 
     def follow_users(self, known: KnownKeys) -> None:
@@ -78,7 +79,7 @@ class NodeGuard:
 
     def admit(self, port: str, public_key: bytes, asked_at: float) -> int | None:
         number = self._number_of(port, public_key, asked_at)
-        if number is None and asked_at > -math.inf:  # otherwise nobody has come: its connection is cut
+        if number is None and asked_at > -math.inf:  # otherwise it is an existing connection, which is cut
             what = "event=key_refused port=%s key=%s"
             self._refusals.write(time.monotonic(), what, port, key_text(public_key))
         return number
@@ -99,6 +100,6 @@ class NodeGuard:
 
 
 def _trusted_by(keys: ClusterKeys) -> dict[bytes, int]:
-    """Returns the numbers of the public keys that follow from the cluster's: of nodes, root and observer."""
+    """Returns the numbers of the public keys derived from the cluster's keys: nodes, root and observer."""
     everything = dict.fromkeys((*keys.known, *keys.root_keys), EVERYTHING)
     return everything | dict.fromkeys(keys.observer_keys, OBSERVER_NUMBER)

@@ -14,7 +14,7 @@ from kvstore.protocol.endpoints import parse_endpoint
 
 log = logging.getLogger("assent.node")
 
-_USUAL = range(32_768, 61_000)  # where the system does not tell
+_USUAL = range(32_768, 61_000)  # if the system does not report its range
 
 
 def outgoing_ports() -> range:

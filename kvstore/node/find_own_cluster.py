@@ -1,7 +1,7 @@
 """Finds out which cluster a node belongs to: from its data directory, its settings, or by waiting for one.
 
 Knows settings, the data directory, the client library (to ask a cluster for its id) and the waiting node. The
-answer is written into the data directory once. At every later start it counts, whatever the settings say.
+answer is written into the data directory once. At every later start it overrides the settings.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ log = logging.getLogger("assent.founding")
 
 ASK_SECONDS = 1.0  # the timeout of one question
 PAUSE_SECONDS = 0.25
-# The first answer of a node takes five round trips, and seven with keys. The longest round trip for which a
-# cluster can be set is a third of the longest election timeout. A node so far away is silent at the first
-# questions. But the connection to it goes on from one question to the next.
+# The first answer of a node takes five round trips, and seven with keys. A cluster can be configured for
+# round trips of up to a third of the longest election timeout. A node that far away does not answer the first
+# questions in time, but the connection to it is kept from one question to the next.
 FIRST_ANSWER_SECONDS = 8 * MOST_ELECTION_MS / 3 / 1000
 WARN_AGAIN_SECONDS = 30.0  # between warnings that there is no cluster to join yet
 _OF_NO_CLUSTER = {"waiting": "waits to be added itself", "removed": "was removed from its cluster"}
@@ -42,13 +42,13 @@ _ID = re.compile("[0-9a-f]{1,16}")
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The cluster that a node belongs to. `members` counts until the log has a configuration; a node without
+    """The cluster that a node belongs to. `members` applies until the log has a configuration; a node without
     any waits to be added."""
 
     cluster_id: int
     storage_id: int = 0
     members: dict[str, str] | None = None
-    # Has the directory remember that this node is none of the first members, and waits to be added.
+    # Records in the directory that this node is not one of the first members, and waits to be added.
     forget_members: Callable[[], None] = lambda: None
     # Members of the cluster that this node waits to be added to, with their peer endpoints.
     hosts: Mapping[str, str] = field(default_factory=dict)
@@ -64,7 +64,7 @@ def open_directory(
     """Opens the node's data directory, or makes it. This may wait until the node is added to a cluster.
 
     If it asked a cluster for its id, `hosts` gets the members, with their peer endpoints. Returns None if the
-    node is told to stop before.
+    node is told to stop first.
     """
     try:
         found = read_founding(settings.data_dir)

@@ -127,7 +127,7 @@ def _nameless_file() -> int:
 
 
 def etcd_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractContextManager[object]:
-    """Serves clients of etcd, if the node is to do so."""
+    """Serves clients of etcd, if the node is configured to."""
     if not settings.etcd:
         return nullcontext()
     flags = {
@@ -140,7 +140,7 @@ def etcd_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractCon
 
 
 def http_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractContextManager[object]:
-    """Serves metrics, health and the page, if the node is to do so and the packages for it are there."""
+    """Serves metrics, health and the page, if the node is configured to and the packages are installed."""
     if not settings.http:
         return nullcontext()
     if remedy := remedy_if_missing():

@@ -1,4 +1,4 @@
-"""Notices that the key file of a running node has changed, and has its guard take the new keys.
+"""Notices that the key file of a running node has changed, and gives the new keys to its guard.
 
 Knows the file and the guard. A thread looks at the file, so that a slow disk holds up no heartbeat. A file
 that cannot be used is logged, and the node keeps the keys that it has.
@@ -23,7 +23,7 @@ log = logging.getLogger("assent.node")
 
 LOOK_SECONDS: Final = 1.0
 
-_Look = tuple[int, ...]  # at a file: it differs if somebody has written there
+_Look = tuple[int, ...]  # the result of stat(), which changes when the file is written
 
 
 class KeyFileWatch(Actor):

@@ -56,9 +56,9 @@ class JsonFormatter(logging.Formatter):
 
 
 class NonBlockingHandler(logging.StreamHandler[TextIO]):
-    """Writes to standard error, and drops lines while nobody takes them.
+    """Writes to standard error, and drops lines while nobody reads them.
 
-    A node has one thread. If it waited for a reader that stands still, or for a terminal after Ctrl-S, it
+    A node has one thread. If it waited for a stalled reader, or for a terminal after Ctrl-S, it
     would serve nobody and be taken for dead.
     """
 
@@ -82,18 +82,18 @@ class NonBlockingHandler(logging.StreamHandler[TextIO]):
 
 
 def give_up_unread_errors() -> None:
-    """Closes standard error if nobody takes what is written there, so that the last message delays no end."""
+    """Closes standard error if nobody reads it, so that the last message cannot delay the exit."""
     if not _has_room(sys.stderr):
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
 
 
 def _has_room(stream: TextIO) -> bool:
-    """Tells whether the system takes at least a line without a wait."""
+    """Tells whether at least one line can be written without blocking."""
     try:
         poll = select.poll()
         poll.register(stream, select.POLLOUT)
         return bool(poll.poll(0))
-    except (OSError, ValueError, TypeError):  # it is closed, or no file of the system
+    except (OSError, ValueError, TypeError):  # it is closed, or is not a real file
         return True
 
 

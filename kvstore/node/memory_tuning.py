@@ -29,11 +29,11 @@ LARGE_BLOCK_BYTES: Final = 8 << 20
 
 
 def keep_freed_memory() -> None:
-    """Has the C library keep the memory of large frames for the next ones.
+    """Makes the C library keep the memory of large frames for the next ones.
 
     glibc returns a large block to the system as soon as it is freed, and each page of the next one costs a
-    microsecond. But it keeps blocks that are no larger than one that was freed before. This one is never
-    written, so it takes no memory.
+    microsecond. But it keeps blocks that are no larger than one that was freed before. The block that is
+    allocated here is never written, so it takes no memory.
     """
     bytes(LARGE_BLOCK_BYTES)
 
@@ -86,7 +86,7 @@ def regions(maps: str) -> Iterator[range]:
 # Python's own thresholds. It collects the youngest objects when there are 10,000 more than before, and
 # after five such collections the survivors, too. It never collects the oldest ones.
 COLLECT_AFTER: Final = (10_000, 5, 2**31 - 1)
-# The applier collects after this many log entries and versions, of an object or two each: in about 1 ms.
+# The applier collects after this many log entries and versions (an object or two each), in about 1 ms.
 MADE_BETWEEN_COLLECTIONS: Final = 4096
 _YOUNGEST_ONLY: Final = 4  # collections in a row; the next one includes the survivors of these
 

@@ -235,9 +235,9 @@ def build_system(
     """The actors and ports of one node, ready to run.
 
     Disk, network, clock and randomness come in as arguments, so that a simulator can run the same actors. The
-    default `origin` is that of the settings. The default `fence` is forgotten at a restart. With `workers`,
-    which have the figures of the worker processes by name, clients are served there. The transport must have
-    the same `guard`.
+    default `origin` is that of the settings. The default `fence` is forgotten at a restart. `workers` gives
+    the figures of each worker process by name; if there are workers, they serve the clients. The transport
+    must have the same `guard`.
     """
     if origin is None:
         origin = Origin(settings.cluster_id, 0, settings.cluster)
@@ -264,7 +264,7 @@ def build_system(
         system.add(actor)
     join_guard(guard, system, transport, settings)
 
-    # Must be done before any node is heard: only then are nodes with a wrong data directory refused.
+    # Must be done before any frame is received: only then are nodes with a wrong data directory refused.
     for node, address in replication.addresses().items():
         with suppress(EndpointUnusable):  # the gateway tries again, and logs it
             system.connect_peer(node, *split_address(address))
@@ -444,7 +444,7 @@ def _make_election(settings: NodeSettings, rng: random.Random) -> ElectionActor:
 
 
 def process_vitals(clock: Clock, pid: int | None = None) -> Vitals:
-    """Returns a function with the figures of a process for the status: memory, CPU time and open files.
+    """Returns a function that gives a process's figures for the status: memory, CPU time and open files.
 
     A figure that the system does not give is missing. All are looked up once a second at most, because that
     takes half a millisecond with 700 open files and four with 4000. A client that looks for a leader asks for

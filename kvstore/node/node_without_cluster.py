@@ -3,7 +3,7 @@
 Such a node stores nothing and votes for nobody, but answers clients. The waiting ends when an operator makes
 it the first member of a new cluster, or when a cluster that has added it announces itself. The data directory
 is made before the node answers or goes on. Knows the frames of clients, announcements and an actor system of
-its own; of Raft only the data directory and a reason to refuse.
+its own; from Raft it uses only the data directory and one reason for a refusal.
 """
 
 from __future__ import annotations

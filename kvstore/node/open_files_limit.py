@@ -1,4 +1,4 @@
-"""Raises the soft limit of open files, and says where it leaves room for few clients.
+"""Raises the soft limit of open files, and warns if it leaves room for only a few clients.
 
 Knows nothing else of nodes, because the processes beside them use it, too.
 """
@@ -13,7 +13,7 @@ from typing import Final
 log = logging.getLogger("assent.node")
 
 LEAST_CONNECTIONS: Final = 8
-FEW_CONNECTIONS: Final = 4096  # a node or a front that takes fewer clients says so
+FEW_CONNECTIONS: Final = 4096  # a node or a front that takes fewer clients logs a warning
 FRONT_DESCRIPTORS: Final = 64  # for what a front itself needs, such as the sockets of its client
 MOST_WITHOUT_LIMIT: Final = 10_240  # macOS has no hard limit, and takes no soft one above this
 

@@ -57,7 +57,8 @@ class SettingsError(Exception):
         return "\n".join(str(problem) for problem in self.problems)
 
 
-# For ten minutes of the past. Kubernetes compacts every five minutes, up to the revision of five minutes ago.
+# Room for ten minutes of history. Kubernetes compacts every five minutes, up to the revision of five minutes
+# ago.
 RECENT_HISTORY_MIB = 512
 # On a shared machine, a leader may hold back this many entries from a follower that no commit needs.
 THRIFTY_ENTRIES = 8
@@ -168,7 +169,7 @@ def _path(value: object) -> Path:
     if not text or "\0" in text:
         raise ValueError(f"{text!r} is not a path")
     path = Path(text).expanduser()
-    with suppress(PermissionError):  # the start will say so, and what to do
+    with suppress(PermissionError):  # the node reports this at its start, with a remedy
         if path.exists() and not path.is_dir():
             raise ValueError(f"{text!r} exists and is not a directory")
     return path
@@ -378,7 +379,7 @@ _SETTINGS = (
 )
 SETTING_NAMES = tuple(setting.name for setting in _SETTINGS)
 VARIABLES = frozenset(setting.variable for setting in _SETTINGS)
-# All others say which node it is or of which cluster, or matter only beside other nodes.
+# All other settings identify the node or its cluster, or matter only when there are other nodes.
 _FOR_A_SINGLE_NODE = frozenset(
     {
         *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
@@ -393,7 +394,7 @@ _FOR_A_SINGLE_NODE = frozenset(
 
 
 def is_single_node(flags: Mapping[str, object], environment: Mapping[str, str], config: Path | None) -> bool:
-    """True if no setting tells of a cluster. With a file, a node always needs a name."""
+    """True if no setting implies a cluster. With a file, a node always needs a name."""
     return config is None and not any(
         flags.get(setting.name) is not None or setting.variable in environment
         for setting in _SETTINGS
@@ -609,7 +610,7 @@ def _check_reach(values: dict[str, object], sources: dict[str, str], problems: l
 
 
 def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
-    """Keys of clients do not protect it: browsers have none."""
+    """No other machine may reach the page. Client keys do not protect it, because browsers have none."""
     address = values.get("http")
     if not address:
         return

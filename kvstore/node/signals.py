@@ -1,6 +1,6 @@
 """Decides which signals stop a node, `assent etcd` or `assent http`, and logs the others that they get.
 
-SIGHUP has two meanings: a terminal sends it when it closes, and an operator to have settings read again.
+SIGHUP has two meanings: a terminal sends it when it closes, and an operator sends it to reload settings.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ log = logging.getLogger("assent.signals")
 
 
 def stopping_signals() -> set[signal.Signals]:
-    """Returns the signals that stop this program, and has the others logged from now on.
+    """Returns the signals that stop this program, and installs a handler that logs the others.
 
     SIGHUP stops only a program that was started in a terminal, and not one that was started by nohup.
     """

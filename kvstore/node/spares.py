@@ -1,6 +1,6 @@
-"""Has a spare take the place of a voter that stays silent.
+"""Replaces a voter that stays silent with a spare.
 
-Knows the core of a leader, and for how many election timeouts it has not heard each member. There is no
+Knows the core of a leader, and for how many election timeouts each member has been silent. There is no
 clock: a leader that was suspended does not take the others for silent. A new leader begins to count anew.
 """
 
@@ -25,7 +25,7 @@ def begin_takeover(core: Core, silent_timeouts: Mapping[str, int], most_timeouts
 
     The change is the last step of a replacement, so the number of voters stays the same. Returns None if
     nobody is to be replaced, or nobody can be now. The core refuses a spare that is behind, and a change
-    beside another one.
+    while another one is in progress.
     """
     now = core.configuration
     overdue = [node for node in sorted(now.voters) if silent_timeouts.get(node, 0) >= most_timeouts]

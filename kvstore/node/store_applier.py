@@ -1,8 +1,8 @@
 """The applier of a node of the service: the applier of `raft`, and what a store needs beside it.
 
 Adds the deadlines of the watch plane, garbage collection, the name of a snapshot that the store refuses, and
-news: replication hears whether clients read or watch here, and the gateway which keys are known. Knows the
-watch plane, the users, the clock and the snapshots.
+notifications: replication is told whether clients read or watch here, and the gateway which keys are known.
+Knows the watch plane, the users, the clock and the snapshots.
 """
 
 from __future__ import annotations
@@ -44,8 +44,8 @@ class StoreApplier(ApplierActor):
     ) -> None:
         """`snapshots` is the directory of the installed snapshots.
 
-        With `judge_again`, which is that of the transport, clients have keys, and there is an audit log. It
-        has had the entries up to `audited_index` before the node's start.
+        If `judge_again` (the transport's method) is given, clients have keys, and there is an audit log. The
+        entries up to `audited_index` were written to that log before the node started.
         """
         super().__init__(machine, machine.watch_plane, **others)
         self._store = machine
@@ -58,12 +58,12 @@ class StoreApplier(ApplierActor):
         self._is_attended: bool | None = None  # not told yet
         self._was_read = False
         self._raft_deadline: float | None = None  # the deadline that raft's applier has set
-        self._told_users = 0  # their revision when the gateway was told last
+        self._told_users = 0  # the revision of the users that the gateway was last sent
         self._judge_again = judge_again
         self._audit = Audit()
         self._audited_index = audited_index
         machine.notes = deque() if judge_again is not None else None
-        # Of the watch plane, since the start. A message counts once, however many get it.
+        # Totals of the watch plane since the start. A message counts once, however many get it.
         self._published_count = self._published_bytes = self._subscribing_bytes = 0
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
@@ -112,10 +112,10 @@ class StoreApplier(ApplierActor):
             self._publish(frames)
 
     def _send_results(self) -> None:
-        """The gateway hears of users before it tells a client that they have changed.
+        """Sends changes of users to the gateway before the results that report them to a client.
 
-        Watchers are judged before anything is published that this turn has applied. So nobody hears of a
-        change behind the removal of the right to it.
+        Watchers are judged before anything is published that this turn has applied. So no watcher receives a
+        change that was made after its right to read was removed.
         """
         while self._store.notes:
             note = self._store.notes.popleft()

@@ -4,13 +4,13 @@ A node is *blank* if its log is empty and it has no term. Either it is new, or i
 lost its disk has forgotten what it acknowledged. Two such nodes could form a majority without the
 acknowledged writes. So, while a node is blank:
 
-1. As one of the first members of a cluster, it neither votes nor campaigns before each other one has answered
+1. As one of the first members of a cluster, it neither votes nor campaigns until all the others have answered
    it. After an election timeout it stops waiting for members to which it has no connection, so that a new
    cluster can begin without them.
 2. It takes entries and terms only from members that have answered it.
-3. A member that knows another data directory for its name refuses it. Then the node is none of the first
-   members any more, also after a restart. It waits until an operator has the cluster replace the lost member
-   by this node: no member answers it before.
+3. A member that knows another data directory for its name refuses it. Then the node is no longer one of the
+   first members, even after a restart. It waits until an operator replaces the lost member with this node;
+   until then, no member answers it.
 4. A member of another cluster never answers. So no second cluster begins beside a restored one.
 
 A node that waits to be added never votes while it is blank.
@@ -41,7 +41,7 @@ from raft.storage import Storage
 log = logging.getLogger("assent.replication")
 
 ASK_SECONDS: Final = 0.05
-ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator takes his time
+ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
 WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
 WARN_AGAIN_SECONDS: Final = 30.0
 QUESTION: Final = RequestPreVote(0, 0, 0)
@@ -66,7 +66,7 @@ class StoreReplication(ReplicationActor):
         """After `connect_seconds` there is a connection to every member that runs. A spare takes the place of
         a voter that is silent for `spare_after_timeouts` election timeouts.
 
-        `storage_id` is that of this node's data directory. `forget_founders` has the directory remember that
+        `storage_id` is that of this node's data directory. `forget_founders` records in the directory that
         this node waits to be added.
         """
         super().__init__(core, storage, **others)
@@ -81,8 +81,8 @@ class StoreReplication(ReplicationActor):
         # _unheard is empty.
         self._heard = {core.node_id}
         self._unheard: set[str] = set()
-        self._waits = not core.is_withdrawn and not core.configuration.members  # to be added, and is blank
-        self._is_refused = False  # a member has said that this disk is another one
+        self._waits = not core.is_withdrawn and not core.configuration.members  # blank, waits to be added
+        self._is_refused = False  # a member knows this node with another data directory
         if not core.is_withdrawn and core.node_id in core.configuration.voters:
             self._unheard |= core.configuration.members - self._heard
         # Messages of elections that came while the node may not vote: the last of each kind and sender.

@@ -1,4 +1,4 @@
-"""Tells systemd how the node is: it reads its data, it serves, its loop runs, it stops (sd_notify(3)).
+"""Reports the node's state to systemd: it reads its data, it serves, its loop runs, it stops (sd_notify(3)).
 
 Each message is one datagram to the socket that NOTIFY_SOCKET names. Without this variable, nothing is sent.
 Knows the environment, that socket, and the loop of actors, which feeds the watchdog.

@@ -1,4 +1,4 @@
-"""How many packets of TCP this machine has sent, and how many of them once more because they were lost.
+"""Counts the TCP packets that this machine has sent, and those that it resent because they were lost.
 
 Knows the files in which Linux counts them. A container has a network of its own, and so counts of its own.
 """
@@ -12,7 +12,7 @@ NETWORK: Final = Path("/proc/self/net")  # also there with ProcSubset=pid of sys
 
 
 def tcp_segments() -> dict[str, object]:
-    """Returns series for METRICS. None on other systems."""
+    """Returns series for METRICS; an empty dict on systems other than Linux."""
     try:
         tcp = _counts("snmp", "Tcp:")
         # The first packet to a machine that is down is sent again and again. It does not count as lost.
