@@ -1,4 +1,4 @@
-"""Says what is wrong with an argument: its name, what came, and what is expected.
+"""Describes a wrong argument: its name, the value received, and what was expected.
 
 May know: nothing but values. Nothing here is called for arguments that are right, except when an object is
 made.
@@ -24,7 +24,7 @@ def wrong_seconds(name: str, value: object) -> TypeError:
 
 
 def check_seconds(name: str, seconds: float) -> None:
-    """Any number will do, also that of another library."""
+    """Accepts any number, including the numeric types of other libraries."""
     try:
         is_number = seconds + 0.0 == seconds
     except TypeError:

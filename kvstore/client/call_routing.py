@@ -4,10 +4,10 @@ May know: calls, links, the session, and time as it is passed in; no socket, clo
 
 - A call ends exactly once, with an answer or at its deadline.
 - A write keeps its session and its sequence over all attempts, so no retry applies it twice.
-- Whatever a node sends that makes no sense is counted and dropped.
+- Any invalid message from a node is counted and dropped.
 
 A call comes in by submit(), and leaves with the next flush(). Its answer comes by on_frame(). The other `on_`
-methods tell what happened to connections. on_time() is called when next_deadline() has come.
+methods report what happened to connections. on_time() is called when next_deadline() has come.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class ClientCore:
         self.counters = self.links.counters
         self.state = State.SUSPENDED
         self.state_changes: deque[State] = deque(maxlen=64)  # taken by the owner, for its listeners
-        self.on_rejected: Callable[[], None] = lambda: None  # called when no node takes this client any more
+        self.on_rejected: Callable[[], None] = lambda: None  # called when all nodes reject this client
         self.revision = 0  # highest of any linearizable answer
         self._wire = wire
         self._rng = rng
@@ -96,8 +96,8 @@ class ClientCore:
         self._is_closed = False
 
     def succeed(self, former: ClientCore) -> None:
-        """Goes on refusing what the former core of the same client would refuse: answers of another cluster,
-        or of an older store."""
+        """Inherits the cluster id and revision of the client's former core, so that answers from another
+        cluster or an older store are still refused."""
         self.links.cluster_id = former.links.cluster_id
         self.revision = former.revision
 
@@ -163,7 +163,8 @@ class ClientCore:
         self.links.begin_search(now, after_seconds=GRACE_SECONDS)
 
     def flush(self, now: float) -> None:
-        """Sends all calls that can be sent, in one frame for each kind, or in more if it were too large."""
+        """Sends all calls that can be sent, in one frame for each kind, or in several if one would be too
+        large."""
         if self._has_pinned:
             self._flush_pinned(now)
         if now < self._paused_until:
@@ -332,8 +333,8 @@ class ClientCore:
     def _on_failure(self, call: Call, error: errors.AssentError) -> None:
         self._unlink(call)
         if type(error) in (errors.SpaceExceeded, errors.PermissionDenied):
-            # The node refused this attempt before it proposed it, or an earlier one came before the user was
-            # removed.
+            # The node refused this attempt before proposing it, or an earlier attempt came before the user
+            # was removed.
             error = final_error(error, call)
         if type(error) is errors.SessionExpired and call.session_id == self._session.session_id != 0:
             self._session.expired = True
@@ -379,7 +380,7 @@ class ClientCore:
         if refusal.code == protocol.NOT_LEADER:
             self.links.connect_to_leader(now)
             is_redirect = self.links.on_hint(link, refusal.leader_name, refusal.leader_endpoint, now)
-            # Two nodes may take each other for the leader: a pause slows down the calls between them.
+            # Two nodes may each think that the other leads: a pause slows down the calls between them.
             if not is_redirect or now - self._redirected_at < FIRST_PAUSE_SECONDS:
                 self._pause(now)
             self._redirected_at = now
@@ -402,7 +403,7 @@ class ClientCore:
             self.links.close_spare()
 
     def _end_all_calls(self) -> None:
-        """No node takes this client any more. A change that was sent before may have been applied."""
+        """No node accepts this client any more. A change that was sent before may have been applied."""
         for call in [call for queue in self._queues.values() for call in queue]:
             if not call.is_internal:
                 rejection = self.links.rejection
@@ -445,7 +446,7 @@ class ClientCore:
         self._follow_leader(now)
 
     def on_key_refused(self, connection: int, refusal: Refusal, now: float) -> None:
-        """A node does not take the keys of this client. Another one may know them already, or still."""
+        """A node rejects this client's keys. During a key change, another node may accept them."""
         link = self.links.by_connection.get(connection)
         if link is None:
             return
@@ -457,7 +458,7 @@ class ClientCore:
         self._end_if_rejected()
 
     def _end_if_rejected(self) -> None:
-        """Tells callers and watches at once if no node takes the keys of this client."""
+        """Tells callers and watches at once if no node accepts the keys of this client."""
         if self.links.is_rejected:
             self._end_all_calls()
             self.on_rejected()
@@ -588,7 +589,7 @@ class ClientCore:
                 call.pinned.waiting.append(call)  # in any order: pinned calls are sent one by one
 
     def _pause(self, now: float) -> None:
-        """Sends nothing for a moment, and for a longer one the next time, until a node answers."""
+        """Backs off: pauses sending briefly, and longer each time, until a node answers."""
         pause_seconds = self._pause_seconds * self._rng.uniform(0.75, 1.25)
         self._paused_until = max(now + pause_seconds, self._held_until)
         self._pause_seconds = min(self._pause_seconds * 1.5, MAX_PAUSE_SECONDS)

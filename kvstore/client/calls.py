@@ -2,7 +2,7 @@
 
 May know: the protocol's bodies and limits, and how each result is decoded. Besides `Call` itself there is a
 function for each kind of request. It checks the arguments of a client's method and turns them into a call,
-for both faces. The core sends the calls, retries and ends them.
+for both clients. The core sends the calls, retries and ends them.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ _SORT_TARGETS: Final = {name: number for number, name in enumerate(SortTarget.__
 _CONSISTENCIES: Final = {"linearizable": protocol.READ, "local": protocol.STALE_READ}
 # Kinds of calls: without an answer, the outcome of a change is unknown.
 CHANGES: Final = frozenset({protocol.WRITE, protocol.ADMIN})
-# What everybody may ask a node about itself. These have no body.
+# Questions about a node itself, open to any user. These have no body.
 ABOUT_NODES: Final = frozenset({protocol.STATUS, protocol.METRICS})
 FOR_ANY_NODE: Final = ABOUT_NODES | {protocol.STALE_READ}
 # A node that follows the leader answers linearizable reads, too. All other kinds are for the leader.
 FOR_FOLLOWERS: Final = FOR_ANY_NODE | {protocol.READ}
 ALONE_IN_FRAME: Final = ABOUT_NODES | {protocol.ADMIN, protocol.SNAPSHOT}
-# Refusals of a node that serves nobody, and will not by itself: all its calls go to other nodes.
+# Refusals of a node that serves nobody, and will not recover by itself: all its calls go to other nodes.
 OUT_OF_SERVICE: Final = (protocol.NOT_MEMBER, protocol.FENCED)
 # Refusals after which a change may have been applied, or may yet be.
 UNKNOWN_OUTCOMES: Final = (protocol.OUTCOME_UNKNOWN, protocol.CONFLICT_WITH_LEADER)
@@ -61,7 +61,7 @@ class Call:
 
     body: bytes = b""  # empty for a write in a session: `encode` makes its body, for each attempt
     encode: Callable[..., bytes] | None = None
-    mark: bytes = b""  # stands before the body if the call is judged by the rights of another user
+    mark: bytes = b""  # precedes the body if the call runs with the rights of another user
     key: bytes = b""
     argument: bytes = b""  # value of a put, range end of a delete
     flags: int = 0
@@ -100,15 +100,15 @@ class Call:
     def is_too_late(self, now: float) -> bool:
         """Whether a refused change should end instead of being sent again.
 
-        So shortly before the deadline, another attempt might get no answer. Then its outcome would be
+        This close to the deadline, another attempt might get no answer. Then its outcome would be
         unknown, while now the change was certainly not applied.
         """
         is_sure = self.kind in CHANGES and not self.may_be_applied
         return is_sure and self.deadline - now < LAST_ATTEMPT_SECONDS
 
     def release(self) -> None:
-        """Frees what only attempts need: a call that ends without an answer may stay in a queue for some
-        time."""
+        """Frees the data needed only for sending: a call that ends without an answer may stay in a queue for
+        some time."""
         self.key = self.argument = self.body = b""
         self.encode = None
         self.link = self.pinned = None
@@ -292,7 +292,7 @@ def selection_fields(selection: Selection) -> tuple[int, ...]:
 
 
 class RangeOptions(Selection, total=False):
-    """What a RANGE has beside its span."""
+    """The options of a RANGE other than its span."""
 
     limit: int
     revision: int
@@ -424,7 +424,7 @@ def endpoint_list(endpoints: str | Sequence[str] | None, keys: ClientKeys | None
     """Splits the endpoints given to a client: a sequence, or a string with commas. None means those of the
     environment, of the client's key file, or the default.
 
-    Raises TypeError, and ValueError for what the environment says. The links check the rest.
+    Raises TypeError, and ValueError for a bad endpoint in the environment. The links check the rest.
     """
     given = default_endpoints(() if keys is None else keys.endpoints) if endpoints is None else endpoints
     expected = "a str with commas or a sequence of str"
@@ -460,7 +460,8 @@ def watch_span(
 def all_statuses(endpoints: Sequence[str], answers: Sequence[object]) -> dict[str, results.NodeStatus | None]:
     """The result of status_all(): None for a node that gave no status.
 
-    Raises errors of other kinds than AssentError. Raises KeyRefused if no node answered because of keys.
+    Re-raises any error other than AssentError. Raises KeyRefused if no node answered and some refused the
+    keys.
     """
     found: dict[str, results.NodeStatus | None] = {}
     for endpoint, answer in zip(endpoints, answers, strict=True):

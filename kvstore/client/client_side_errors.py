@@ -25,7 +25,8 @@ class ClusterMismatch(NotApplied):
 
 
 class KeyRefused(Unreachable):
-    """The nodes at `endpoints` run, but do not take the key of this client, or want one. See `reason`.
+    """The nodes at `endpoints` run, but reject this client's key, or require a key and it has none. See
+    `reason`.
 
     A write that was sent before raises OutcomeUnknown.
     """
@@ -38,9 +39,9 @@ class KeyRefused(Unreachable):
 
 
 class RevisionWentBack(MaybeApplied):
-    """A linearizable answer was of `found_revision`, but this client had already seen `known_revision`.
+    """A linearizable answer had `found_revision`, but this client had already seen `known_revision`.
 
-    The store has lost history, or is another one. Nothing that was read from it can be relied on.
+    The store has lost history, or is a different store. Nothing that was read from it can be relied on.
     """
 
     __slots__ = ("found_revision", "known_revision")
@@ -91,7 +92,7 @@ class SnapshotOfLaterVersion(NotApplied):
 
 
 class UsersUnsupported(NotApplied):
-    """There can be no users yet, because not all members are known to know them.
+    """Users cannot be added yet, because some members may not support them.
 
     `outdated` has the names of members with an older version, and `silent` of those that did not answer.
     """

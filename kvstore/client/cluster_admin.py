@@ -1,7 +1,7 @@
 """`client.cluster`: the commands for operators.
 
 May know: calls and names. Each method says what the cluster should be like, so it may be repeated: if the
-cluster is already like that, there is no error. `Answer` is the membership for the client that blocks, and a
+cluster is already like that, there is no error. `Answer` is the membership for the blocking client, and a
 future of it for asyncio.
 """
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvstore.client.snapshot_download import Progress, SavedSnapshot, TakenSnapshot
 
 BeginAtNode = Callable[[str, Call, float | None], Callable[[], Any]]
-"""Asks the node at this endpoint and no other. What it returns waits for the answer."""
+"""Asks the node at this endpoint and no other. Returns a function that waits for the answer."""
 
 Answer = TypeVar("Answer")
 Steps = Generator[Call | Pause, Any, Membership]
@@ -77,8 +77,8 @@ class Cluster(Generic[Answer]):
     ) -> Answer:
         """Makes a voter a learner.
 
-        With `force`, also if no majority of the other voters is alive. The cluster may then stop until they
-        are back.
+        With `force`, does so even if no majority of the other voters is alive. The cluster may then stop
+        until they are back.
         """
         return self._ask(admin.DemoteMember(_name(name), force), timeout_seconds)
 
@@ -92,7 +92,7 @@ class Cluster(Generic[Answer]):
         self, old: str, new: str = "", address: str = "", *, timeout_seconds: float | None = None
     ) -> Answer:
         """Puts `new` in the place of `old`, in one step, once it has caught up. Its peer endpoint `address`
-        is needed if it is no member yet.
+        is needed if it is not a member yet.
 
         Without `new`, the member `old` has lost its disk, and runs with an empty one. It is a learner until
         it has caught up.
@@ -105,7 +105,7 @@ class Cluster(Generic[Answer]):
     ) -> Answer:
         """Tells the cluster that a member's peer endpoint is `address` from now on. The member may be down.
 
-        With `force`, also if the other voters that are connected are no majority. If the address is wrong,
+        With `force`, does so even if the other connected voters are not a majority. If the address is wrong,
         the cluster may then stop for good.
         """
         return self._ask(admin.UpdateMember(_name(name), _address(address), force), timeout_seconds)
@@ -125,10 +125,10 @@ class Cluster(Generic[Answer]):
         return self._ask(admin.MoveLeader(target and _name(target)), timeout_seconds)
 
     def raise_revision(self, revision: int, *, timeout_seconds: float | None = None) -> Any:
-        """Lets the store go on above `revision`, so that clients of another store can change to this one and
-        see no revision fall. It forgets the past, and does nothing if the store is already there.
+        """Continues the store above `revision`, so that clients of another store can switch to it without
+        seeing the revision fall. Discards the history. Does nothing if the store is already there.
 
-        Not while a member has version 0.1.0, which does not know this command and would differ from then on.
+        Do not use it while a member has version 0.1.0, which lacks this command and would diverge.
         Raises TooLarge if the store has more than 20 000 keys.
         """
         return self._ask_call(raise_revision_call(revision), timeout_seconds)
@@ -163,12 +163,12 @@ class BlockingCluster(Cluster[Membership]):
         """Writes all keys to a file, as of one moment after this call: see docs/operations.md.
 
         The snapshot comes from the node at `endpoint`, or from the first one that answers. A node may take
-        `timeout_seconds` for each answer, or without progress before it sends; then the next one is asked.
-        The whole download has no timeout. At a path, either the whole file appears or none. To a file object,
-        the bytes are written as they come, and are useless after an error.
+        `timeout_seconds` for each answer, or stall that long before it starts sending; then the next one is
+        asked. The whole download has no timeout. At a path, either the whole file appears or none. To a file
+        object, the bytes are written as they come, and are useless after an error.
 
-        Raises SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion, BackupRefused, or what a request
-        raises.
+        Raises SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion, BackupRefused, or the error of a
+        request.
         """
         from kvstore.client.snapshot_download import drive, save_steps, saving_to
 
@@ -184,11 +184,12 @@ class BlockingCluster(Cluster[Membership]):
             return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)
 
     def take_snapshot(self, endpoint: str, *, timeout_seconds: float = 5.0) -> TakenSnapshot:
-        """Has the node at `endpoint` take a snapshot now, unless it has one that is no older than this call.
+        """Makes the node at `endpoint` take a snapshot now, unless it has one that is no older than this
+        call.
 
         The node then deletes the part of its log that the snapshot replaces, except what its settings and the
-        other members still need. It may take `timeout_seconds` for each answer, or without progress. Raises
-        SnapshotBroken, or what a request raises.
+        other members still need. It may take `timeout_seconds` for each answer, or stall that long. Raises
+        SnapshotBroken, or the error of a request.
         """
         from kvstore.client.snapshot_download import drive, take_steps
 
@@ -197,7 +198,7 @@ class BlockingCluster(Cluster[Membership]):
 
 
 def _add_spare_steps(request: admin.AddSpare) -> Steps:
-    """Asks the members for their versions first. One that is silent may be the reason for the spare."""
+    """Asks the members for their versions first. Skips silent ones: they may be why a spare is added."""
     membership: Membership = yield admin_call(admin.ListMembers())
     for member in membership.members:
         if not member.client_endpoint:

@@ -23,7 +23,7 @@ from kvstore.default_endpoints import KEYS_VARIABLE
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
 
-# What a program may give as the keys of a client: the name of a key file, or what it has.
+# What a program may give as the keys of a client: the name of a key file, or the keys read from one.
 Keys: TypeAlias = "str | os.PathLike[str] | ClientKeys"
 
 HUNG_UP: Final = int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL)
@@ -32,19 +32,18 @@ _DENIED: Final = int(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
 HANDSHAKE_FAILED: Final = HUNG_UP | _UNLIKE | _DENIED
 _OTHER_MECHANISM: Final = int(zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 _UNKNOWN_KEY: Final = 400
-ATTEMPTS: Final = 2  # with each key, before it is wrong
+ATTEMPTS: Final = 2  # with each key, before the key counts as wrong
 
 
 def encrypt(socket: zmq.Socket[Any], keys: ClientKeys, cluster_key: bytes) -> None:
-    """Has a socket encrypt its connections, to nodes that listen with this public key of the cluster. To be
-    called before it connects."""
+    """Sets up encryption to nodes that use this public cluster key. Call it before the socket connects."""
     socket.setsockopt(zmq.CURVE_SERVERKEY, cluster_key)
     socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.pair.public)
     socket.setsockopt(zmq.CURVE_SECRETKEY, keys.pair.secret)
 
 
 class Refusal(NamedTuple):
-    """Why a node does not take this client. Unless it `is_certain`, it may only have seemed so."""
+    """Why a node rejects this client. Unless `is_certain`, the failure may have had another cause."""
 
     reason: str
     is_certain: bool

@@ -1,14 +1,14 @@
-"""The engine that both faces of the client drive: core, watches and sockets together.
+"""The engine that both clients drive: core, watches and sockets together.
 
-May know: these three parts, and time as it is passed in. A face drives it in this order:
+May know: these three parts, and time as it is passed in. A client drives it in this order:
 
 1. submit() a call to the core, and send().
 2. run_until_idle(), which returns when to call it again.
 3. Wait for a descriptor, or until that time.
 4. hear() each descriptor that is readable, and begin again with 2.
 
-Each step leaves to the next one what can wait. So a request leaves before anything else is looked at, and a
-caller has its answer before the rest is read.
+Each step defers any work that can wait to the next step. So a request leaves before anything else is looked
+at, and a caller has its answer before the rest is read.
 """
 
 from __future__ import annotations

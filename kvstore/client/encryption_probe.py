@@ -15,17 +15,17 @@ NO_KEYS: Final = "NULL"  # the names of mechanisms
 WITH_KEYS: Final = "CURVE"
 LONGEST_SECONDS: Final = 3.0  # the answer of a distant node takes three round trips
 
-# The beginning of a greeting, after which a node says its mechanism. It names none itself, so the node cannot
-# refuse it.
+# The beginning of a greeting, after which a node sends its mechanism. It names no mechanism itself, so the
+# node cannot refuse it.
 _BEGINNING: Final = b"\xff" + bytes(8) + b"\x7f\x03"
 _MECHANISM: Final = slice(12, 32)  # in the greeting
 
 
 class Greeting:
-    """One connection to a node, which ends when the node has said its mechanism. Nothing here waits."""
+    """One connection to a node, which ends when the node has sent its mechanism. Nothing here waits."""
 
     def __init__(self, address: str) -> None:
-        """Raises OSError if the endpoint `address`, which has no name, cannot be connected to."""
+        """Raises OSError if connecting to `address`, an endpoint without a host name, fails."""
         scheme, _, place = address.partition("://")
         host, _, port = place.rpartition(":")
         family = socket.AF_UNIX if scheme == "ipc" else socket.AF_INET6 if "[" in host else socket.AF_INET
@@ -43,8 +43,7 @@ class Greeting:
             raise
 
     def take_mechanism(self) -> str | None:
-        """Returns the node's mechanism, or None while it is not known yet. It is empty if the node says
-        none."""
+        """Returns the node's mechanism, or None while it is not known yet. Empty if the node sends none."""
         try:
             part = self._socket.recv(_MECHANISM.stop - len(self._heard))
             if part and not self._heard:

@@ -1,4 +1,4 @@
-"""Tells clients what happens to their process: it was forked, or it ends.
+"""Notifies clients when their process forks or exits.
 
 May know: processes. In a forked child, ZeroMQ's sockets must not be used or closed, and a lock may seem to be
 held by a thread that only the parent has. The same holds for locks when the interpreter ends: daemon threads
@@ -22,12 +22,12 @@ class Registered(Protocol):
         ...
 
     def _on_exit(self) -> None:
-        """Called after the program's own functions for the exit. Daemon threads still run."""
+        """Called after the program's own exit handlers. Daemon threads still run."""
         ...
 
 
 class OfOneProcess:
-    """What only the process that made it can use. A client can be copied to another one instead."""
+    """An object that only the process that created it can use. Copy the client to other processes instead."""
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -40,7 +40,7 @@ _left_to_parent: list[object] = []
 
 
 def register(client: Registered) -> None:
-    """Has it told of a fork and of the exit, for as long as it is used."""
+    """Registers the client to be notified of a fork and of the exit, while it is in use."""
     _told.add(client)
 
 

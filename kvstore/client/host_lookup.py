@@ -20,7 +20,7 @@ _WITHOUT_NAME: Final = re.compile(r"ipc:|tcp://(\[|[0-9.]+:)")
 
 
 class NamedHosts:
-    """The connections to hosts with names, until they are made. Owned by Connections."""
+    """The connections to named hosts that are not established yet. Owned by Connections."""
 
     def __init__(self, on_descriptor: Callable[[int, bool], None]) -> None:
         self._on_descriptor = on_descriptor
@@ -41,7 +41,8 @@ class NamedHosts:
             connect(socket, named.numeric)
 
     def foresee(self, endpoint: str) -> None:
-        """Looks up a host for a later connection. If nobody knows the name then, this address is used."""
+        """Looks up a host for a later connection. If the name cannot be resolved then, this address is
+        used."""
         if not _WITHOUT_NAME.match(endpoint):
             self._look_up(endpoint)
 
@@ -105,6 +106,6 @@ def numeric_endpoint(endpoint: str, timeout_seconds: float) -> str:
 
 
 def connect(socket: zmq.Socket[bytes], endpoint: str) -> None:
-    """Connects to an endpoint without a name."""
+    """Connects to an endpoint that has no host name."""
     socket.setsockopt(zmq.IPV6, endpoint.startswith("tcp://["))  # libzmq uses only IPv4 otherwise
     socket.connect(endpoint)

@@ -1,7 +1,7 @@
 """The calls for leases: grant, revoke, renew, and ask how long one lasts.
 
 May know: the protocol's bodies, and how each result is decoded. Each function turns arguments into a call,
-for both faces of the client.
+for both clients.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def revoke_call(lease: int | AnyLease) -> Call:
 
 
 def keep_alive_call(leases: Sequence[int]) -> Call:
-    """It needs no session: if it is sent twice, it renews the leases twice, which does no harm."""
+    """The call needs no session: if it is sent twice, it renews the leases twice, which does no harm."""
     if not 0 < len(leases) <= protocol.MAX_KEEPALIVES:
         raise ValueError(f"{len(leases)} leases: from 1 to {protocol.MAX_KEEPALIVES} are renewed at once")
     body = protocol_lease.keepalive_body(leases)

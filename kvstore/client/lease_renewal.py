@@ -1,7 +1,7 @@
 """Leases that a client keeps alive: which to renew when, many in one request, and when one is lost.
 
-May know: leases as a client holds them, and the clock of leases; no socket, thread or event loop. Each face
-of the client adds the waiting, in its `leases.py`.
+May know: leases as a client holds them, and the clock of leases; no socket, thread or event loop. The
+blocking and the asyncio client each add the waiting, in their `leases.py`.
 
 The cluster keeps a lease for at least its TTL after the client asked for it. So a client counts the TTL from
 the moment of asking, and relies on the lease no longer than that, whatever the cluster does.
@@ -53,17 +53,17 @@ class Held:
         self.renewed(asked_at)
 
     def renewed(self, asked_at: float) -> None:
-        """The cluster renewed it, by a request that was made at `asked_at`."""
+        """Records that the cluster renewed the lease, by a request that was made at `asked_at`."""
         self.expires_at = asked_at + self.ttl_seconds
         self.due_at = asked_at + self.ttl_seconds / RENEWALS_PER_TTL
 
     def remaining_seconds(self, now: float) -> float:
-        """For how long it certainly lasts; 0 once it is lost."""
+        """Returns how long the lease is certain to last; 0 once it is lost."""
         return 0.0 if self.is_lost else max(0.0, self.expires_at - now)
 
 
 class LeaseRenewal:
-    """All leases that one client holds. A face asks what is due, sends it, and reports the answer."""
+    """All leases that one client holds. The keeper asks what is due, sends it, and reports the answer."""
 
     def __init__(self) -> None:
         self._held: dict[int, Held] = {}
@@ -75,7 +75,7 @@ class LeaseRenewal:
         self._held[held.id] = held
 
     def release(self, held: Held) -> None:
-        """Renews it no more. Its end is then no loss, and is not reported."""
+        """Stops renewing the lease. Its expiry is then not reported as a loss."""
         if self._held.get(held.id) is held:
             del self._held[held.id]
 
@@ -164,7 +164,7 @@ def report_lost(lost: Iterable[Held]) -> None:
 
 
 def last_calls(lost: Sequence[Held]) -> list[Call]:
-    """Gives up all leases of a client that is closed, and returns what to tell the cluster.
+    """Gives up all leases of a client that is closed, and returns the last calls to send.
 
     A place in a queue is left at once, because others wait behind it. A lease that was held runs out by
     itself: so whoever relied on it has the rest of its time to stop.
@@ -195,11 +195,11 @@ class Keeper(ABC):
 
     @abstractmethod
     def hold(self, held: Held) -> None:
-        """Renews it from now on. Raises ClientClosed."""
+        """Starts renewing the lease. Raises ClientClosed."""
 
     @abstractmethod
     def release(self, held: Held) -> None:
-        """Renews it no more."""
+        """Stops renewing the lease."""
 
 
 class BaseLease(OfOneProcess):
@@ -228,12 +228,11 @@ class BaseLease(OfOneProcess):
         self._held = held
 
     def remaining(self) -> float:
-        """Returns the seconds for which it certainly lasts, unless somebody revokes it; 0 once it has
-        ended."""
+        """Returns the seconds the lease is certain to last, unless it is revoked; 0 once it has ended."""
         return 0.0 if self._held is None or self._is_of_parent else self._held.remaining_seconds(lease_now())
 
     def release(self) -> None:
-        """Renews it no more, so it ends when its time has passed."""
+        """Stops renewing the lease, so it expires after its TTL."""
         if self._held is not None and not self._is_of_parent:
             self._keeper.release(self._held)
 

@@ -47,7 +47,7 @@ MAX_SEARCH_SECONDS: Final = 0.05
 MAX_IDLE_SEARCH_SECONDS: Final = 0.5
 GRACE_SECONDS: Final = 0.1  # the first endpoint may answer before the second is tried
 NEXT_ENDPOINT_SECONDS: Final = 0.4  # and these two before the third, and so on
-LEARN_AFTER_SECONDS: Final = 0.5  # then the search also tries endpoints that nodes told of each other
+LEARN_AFTER_SECONDS: Final = 0.5  # then the search also tries endpoints that nodes report for their peers
 # How long a probe without an answer delays the next one. The time doubles with each, because a node that is
 # late has enough to do.
 PROBE_LOST_SECONDS: Final = 0.25
@@ -56,9 +56,9 @@ MAX_OPEN_PROBES: Final = 8  # for each link; the answer to an older one is ignor
 # How long a connected node may take for its first answer.
 GREETING_SECONDS: Final = 1.0  # if calls are for this node alone: they fail then
 CALM_GREETING_SECONDS: Final = 3.0  # if a new client has time: it asks another node then
-HASTY_GREETING_SECONDS: Final = 0.5  # if the time of that client is nearly over
-BARRED_SECONDS: Final = 5.0  # a node of another cluster is not tried again before
-# A node that refused this client's key is not tried again before. Each handshake costs it a third of a
+HASTY_GREETING_SECONDS: Final = 0.5  # if that client's deadline is near
+BARRED_SECONDS: Final = 5.0  # a node of another cluster is not retried for this long
+# A node that refused this client's key is not retried for this long. Each handshake costs it a third of a
 # millisecond.
 KEY_REFUSED_SECONDS: Final = 1.0
 CHECK_SECONDS: Final = 0.1  # how often links with pending calls are judged
@@ -145,7 +145,7 @@ class Link:
         self.connected_at: float | None = None  # None unless connected
         self.refused = False  # the last attempt to connect failed
         self.barred_until = float("-inf")
-        self.key_refusal: Refusal | None = None  # of its node, if that did not take this client's key
+        self.key_refusal: Refusal | None = None  # why its node rejected this client's key
         self.node: str | None = None  # its name, once it is known
         self.is_member = True  # False: it waits to be added, was removed, or is fenced
         self.leader_term = 0  # of the leader that it named last; 0: it named none
@@ -154,7 +154,7 @@ class Link:
         self.has_served = False  # it has answered a call on this connection
         self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on this connection
         self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
-        self.greeting_seconds = 0.0  # that its node took to say something on this connection
+        self.greeting_seconds = 0.0  # how long its node took to first answer on this connection
         self.heard_at = 0.0
         self.busy_until = float("-inf")
         self.silence_factor = 1  # it may be silent for longer by this factor, until `silence_factor_until`
@@ -166,7 +166,7 @@ class Link:
         self.reclaim_at: float | None = None  # of a former leader: when its pending calls go to the new one
 
     def note_late_answer(self, now: float) -> None:
-        """Something was heard after a while. If that was an answer which took long, the node is busy."""
+        """Called when a frame arrives after a silence. Marks the node as busy if the answer was slow."""
         oldest = next(iter(self.pending.values())).sent_at
         if now - max(oldest, self.heard_at) > SLOW_SECONDS:
             self.busy_until = now + BUSY_SECONDS
@@ -215,7 +215,7 @@ class Links:
         self.extra_wait = ExtraWait()
         self._wire = wire
         self._rng = rng
-        self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes tell
+        self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes report them
         self._foreseen: set[str] = set()
         self._next_connection = 1
         self._next_request_id = 1
@@ -262,13 +262,13 @@ class Links:
 
     @property
     def mismatch(self) -> ClusterMismatch | None:
-        """The last node of another cluster. Each error is a new one, because a raised error holds its
-        callers' frames."""
+        """The error for the last node found to be in another cluster. It is created anew each time, because a
+        raised error holds its callers' frames."""
         return None if self._mismatch is None else ClusterMismatch(*self._mismatch)
 
     @property
     def rejection(self) -> KeyRefused | ClusterMismatch | None:
-        """Why nodes that run do not take this client, if that is so."""
+        """The reason why running nodes reject this client, or None."""
         refusing = [link for link in self.all if link.key_refusal]
         if refusing:
             reason = next(link.key_refusal.reason for link in refusing if link.key_refusal is not None)
@@ -298,7 +298,7 @@ class Links:
         return link
 
     def pin(self, endpoint: str) -> Link:
-        """Returns the link for calls to this endpoint alone. Raises ValueError if it is no endpoint."""
+        """Returns the link for calls to this endpoint alone. Raises ValueError if it is invalid."""
         if not isinstance(endpoint, str):
             raise TypeError(wrong("endpoint", endpoint, "a str"))
         try:
@@ -493,14 +493,14 @@ class Links:
         return True
 
     def follow(self, link: Link, term: int, now: float) -> None:
-        """Takes the node of this link for the leader."""
+        """Treats the node of this link as the leader."""
         self.leader_term = term
         self.believed_leader = link
         if self.needs_leader and link.state is LinkState.CLOSED and now >= link.barred_until:
             self.open(link, now)
 
     def forget_leader(self) -> None:
-        """The node that was taken for the leader does not lead."""
+        """Forgets the presumed leader, which turned out not to lead."""
         self.believed_leader = None
         self.lost_term = self.leader_term
 
@@ -559,7 +559,7 @@ class Links:
         return self.cluster_id is None and not any(link.refused for link in self.all)
 
     def _is_received(self, now: float) -> bool:
-        """Tells whether a node has just taken the connection, and not said anything yet."""
+        """Tells whether a node has just accepted the connection, and has not answered yet."""
         calm_seconds = CALM_GREETING_SECONDS + self.extra_wait.for_all()
         limit_seconds = HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
         return any(
@@ -575,8 +575,8 @@ class Links:
             self.open(min(closed, key=lambda link: link.probed_at), now)
 
     def _awaits_greeting(self) -> bool:
-        """Tells whether the leader is known and has not said anything yet. It is busy with other new clients,
-        and the questions of thousands to all nodes would keep it busy."""
+        """Tells whether the leader is known but has not answered yet. It is busy with other new clients, and
+        thousands of clients probing all nodes would keep it busy."""
         leader = self.believed_leader
         return self.needs_leader and leader is not None and leader.node is None and not leader.refused
 
@@ -641,7 +641,7 @@ class Links:
 
     def close_spare(self) -> None:
         """Closes second links to the same node, which a search opens when nodes name each other's endpoints
-        in another way than the client."""
+        differently from the client."""
         seen: set[str | None] = set()
         for link in sorted(self.ready(), key=lambda link: link is not self.believed_leader):
             if link.node in seen and not link.pending and not link.waiting:

@@ -46,7 +46,7 @@ _CLOSE_SECONDS: Final = 2.0
 _MAX_SILENCE_SECONDS: Final = 16.0
 _FRAME_BYTES: Final = protocol.MAX_FRAME_BYTES // 2
 _REFUSALS_BEFORE_MOVE: Final = 10
-# Plain integers, because to look one up by its enumeration takes longer.
+# Plain integers, because looking up an enum member is slower.
 _DONTWAIT: Final = int(zmq.DONTWAIT)
 _EVENTS: Final = int(zmq.EVENTS)
 _POLLIN: Final = int(zmq.POLLIN)
@@ -68,7 +68,7 @@ _RETRIED: Final = frozenset(
 
 
 class LoadRefused(Exception):
-    """A setting has another value than `expected`."""
+    """A setting's value is not what `expected` describes."""
 
     __slots__ = ("expected", "setting", "value")
 
@@ -179,8 +179,8 @@ class _Load:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         # libzmq counts a closed socket until it has freed it, and all connections may move at the same time.
         self._context.set(zmq.MAX_SOCKETS, min(_MAX_SOCKETS, 4 * settings.connections + 1024))
-        # Waits for the descriptors of sockets. A descriptor tells of arrivals only once, and sending may
-        # swallow that. So a connection that was heard or sent to is looked at before the next wait.
+        # Waits for the descriptors of sockets. A descriptor signals arrivals only once, and sending may
+        # swallow that. So a connection that was read from or written to is checked before the next wait.
         self._poller = select.poll()
         self._connections = [Connection(settings.silence_seconds) for _ in range(settings.connections)]
         self._silence_seconds = settings.silence_seconds  # longer if the nodes are far away
@@ -188,7 +188,7 @@ class _Load:
         self._addresses: dict[str, str] = {}  # of endpoints; empty if the name of the host is unknown
         self._by_descriptor: dict[int, Connection] = {}
         self._touched: set[Connection] = set()
-        self._leader: str | None = None  # client endpoint, as last told
+        self._leader: str | None = None  # client endpoint, as last reported
         # A frame stays well below the protocol's limits.
         body_bytes = settings.value_bytes + 128
         self._frame_requests = max(1, min(protocol.MAX_REQUESTS_PER_FRAME, _FRAME_BYTES // body_bytes))
@@ -222,7 +222,7 @@ class _Load:
         return result
 
     def _find_leader(self) -> str | None:
-        """Returns the leader's endpoint, as any node tells it, or None if no node that answers knows it
+        """Returns the leader's endpoint, as any node reports it, or None if no node that answers knows it
         yet."""
         began = time.perf_counter()
         timeout_seconds = min(self._deadline - began, _FIND_SECONDS)
@@ -246,7 +246,7 @@ class _Load:
             connection.silence_limit_seconds = self._silence_seconds
 
     def _write_keys(self) -> None:
-        """Writes all keys, and makes sure that each node which gets will ask has applied these puts."""
+        """Writes all keys, and makes sure that each node that will serve gets has applied these puts."""
         settings = self._settings
         self._prepare(Puts(self._all_keys(), self._values), settings.keys, 64, "keys could not be written")
         if settings.kind == "local-get":
@@ -336,7 +336,7 @@ class _Load:
         try:
             frame = connection.socket.recv(_DONTWAIT)
         except zmq.Again:
-            return  # the descriptor told of something else, such as the connection
+            return  # the descriptor signalled something else, such as the connection
         self._receive(connection, frame)
 
     def _receive(self, connection: Connection, frame: bytes) -> None:
@@ -391,7 +391,7 @@ class _Load:
         if code in (protocol.NOT_LEADER, protocol.SHUTTING_DOWN) or refusals % _REFUSALS_BEFORE_MOVE == 0:
             self._move(connection)
         # The refusal named the leader, so go there at once. After a second refusal in a row, two nodes may
-        # take each other for the leader.
+        # each think that the other leads.
         if code == protocol.NOT_LEADER and refusals == 1 and connection.endpoint == self._leader:
             self._resend(connection)
         return None

@@ -1,7 +1,7 @@
 """The queue for a lock or an election: a contender's place in it, and what it waits for.
 
 May know: transactions, results and the lease of a place; no socket, thread, clock or event loop. A generator
-yields the steps one by one, and is sent what came of them. Each face of the client carries them out.
+yields the steps one by one, and is sent their outcomes. The blocking or the asyncio client runs the steps.
 
 A contender's key is `<name>/<its lease in hexadecimal digits>`. The contender whose key has the lowest
 create_revision holds the lock, and that number is its token. So each later holder has a higher token.
@@ -43,7 +43,7 @@ class Ask(NamedTuple):
 class Change(NamedTuple):
     """A step: wait for a change of the key, or of the prefix, from `start_revision` on.
 
-    True is sent into the generator if a change came in time. False also means that nobody can tell any more,
+    True is sent into the generator if a change came in time. False can also mean that the watch cannot tell,
     so the contender has to look again.
     """
 
@@ -56,7 +56,8 @@ class Change(NamedTuple):
 
 
 class FaceStep(ABC):
-    """A step that each face carries out in its own way. What it returns is sent into the generator."""
+    """A step that the blocking and the asyncio client run differently. Its result is sent into the
+    generator."""
 
     __slots__ = ()
 
@@ -88,7 +89,7 @@ def checked_name(name: str | bytes) -> bytes:
 
 
 PlaceMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Place]"
-"""Makes a place of a name, a value, a lease and the client's timeout."""
+"""Makes a place from a name, a value, a lease and the client's timeout."""
 
 
 def place_key(name: bytes, lease: int) -> bytes:
@@ -111,7 +112,7 @@ class Place:
         """Waits for the earlier contenders below `rivals`, by default all of the same name."""
         self.key = place_key(name, lease.id)
         self.token = 0  # until the key exists
-        self.former: KeyValue | None = None  # what its key was, if it was there before the contender joined
+        self.former: KeyValue | None = None  # its key, if that existed before the contender joined
         self._prefix = (rivals or name) + b"/"
         self._value = value
         self._lease = lease
@@ -137,7 +138,7 @@ class Place:
             yield ahead._replace(timeout_seconds=self._answer_seconds(seconds), wait_seconds=most_seconds)
 
     def join(self, seconds_left: Callable[[], float]) -> Steps:
-        """Puts its key, and so takes the last place. Raises NotHeld if the lease has ended."""
+        """Puts the contender's key, which takes the last place. Raises NotHeld if the lease has ended."""
         try:
             claimed: TxnResult = yield Ask(self._claim(), self._answer_seconds(seconds_left()))
         except LeaseNotFound:
@@ -154,7 +155,7 @@ class Place:
                 self._who_is_ahead((yield Ask(self._look(), self._answer_seconds(FOREVER))))
 
     def leave(self) -> Steps:
-        """What is left to do when the holder has released its key."""
+        """The cleanup steps after the holder has released its key."""
         yield from ()
 
     def _answer_seconds(self, seconds_left: float) -> float:
@@ -187,7 +188,8 @@ class Place:
         return Tree((), (Operation.get(self.key), last_before))
 
     def _who_is_ahead(self, seen: TxnResult) -> Change | None:
-        """Returns the end of the one right before it, or None if it is the first. Raises NotHeld."""
+        """Returns a step that waits for the predecessor to leave, or None if there is none. Raises
+        NotHeld."""
         before = self._those_before(seen)
         return Change(before[0].key, seen.revision + 1) if before else None
 
@@ -209,13 +211,13 @@ def first_of(found: RangeResult) -> KeyValue | None:
 
 
 def proclamation(key: bytes, token: int, value: str | bytes) -> Tree:
-    """The transaction that gives the leader another value. It changes nothing if that contender leads no
-    more."""
+    """The transaction that gives the leader another value. It changes nothing if that contender no longer
+    leads."""
     return Tree((Compare.is_held(key, token),), (Operation.put(key, value, ignore_lease=True),))
 
 
 def change_of_leader(name: bytes, leader: KeyValue | None, revision: int) -> Change:
-    """The change after which somebody else may lead, or with another value. The leader was read at
+    """Returns a step that waits until the leader or its value may have changed. The leader was read at
     `revision`."""
     if leader is None:
         return Change(name + b"/", revision + 1, is_prefix=True, puts=True)

@@ -1,8 +1,8 @@
-"""Locks and elections, as far as both faces of the client share them: all but the waiting.
+"""The part of locks and elections that both clients share: everything except the waiting.
 
 May know: the queue, the lease of a place, and the steps that come one after the other; no clock and no event
-loop. A method that has to wait is a generator here. It yields what to ask or to wait for, and is sent what
-came of it. Each face carries the steps out in its own `locks.py`.
+loop. A method that has to wait is a generator here. It yields what to ask or to wait for, and is sent the
+outcome. Each of the two clients runs the steps in its own `locks.py`.
 
 A lock object can be acquired again and again. Threads or tasks that share one exclude each other: the one
 that acquired it is its owner until it releases it, even if the lock was lost before.
@@ -36,7 +36,7 @@ class BaseLock(OfOneProcess, ABC):
 
     def __init__(
         self,
-        client: Any,  # of the same face as the lock
+        client: Any,  # blocking or asyncio, like the lock
         name: str | bytes,
         *,
         ttl_seconds: float,
@@ -96,8 +96,8 @@ class BaseLock(OfOneProcess, ABC):
         """Begins to carry out _guard() in the background."""
 
     def remaining(self) -> float:
-        """Returns the seconds for which it is certainly held, unless somebody deletes its key; 0 once it is
-        lost or released."""
+        """Returns the seconds for which the lock is certainly held, unless somebody deletes its key; 0 once
+        it is lost or released."""
         return self._lease.remaining() if self._lease is not None and self._is_held else 0.0
 
     def is_held(self) -> Compare:
@@ -105,7 +105,7 @@ class BaseLock(OfOneProcess, ABC):
         return Compare.is_held(self.key, self.token)
 
     def _is_owned_by(self, caller: Any) -> bool:
-        """Whether the caller is the owner. It also takes the place of one that called acquire() and ended."""
+        """Whether the caller is the owner. Any caller can take over from one that acquired and ended."""
         owner = self._owner
         return owner is not None and (owner is caller or (not self._blocks and self._has_ended(owner)))
 
@@ -128,7 +128,7 @@ class BaseLock(OfOneProcess, ABC):
         return self._blocks <= 0
 
     def _end_former(self, caller: Any) -> None:
-        """Ends what the caller lost and never released. Raises RuntimeError if it holds the lock."""
+        """Cleans up a lock that the caller lost and never released. Raises RuntimeError if still held."""
         if self._is_owned_by(caller):
             if self._is_held:
                 raise RuntimeError(f"{self.key.decode(errors='replace')} is held already: release it first")
@@ -146,7 +146,7 @@ class BaseLock(OfOneProcess, ABC):
         place = self._make_place(self._name, self._value, lease, self._client._timeout_seconds)
         yield from place.wait_for_turn(seconds_left)
         if self.lost.is_set():
-            self.lost = self._event_type()  # the former one tells of an earlier loss
+            self.lost = self._event_type()  # the old event reports an earlier loss
         with self._ending:
             if lease.lost.is_set():
                 raise NotHeld(place.key)
@@ -204,7 +204,7 @@ class BaseLock(OfOneProcess, ABC):
         """Called when the lock is lost."""
 
     def _lose(self, key: bytes) -> None:
-        """The key is gone, or may be. It may be one that was released, while the lock is held anew."""
+        """Marks the lock as lost, because its key is or may be gone. Ignores the key of an earlier hold."""
         with self._ending:
             if not self._is_held or key != self.key:
                 return

@@ -1,6 +1,6 @@
 """Reads a long range page by page, all of it as of one revision.
 
-May know: calls and their results. Each face of the client makes the calls.
+May know: calls and their results. The blocking or the asyncio client makes the calls.
 """
 
 from __future__ import annotations

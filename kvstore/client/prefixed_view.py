@@ -1,8 +1,8 @@
 """A part of the store: all keys below one path, without that path before them.
 
 May know: the bodies of commands, and their results; no socket, thread or event loop. For a client under
-"/app", the key "/app/config" is "/config". Its methods make calls like those of any client. Here the keys of
-a call get the path, and those of its result lose it.
+"/app", the key "/app/config" is "/config". Its methods make calls like those of any client. This module adds
+the path to the keys of a call, and strips it from those of the result.
 
 Each command has to be listed here, with the places of its keys. All others are refused. So no command leaves
 the part because somebody forgot it.
@@ -56,7 +56,7 @@ class Part:
         self.path = tree_path(path)
 
     def whole(self, call: Call) -> Call:
-        """Gives the keys of a call the path, and has its result lose it. Raises BadRequest."""
+        """Prefixes the call's keys with the path, and strips it from the result. Raises BadRequest."""
         if call.kind in ABOUT_NODES:  # which have neither
             return call
         if call.kind not in (protocol_codes.WRITE, protocol_codes.READ, protocol_codes.STALE_READ):
@@ -72,7 +72,7 @@ class Part:
         return call
 
     def _command(self, operation: int, *arguments: Any) -> tuple[Any, ...]:
-        """Returns an operation whose keys have the path."""
+        """Returns the operation with the path prefixed to its keys."""
         if operation in _WITHOUT_KEYS:
             return operation, *arguments
         if operation == protocol_codes.PUT:
@@ -106,7 +106,7 @@ class Part:
         return self.path + key
 
     def span(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
-        """Returns what a range has in this part. Without an `end` it is one key."""
+        """Maps a range in this part to keys of the whole store. Without an `end` it is one key."""
         if not end:
             return self.key(key), end
         first, last = below(b"")  # all keys here begin with a slash

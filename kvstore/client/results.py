@@ -22,7 +22,7 @@ _MAX_NAME_CHARACTERS = 1024
 
 
 class KeyValue(NamedTuple):
-    """A key and what the store has of it. `version` counts its changes since it was created, from 1. A
+    """A key with its value and metadata. `version` counts its changes since it was created, from 1. A
     `lease` of 0 means none."""
 
     key: bytes
@@ -34,8 +34,7 @@ class KeyValue(NamedTuple):
 
 
 class PutResult(NamedTuple):
-    """`revision` is that of the put, and `previous` is what the key had before, if the caller asked for
-    it."""
+    """`revision` is that of the put. `previous` is the key's earlier state, if the caller asked for it."""
 
     revision: int
     previous: KeyValue | None
@@ -94,7 +93,7 @@ class TreeDeleted(NamedTuple):
 class Event(NamedTuple):
     """One change of one key. A delete has only `key` and `mod_revision`.
 
-    `previous` is what the key had before, if the watch asked for it and it is not compacted.
+    `previous` is the key's earlier state, if the watch asked for it and it is not compacted.
     """
 
     type: int  # protocol.EVENT_PUT or protocol.EVENT_DELETE
@@ -125,7 +124,7 @@ class WatchBatch(NamedTuple):
 
 
 class Alarm(NamedTuple):
-    """Something that is wrong, lasts, and needs a person. docs/operations.md has a section about each `name`.
+    """A lasting problem that needs an operator. docs/operations.md has a section about each `name`.
 
     `subject` is the node that it is about, or "" if it is about the cluster. `since` is Unix time.
     """
@@ -137,7 +136,7 @@ class Alarm(NamedTuple):
 
 
 class NodeStatus(NamedTuple):
-    """What a node says of itself. `leader` and `leader_client` are None while it knows no leader."""
+    """A node's own status. `leader` and `leader_client` are None while it knows no leader."""
 
     cluster_id: str
     node: str
@@ -155,7 +154,7 @@ class NodeStatus(NamedTuple):
     version: str
     libzmq: str
     member: str  # "voter", "learner", "spare", "leaving", "waiting" (to be added) or "removed"
-    members: dict[str, str]  # the same of each member by name, as this node knows them
+    members: dict[str, str]  # the same for each member, by name, as this node knows them
     is_joint: bool  # the configuration is joint: old and new voters must agree separately
     peer_endpoint: str
     storage_id: str  # of its data directory; with another one it is another node, even with the same name
@@ -178,17 +177,17 @@ class NodeStatus(NamedTuple):
     memory_bytes: int = 0  # resident, of its process
     watchers: int = 0  # connections to its watch plane
     gateway_processes: tuple[dict[str, Any], ...] = ()  # that serve its clients, if it has any
-    # "voter" or "learner" by name, as its watchers were last told. Empty: it does not know them yet. None: it
-    # is of a version that does not tell them.
+    # "voter" or "learner" by name, as its watchers were last told. Empty: it does not know them yet. None:
+    # its version does not report them.
     watched_members: dict[str, str] | None = None
     compact_revision: int = 0  # the oldest that can be read; 0: nothing was compacted yet
     etcd: str = ""  # the URL at which clients of etcd reach its front; empty: it has none
-    users: int | None = None  # how many there are; None: it is of a version that knows no users
-    # How long a voter may be silent before a spare takes its place. 0: its version knows no spares.
+    users: int | None = None  # how many there are; None: its version does not support users
+    # How long a voter may be silent before a spare takes its place. 0: its version has no spares.
     spare_after_seconds: int = 0
     watch_trees: bool = False  # it has streams of trees, as all versions after 0.1.0
     alarms: tuple[Alarm, ...] = ()
-    election_timeout_ms: int = 0  # 0: it does not tell
+    election_timeout_ms: int = 0  # 0: not reported
     # The peer endpoints of nodes that were started with --join, by name. They wait for `assent member add`.
     waiting: Mapping[str, str] = MappingProxyType({})
 
@@ -298,7 +297,7 @@ def make_batch(revision: int, events: list[protocol.Event]) -> WatchBatch:
 
 
 def make_full_batch(revision: int, events: list[protocol.FullEvent]) -> WatchBatch:
-    """As make_batch(), for events that have what the key had before."""
+    """As make_batch(), for events that include the key's previous state."""
     return WatchBatch(
         revision,
         [Event(*event[:7], None if event[7] is None else KeyValue._make(event[7])) for event in events],

@@ -1,10 +1,10 @@
-"""Downloads a snapshot from a node into a file, or has a node take one.
+"""Downloads a snapshot from a node into a file, or makes a node take one.
 
 May know: calls, the protocol's bodies and the format of a snapshot file; no socket, clock or thread. A
-generator yields each step, and is sent its outcome or thrown the error. It gives what is to be written to a
-sink, in order, after it has checked the checksum. Each face of the client drives the generator.
+generator yields each step, and is sent its outcome or thrown the error. It passes the data to a sink, in
+order, after verifying the checksum. The blocking or the asyncio client drives the generator.
 
-A distant node takes long to answer, so several slices are asked for at a time: as many as the link takes.
+A distant node takes long to answer, so several slices are asked for at a time: as many as the link can carry.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there 
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
-JITTER_SECONDS: Final = 0.05  # by which the time of an answer may vary though nothing waits on the way
+JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Open: decode_opened,
     Read: decode_slice,
@@ -64,7 +64,7 @@ snapshot."""
 
 
 class SavedSnapshot(NamedTuple):
-    """What a saved snapshot file has: the state after the log entry `log_index`, at the store's
+    """Describes a saved snapshot file: the state after the log entry `log_index`, at the store's
     `revision`."""
 
     cluster_id: str
@@ -214,7 +214,7 @@ def _outwait(
 ) -> Steps[Opened]:
     """Waits while a node takes its snapshot, as long as that makes progress.
 
-    A node that is cut off from the leader never gets as far as the snapshot has to, and would answer
+    A node that is cut off from the leader never reaches the index that the snapshot needs, and would answer
     "pending" forever.
     """
     moved_at, written_bytes = now(), -1
@@ -262,8 +262,8 @@ def _find(
 class _Slices:
     """Reads the slices of an open snapshot in order, and asks ahead. Owned by one download.
 
-    More slices are asked for at a time while the answers keep pace, and fewer when they wait on the way. A
-    node refuses what is too much for it, and one of version 0.1 holds four questions.
+    More slices are asked for at a time while the answers keep pace, and fewer when they queue up. A node
+    refuses requests beyond its capacity, which is four in version 0.1.
     """
 
     def __init__(
@@ -310,7 +310,7 @@ class _Slices:
                 self._asked[offset] = asked_at, asked
 
     def _adapt(self, seconds: float) -> None:
-        """An answer took this long. It is slow if it waited for others on the way."""
+        """Adjusts the read-ahead to the time that an answer took. A slow answer was queued behind others."""
         self._quickest_seconds = min(self._quickest_seconds, seconds)
         slow_seconds = min(2 * (self._quickest_seconds + JITTER_SECONDS), self._timeout_seconds / 4)
         if seconds < slow_seconds:
@@ -387,7 +387,7 @@ def saving_to(target: str | Path | BinaryIO, *, overwrite: bool) -> Iterator[Sin
 def drive(
     steps: Steps[Outcome], ask: Callable[[Ask], Callable[[], Any]], wait: Callable[[float], object]
 ) -> Outcome:
-    """Carries out the steps, for the blocking client. What `ask` returns waits for the answer."""
+    """Carries out the steps, for the blocking client. `ask` returns a function that waits for the answer."""
     try:
         step = next(steps)
         while True:

@@ -2,7 +2,7 @@
 
 May know: ZeroMQ; nothing of what the bytes say. One thread at a time uses them, and nothing here blocks.
 
-The descriptor of a ZeroMQ socket tells only of changes. So after a socket was sent to or received from, it
+The descriptor of a ZeroMQ socket signals only changes. So after a socket was sent to or received from, it
 must be drained before anybody waits for its descriptor again. Such a socket is called touched.
 """
 
@@ -24,7 +24,7 @@ from kvstore.client.host_lookup import NamedHosts
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
 
-# Plain integers, because to look an option up by its enumeration takes longer than to ask for it.
+# Plain integers, because looking up an enum member takes longer than reading the option.
 _EVENTS: Final = int(zmq.EVENTS)
 _POLLIN: Final = int(zmq.POLLIN)
 _POLLERR: Final = int(zmq.POLLERR)
@@ -72,7 +72,7 @@ _STARTED: Final[WeakSet[zmq.Context[Any]]] = WeakSet()  # contexts that had room
 
 
 class Sink(Protocol):
-    """Takes the reports of the sockets: the engine."""
+    """Receives the reports of the sockets. The engine implements it."""
 
     def on_connected(self, connection: int) -> None: ...
 
@@ -81,11 +81,11 @@ class Sink(Protocol):
     def on_lost(self, connection: int) -> None: ...
 
     def on_key_refused(self, connection: int, refusal: Refusal) -> None:
-        """A node runs, but takes no connection with the keys of this client. The connection is of no use."""
+        """A node runs, but rejects the keys of this client. The connection is of no use."""
         ...
 
     def on_unusable(self, connection: int, reason: str) -> None:
-        """No socket could be opened for it. It can only be closed."""
+        """No socket could be opened for the connection. It can only be closed."""
         ...
 
     def on_frame(self, connection: int, payload: bytes) -> None: ...
@@ -207,8 +207,8 @@ class Connections:
         except OSError as error:
             self._missing[number] = error.strerror or str(error)
         except zmq.ZMQError:
-            self._unusable.add(number)  # a node may have told of any endpoint
-        # A descriptor tells of arrivals only after its socket was found empty once.
+            self._unusable.add(number)  # a node may have reported an invalid endpoint
+        # A descriptor signals arrivals only after its socket was found empty once.
         self._touched.add(opened)
         self._noticed.add(number)
 
@@ -298,7 +298,7 @@ class Connections:
         return False
 
     def touch_all(self) -> None:
-        """Has drain() look at all sockets, though no descriptor told of an arrival."""
+        """Makes drain() check all sockets, even if no descriptor signalled an arrival."""
         self._touched.update(self._connections.values())
         self._noticed.update(self._connections)
         self._unusable.update(self._named_hosts.take_answers())
@@ -380,8 +380,7 @@ class Connections:
             self._sink.on_key_refused(found.number, refusal)
 
     def _ask_mechanism(self, found: _Connection) -> None:
-        """Puts a greeting in the place of a connection whose node hung up. Its end is reported after the
-        answer."""
+        """Replaces a connection whose node hung up with a Greeting, and reports its end after the answer."""
         address = found.socket.getsockopt_string(zmq.LAST_ENDPOINT)  # without a name
         try:
             greeting = Greeting(address)
@@ -407,7 +406,7 @@ class Connections:
     def _drain_frames(self, found: _Connection) -> None:
         """Reports all frames of a socket, up to a limit.
 
-        To ask whether there is a frame costs as much as to receive it. To receive in vain costs more.
+        Checking for a frame costs as much as receiving it. A receive that finds nothing costs more.
         """
         socket = found.socket
         for _ in range(_MOST_RECEIVED_AT_ONCE):

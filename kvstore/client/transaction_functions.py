@@ -1,7 +1,7 @@
 """Transactions as a function: notes what the function reads, and compares it when its writes are committed.
 
-May know: pages, transactions and the clock; no socket, thread or event loop. Each face of the client runs the
-function, in its method `atomically()`.
+May know: pages, transactions and the clock; no socket, thread or event loop. The blocking or the asyncio
+client runs the function, in its method `atomically()`.
 
 All reads of an attempt are as of one revision. So a function never sees a state that the store did not have,
 and an exception that it raises has a true reason. A function that only read needs no commit.
@@ -35,7 +35,7 @@ Span = tuple[bytes, bytes]
 
 
 class Attempt(Generic[Found, Listed, Written]):
-    """What a function reads and writes through while `atomically()` runs it.
+    """The handle through which a function reads and writes while `atomically()` runs it.
 
     All reads are as of one `revision`. They also show what the function itself has written, with 0 for the
     numbers that the store has yet to give. The writes are carried out together, after the function.
@@ -62,16 +62,16 @@ class Attempt(Generic[Found, Listed, Written]):
         return found
 
     def range(self, key: str | bytes, end: str | bytes, *, limit: int = 0) -> Listed:
-        """Returns a list of all keys from `key` on and below `end`, or of the first ones.
+        """Returns a list of the keys from `key` up to but excluding `end`, at most `limit` if given.
 
-        The attempt fails if any of them changes, or another one joins them. It may write only if it reads
-        fewer than 128 keys.
+        The attempt fails if any of them changes, or another one joins them. The function may write only if it
+        reads fewer than 128 keys.
         """
         listed: Listed = self._carry_out(self._range(calls.key_range(key, end), limit), self._timeout_seconds)
         return listed
 
     def prefix(self, prefix: str | bytes, *, limit: int = 0) -> Listed:
-        """Returns a list of all keys that begin with `prefix`, or of the first ones. See range()."""
+        """Returns a list of all keys that begin with `prefix`, at most `limit` if given. See range()."""
         listed: Listed = self._carry_out(self._range(calls.key_prefix(prefix), limit), self._timeout_seconds)
         return listed
 
@@ -120,7 +120,7 @@ class Attempt(Generic[Found, Listed, Written]):
         # Each of its own writes may hide one of the keys that are there.
         items, is_cut = yield from self._read(span, limit + len(own) if limit else 0)
         last_end = items[-1].key + b"\0" if is_cut else end
-        # A key that was put since has a higher revision. One that was deleted is missed by its own compare.
+        # A key that was put since has a higher revision. A deleted key fails its own compare.
         unchanged = (protocol.COMPARE_MOD, protocol.LESS, key, last_end, self.revision + 1)
         self._compares[Compare(*unchanged)] = None
         self._compares.update((Compare.is_unchanged(item), None) for item in items)
@@ -143,7 +143,7 @@ class Attempt(Generic[Found, Listed, Written]):
                     raise
                 pager.took(pages[-1])
             self.revision = self.revision or pages[0].revision
-            # Tasks may read at the same time. Then the first answer tells the revision for all.
+            # Tasks may read at the same time. Then the first answer sets the revision for all.
             if self.revision in (asked_revision, pages[0].revision):
                 return [item for page in pages for item in page.items], pages[-1].more
 

@@ -1,7 +1,7 @@
 """Transactions: compares, the operations for both outcomes, and the result.
 
 May know: calls, bodies and results. A transaction never changes once it is built, so it can be kept and
-committed several times. `Answer` is the result for the client that blocks, and a future of it for asyncio.
+committed several times. `Answer` is the result for the blocking client, and a future of it for asyncio.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ _OVERHEAD_BYTES: Final = 64  # of a body, beside its three lists
 class TxnResult(NamedTuple):
     """`succeeded` says whether all compares held; the result itself is true or false in the same way.
 
-    `results` has one for each operation that was carried out: those of `then` if it succeeded, otherwise
-    those of `otherwise`. `revision` is that of the store after the transaction.
+    `results` has one result for each operation that was carried out: those of `then` if it succeeded,
+    otherwise those of `otherwise`. `revision` is that of the store after the transaction.
     """
 
     revision: int

@@ -1,7 +1,7 @@
 """Keys as paths: the calls behind children(), walk(), delete_tree() and watch_tree().
 
 May know: calls, paths, results and watches. If a request takes several calls, a generator yields them one by
-one, and is sent their results or thrown their errors. Each face of the client carries it out.
+one, and is sent their results or thrown their errors. The blocking or the asyncio client drives it.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def _delete_at_once(spans: list[tuple[bytes, bytes]]) -> Call:
 
 
 def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps:
-    """Deletes some ranges: all in one revision if they have few enough keys, otherwise in as large pieces as
+    """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
     if len(spans) > 1:
         try:

@@ -1,8 +1,8 @@
 """`client.users`: who may use the cluster, with which keys, and what each user may do.
 
 May know: calls, and users as the protocol has them. Most methods take several calls, one after the other, so
-each is a generator that both faces of the client carry out. `Changed`, `Found` and `Listed` are the results
-for the client that blocks, and coroutines of them for asyncio.
+each is a generator that both clients drive. `Changed`, `Found` and `Listed` are the results
+for the blocking client, and coroutines of them for asyncio.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ _PAUSE_SECONDS: Final = 0.3
 
 
 class UserChange(NamedTuple):
-    """`number` is that of the user, or of the key that was added or removed. `changed` is false if all was
-    like this before."""
+    """`number` is that of the user, or of the key that was added or removed. `changed` is false if the
+    command changed nothing."""
 
     revision: int
     number: int
@@ -103,9 +103,9 @@ def _several(keys: Keys) -> Iterable[str | bytes]:
 
 
 class Users(Generic[Changed, Found, Listed]):
-    """The commands for users. All but `show` of the user itself are for `admin`.
+    """The commands for users. All need `admin`, except a user's `show` of itself.
 
-    Before the first user is added, each member is asked whether its version knows users. Raises
+    Before the first user is added, each member is asked whether its version supports users. Raises
     UsersUnsupported if one does not.
     """
 
@@ -148,7 +148,7 @@ class Users(Generic[Changed, Found, Listed]):
         return self._change([(protocol_codes.INCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
     def exclude(self, name: str, other: str, *, timeout_seconds: float | None = None) -> Changed:
-        """Ends include()."""
+        """Undoes include()."""
         return self._change([(protocol_codes.EXCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
     def add_key(
@@ -172,12 +172,12 @@ class Users(Generic[Changed, Found, Listed]):
     def set_password(
         self, name: str, password_hash: str | bytes, *, timeout_seconds: float | None = None
     ) -> Changed:
-        """Stores the salted hash of a password, for clients of etcd. Without one, the user has none."""
+        """Stores the salted hash of a password, for clients of etcd. An empty hash removes the password."""
         encoded = to_bytes(password_hash, "password_hash")
         return self._change([(protocol_codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
 
     def require_login(self, *, required: bool = True, timeout_seconds: float | None = None) -> Changed:
-        """Says whether clients of etcd must log in."""
+        """Sets whether clients of etcd must log in."""
         return self._change([(protocol_codes.SET_LOGIN, "", int(required))], timeout_seconds)
 
     def _change_rights(self, action: int, name: str, given: Rights, timeout_seconds: float | None) -> Changed:
@@ -237,7 +237,7 @@ def _not_found(*names: str) -> UserNotFound:
 
 
 def _check_members() -> Generator[Call | Pause, Any, None]:
-    """A member whose version knows no users would apply these commands in another way, and be fenced.
+    """Checks that all members support users. Any other would apply the commands differently and be fenced.
 
     Once there is a user, no such node can be a member.
     """
@@ -262,7 +262,7 @@ def _check_members() -> Generator[Call | Pause, Any, None]:
 
 
 def _members_with_endpoints() -> Generator[Call | Pause, Any, Sequence[Member]]:
-    """Asks the leader again for some seconds if it does not know all: a member may have just started."""
+    """Lists the members. Retries for a few seconds if an endpoint is unknown: a member may be starting."""
     membership: Membership = yield admin_call(ListMembers())
     for _ in range(_ATTEMPTS):
         if all(member.client_endpoint for member in membership.members):
@@ -286,7 +286,7 @@ def _change_call(action: int, name: str, *arguments: int | bytes) -> Call:
 
 
 def users_call(name: str, consistency: Consistency = "linearizable") -> Call:
-    """Reads one user, or all without a `name`. If no user has the name, there is none in the result."""
+    """Reads one user, or all if `name` is empty. If no user has the name, there is none in the result."""
     body = users_body(name)
     call = Call(read_kind(consistency), _decode_users, len(body))
     call.body = body

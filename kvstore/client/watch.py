@@ -59,7 +59,7 @@ class SubscriberWire(Protocol):
 
 
 class Watches:
-    """All watches of one client, which owns this."""
+    """All watches of one client. Owned by that client."""
 
     def __init__(self, core: ClientCore, wire: SubscriberWire, *, has_keys: bool = False) -> None:
         self._core = core
@@ -109,13 +109,13 @@ class Watches:
             self._move(watch, now)
 
     def remind(self) -> None:
-        """Calls on_ready() of all watches again: what it began may have ended with an event loop."""
+        """Calls on_ready() of all watches again: the work it started may have ended with its event loop."""
         for watch in list(self._watches):
             if watch.is_established:
                 watch.on_ready()
 
     def request_progress(self, watch: Watch, now: float) -> None:
-        """Asks for a batch without events. It comes as soon as a node has said up to which revision all
+        """Asks for a batch without events. It comes as soon as a node has reported up to which revision all
         events were seen."""
         watch.is_progress_asked = True
         if watch.phase is Phase.STREAMING:
@@ -201,7 +201,7 @@ class Watches:
         return subscriber
 
     def _leave(self, watch: Watch) -> None:
-        """Takes a watch off its node, and forgets what only that node's stream meant."""
+        """Takes a watch off its node, and drops the state that belongs to that node's stream."""
         watch.attempt += 1
         watch.buffer.clear()
         watch.buffered_bytes = 0
@@ -291,9 +291,9 @@ class Watches:
             self._move(watch, now)
 
     def _ask_rights(self, watch: Watch, now: float) -> None:
-        """Asks whether the user may read the range. A node says nothing to those that may not.
+        """Asks whether the user may read the range. A node sends no stream messages to a user who may not.
 
-        The answer is linearizable, because this node may not know yet what the user was allowed last.
+        The answer is linearizable, because this node may not know the user's latest rights yet.
         """
         assert watch.subscriber is not None, "a stream has a watch that is on no node"
         call = history_call(watch.key, watch.range_end, 0, 0, is_full=watch.is_full, is_tree=watch.is_tree)
@@ -468,7 +468,7 @@ class Watches:
             watch.on_ready()
 
     def _on_rejected(self) -> None:
-        """No node takes this client: ends the watches that have no node any more."""
+        """No node accepts this client: ends the watches that have no node any more."""
         for watch in list(self._watches):
             if watch.subscriber is None:
                 self._end(watch, self._core.links.rejection)
@@ -529,7 +529,7 @@ class Watches:
 
 
 def _reason(refusals: Sequence[errors.Compacted | errors.Overloaded]) -> errors.AssentError:
-    """Returns why no node serves a watch. It is Compacted only if that is what all nodes say."""
+    """Returns why no node serves a watch. It is Compacted only if all nodes report that."""
     compacted = [error for error in refusals if isinstance(error, errors.Compacted)]
     if len(compacted) < len(refusals):
         return next(error for error in refusals if isinstance(error, errors.Overloaded))

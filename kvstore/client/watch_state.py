@@ -61,7 +61,7 @@ class Watch:
             raise ValueError("a watch without puts and without deletes has nothing to tell")
         self.key = key
         self.range_end = range_end
-        self.is_full = previous  # its events have what the key had before
+        self.is_full = previous  # its events include the key's previous state
         self.part: Part | None = None  # of the store, if its consumer knows no other keys
         self.is_tree = False  # its stream is that of a tree, without the neighbours in the range
         self.topic = watch.stream_topic(key, range_end, is_full=previous)
@@ -73,7 +73,7 @@ class Watch:
         self.queued_bytes = 0
         # The lowest revision that is not queued yet. 0 means now, until the first page of history has come.
         self.next_revision = start_revision
-        self.store_revision = 0  # the highest that a node has told of
+        self.store_revision = 0  # the highest that a node has reported
         self.wants_progress = progress
         self.is_progress_asked = False  # one batch without events is to come, as soon as possible
         self.on_ready: Callable[[], None] = _nothing  # called when a batch or the end has come
@@ -101,7 +101,7 @@ class Watch:
         return first.revision - bool(first.events)
 
     def move_to(self, part: Part) -> None:
-        """Watches what the range is in a part of the store. Called before the watch is started."""
+        """Maps the watched range into a part of the store. Called before the watch is started."""
         self.part = part
         self.key, self.range_end = part.span(self.key, self.range_end)
         self.topic = watch.stream_topic(self.key, self.range_end, is_full=self.is_full)
@@ -130,8 +130,8 @@ class ClusterWatch(Watch):
     It has no history. Instead, each node that it goes to is asked for its status. The consumer is told the
     difference between the members there and those that it was last told of.
 
-    A change of members is held until the node has said how far its log is committed. So a watch that moves
-    knows whether the next node lags behind what the consumer was told.
+    A change of members is held until the node has reported how far its log is committed. So a watch that
+    moves knows whether the next node lags behind what the consumer was told.
     """
 
     def __init__(self) -> None:
@@ -142,7 +142,7 @@ class ClusterWatch(Watch):
         self._held: deque[ClusterEvent] = deque(maxlen=MAX_BATCHES)  # a change of members, and what came next
         self._members: dict[
             str, str
-        ] = {}  # role by name, as the consumer knows them; empty until a node tells
+        ] = {}  # role by name, as the consumer knows them; empty until a node reports them
         self._told_index = 0  # no change of members that the consumer was told of is behind this log index
         self._is_compared = False  # the members of the present node were compared with _members
         self._leader: ClusterEvent | None = None  # the last event about the leader
@@ -150,8 +150,8 @@ class ClusterWatch(Watch):
         self._unconfirmed: set[str] = set()  # those that the present node has not called unhealthy yet
 
     def begin_at_node(self, other: ClusterWatch | None) -> None:
-        """Begins at another node. It tells all that is known when the stream begins. A watch that joins a
-        stream later hears this from `other`, which was there."""
+        """Starts at another node, which sends its known state when the stream begins. A watch that joins a
+        stream later copies that state from `other`, which is already on it."""
         self.wants_status = True
         self._is_compared = False
         self._unconfirmed = set(self._unhealthy)
@@ -179,7 +179,7 @@ class ClusterWatch(Watch):
                 self._tell(ClusterEvent("member_healthy", event.term, node))
 
     def compare(self, status: NodeStatus) -> None:
-        """Takes the status of the present node. Tells what was held, and what changed before it came here."""
+        """Takes the status of the present node. Emits the held events, and changes missed during the move."""
         members = status.watched_members
         if status.applied_index < self._told_index or members == {}:
             self.wants_status = True  # the node lags: it is asked again after its next message
@@ -216,7 +216,7 @@ class ClusterWatch(Watch):
             if before is not None and (event.term < before.term or event == before):
                 self._leader = before  # from a node that lags, or repeated at the beginning
                 return False
-            # A term may pass without a leader. To lose none is no news.
+            # A term may pass without a leader. A second leader_lost is not news.
             return before is None or not before.name == event.name == "leader_lost"
         if event.name in _ROLE_AFTER and not self._changes_members(event):
             return False
@@ -232,7 +232,7 @@ class ClusterWatch(Watch):
 
     def _changes_members(self, event: ClusterEvent) -> bool:
         if not self._members:
-            return True  # no node has told them yet
+            return True  # no node has reported them yet
         before, after = self._members.get(event.node), _ROLE_AFTER[event.name]
         if before in (after, _REMOVED) or (before is not None and event.name == "member_added"):
             return False

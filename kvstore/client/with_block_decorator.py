@@ -1,4 +1,4 @@
-"""Functions of which each call runs within a `with` block: `@client.lock("/report")`.
+"""A decorator that runs each call of a function in a `with` block: `@client.lock("/report")`.
 
 Knows functions and coroutine functions, and nothing of what the block holds.
 """
@@ -14,7 +14,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def around(block: Any, function: Function, *, is_awaited: bool) -> Function:
-    """Returns the function with each call inside `with block`, or `async with block` if that `is_awaited`."""
+    """Returns the function with each call inside `with block`, or `async with block` if `is_awaited`."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError("a generator runs after the call that makes it: enter the block within its function")
     if inspect.iscoroutinefunction(function) != is_awaited:

@@ -1,4 +1,4 @@
-"""A client of root that acts for another user: the cluster judges its calls by the rights of that user.
+"""A client of root that acts for another user: the cluster checks its calls against the rights of that user.
 
 May know: the client whose calls these are, and the mark of a body. Only root's key may send marks.
 """
@@ -12,16 +12,16 @@ from kvstore.protocol.users import mark_of
 
 
 class ActingClient(AsyncClient):
-    """Has the methods of `AsyncClient`, and shares the connections and the session of one.
+    """Has the methods of `AsyncClient`, and shares the connections and the session of another client.
 
-    Leases belong to the user, while the other client renews them. Watches are not judged: whoever begins one
-    first reads its range.
+    Leases belong to the user, while the other client renews them. Rights are not checked for watches: the
+    caller must read the range before it starts one.
     """
 
-    __slots__ = ("_mark",)  # this alone is its own
+    __slots__ = ("_mark",)  # the only attribute that is not shared
 
     def __init__(self, client: AsyncClient, number: int) -> None:
-        """`number` is that of the user."""
+        """`number` identifies the user."""
         client._lease_keeper = client._lease_keeper or AsyncLeaseKeeper(client)
         self.__dict__ = client.__dict__
         self._mark = mark_of(number)

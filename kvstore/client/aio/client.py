@@ -98,7 +98,7 @@ class AsyncClient(AsyncRequester):
             self._lease_keeper.go_on()
 
     def __reduce__(self) -> tuple[Callable[..., Self], tuple[Any, ...]]:
-        """A copy, also one in another process, has a connection and a session of its own."""
+        """A copy, in this process or another, has its own connection and session."""
         make = partial(
             type(self),
             timeout_seconds=self._timeout_seconds,
@@ -127,7 +127,7 @@ class AsyncClient(AsyncRequester):
         ignore_lease: bool = False,
         timeout_seconds: float | None = None,
     ) -> asyncio.Future[PutResult]:
-        """Stores a value. With `previous`, the result has what the key had before. See Client.put()."""
+        """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
         call = calls.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )
@@ -157,7 +157,8 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float | None = None,
         **selection: Unpack[Selection],
     ) -> asyncio.Future[RangeResult]:
-        """Returns all keys from `key` on and below `end`, in order. An `end` of one zero byte means no end.
+        """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
+        end.
 
         See Client.range().
         """
@@ -224,7 +225,7 @@ class AsyncClient(AsyncRequester):
     def delete(
         self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
     ) -> asyncio.Future[DeleteResult]:
-        """Deletes a key, if it exists. With `previous`, the result has what the key had."""
+        """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = calls.delete_call(*calls.one_key(key), previous)
         return self._ask(call, timeout_seconds)
 
@@ -238,7 +239,7 @@ class AsyncClient(AsyncRequester):
     def delete_all(
         self, prefix: str | bytes, *, timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
-        """Deletes all keys that begin with `prefix`, however many there are: in pieces, as delete_tree()."""
+        """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
         return self._carry_out(tree_calls.delete_steps([calls.key_prefix(prefix)]), timeout_seconds)
 
     def compact(
@@ -252,9 +253,9 @@ class AsyncClient(AsyncRequester):
         return Txn(self._ask)
 
     async def atomically(self, function: Function[Result], *, timeout_seconds: float | None = None) -> Result:
-        """Runs a coroutine function, and carries out all that it wrote in one transaction.
+        """Runs a coroutine function, and commits all its writes in one transaction.
 
-        It awaits what it reads, and may await what it writes. See Client.atomically().
+        The function must await its reads, and may await its writes. See Client.atomically().
         """
         seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
         attempts = Attempts(function, seconds)
@@ -331,7 +332,7 @@ class AsyncClient(AsyncRequester):
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> AsyncWatch:
-        """Follows the changes of a key, of a prefix, or with an `end` of all keys from `key` on and below it.
+        """Follows the changes of a key, of a prefix, or of the range from `key` up to but excluding `end`.
 
         The watch can be awaited, entered or iterated. Nothing that changes after this call is missed, because
         the client's next requests wait until the watch is established. `on_batch` and `on_end` may also be
@@ -478,7 +479,7 @@ class AsyncClient(AsyncRequester):
     def status(
         self, endpoint: str | None = None, *, timeout_seconds: float | None = None
     ) -> asyncio.Future[NodeStatus]:
-        """Returns what the node at `endpoint` says of itself, or else the first node that answers."""
+        """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
         call = calls.status_call()
         if endpoint is None:
             return self._ask(call, timeout_seconds)
@@ -487,7 +488,7 @@ class AsyncClient(AsyncRequester):
     def metrics(
         self, endpoint: str | None = None, *, timeout_seconds: float | None = None
     ) -> asyncio.Future[dict[str, Any]]:
-        """Returns what the node at `endpoint` has measured, or else the first node that answers.
+        """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
 
         See Client.metrics().
         """
@@ -538,11 +539,11 @@ class AsyncClient(AsyncRequester):
 
     @property
     def counters(self) -> Counter[str]:
-        """What happened to this client so far, for operators and tests."""
+        """Counts of this client's events so far, for operators and tests."""
         return self._engine.core.counters.copy()
 
     def add_listener(self, listener: StateListener) -> None:
-        """Has `listener` called in the event loop with each new state."""
+        """Registers `listener` to be called in the event loop with each new state."""
         check_function("listener", listener)
         self._listeners.append(listener)
 
@@ -550,7 +551,7 @@ class AsyncClient(AsyncRequester):
         self._listeners.remove(listener)
 
     async def close(self) -> None:
-        """Ends the client and all that is outstanding. See Client.close()."""
+        """Closes the client and ends all outstanding requests. See Client.close()."""
         if self._is_inherited:
             self._is_closed = True  # the rest is the parent's
         if self._is_closed:
@@ -608,7 +609,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
             return await drive_async(steps, lambda one: _quiet(client._ask_node(*one)), asyncio.sleep)
 
     async def take_snapshot(self, endpoint: str, *, timeout_seconds: float = 5.0) -> TakenSnapshot:
-        """Has the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
+        """Makes the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
         from kvstore.client.snapshot_download import drive_async, take_steps
 
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic)
@@ -622,7 +623,7 @@ def _quiet(asked: asyncio.Future[Any]) -> asyncio.Future[Any]:
 
 
 def _begin(function: Function[Result], attempt: AsyncAttempt) -> Awaitable[Result]:
-    """Calls a coroutine function. Refuses a plain one that awaits nothing."""
+    """Calls a coroutine function. Raises TypeError if the result cannot be awaited."""
     needed = "function: AsyncClient.atomically() needs `async def`, and `await` before each read"
     try:
         result = function(attempt)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class AsyncLease(BaseLease):
-    """As Lease. It is granted when it is awaited, or entered with `async with`."""
+    """The asyncio version of Lease. It is granted when it is awaited, or entered with `async with`."""
 
     lost: asyncio.Event
 
@@ -68,17 +68,17 @@ class AsyncLease(BaseLease):
     def _give_back(self, granting: asyncio.Future[LeaseGranted]) -> None:
         if granting.exception() is None:
             revoking = self._client._ask(revoke_call(granting.result().id), None)
-            revoking.add_done_callback(asyncio.Future.exception)  # it ends by itself
+            revoking.add_done_callback(asyncio.Future.exception)  # the lease expires anyway
 
     async def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
-        """Ends it now, and deletes all its keys. Raises LeaseNotFound if it had already ended."""
+        """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return await self._client._carry_out(self._revoke(), timeout_seconds)
 
     async def __aenter__(self) -> Self:
         return await self._grant()
 
     async def __aexit__(self, *_: object) -> None:
-        with suppress(AssentError):  # it ends by itself
+        with suppress(AssentError):  # the lease expires anyway
             await self.revoke()
 
 
@@ -103,13 +103,13 @@ class AsyncLeaseKeeper(Keeper):
         self._renewal.release(held)
 
     def close(self) -> list[Call]:
-        """Renews nothing any more. Returns what to tell the cluster."""
+        """Stops all renewals. Returns the last calls to send to the cluster."""
         self._is_closed = True
         self._set_timer(None)
         return last_calls(self._renewal.overdue(float("inf")))
 
     def go_on(self) -> None:
-        """The client has moved to another event loop. What was asked in the former one has no answer."""
+        """The client has moved to another event loop. Requests made in the old loop get no answer."""
         self._renewal.restart()
         self._set_timer(self._renewal.next_at())
 

@@ -1,7 +1,7 @@
 """Locks and elections of the client for asyncio.
 
 May know: the client and the event loop. What happens in which order is decided in `client/lock_steps.py`;
-this file asks and waits. A held lock has a task that watches its key.
+this file sends the requests and waits. A held lock has a task that watches its key.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ PAUSE_SECONDS: Final = 0.05  # until a guard that was cancelled is started again
 
 
 class AsyncLock(BaseLock):
-    """As Lock. The body of `async with` is cancelled when the lock is lost, and then raises NotHeld.
+    """The asyncio version of Lock. Losing the lock cancels the `async with` body and raises NotHeld.
 
     If somebody else cancels the task as well, CancelledError is raised, as without a lock.
     """
@@ -59,7 +59,7 @@ class AsyncLock(BaseLock):
             try:
                 await carry_out(self._client, self._acquire(lease, lambda: deadline - loop.time()))
             except BaseException:
-                with suppress(AssentError):  # it ends by itself
+                with suppress(AssentError):  # the lease expires anyway
                     await lease.revoke()
                 raise
         except BaseException:
@@ -130,7 +130,7 @@ class AsyncLock(BaseLock):
         self._guarding.add_done_callback(lambda _: loop.call_later(PAUSE_SECONDS, self._guard_again, place))
 
     def _guard_again(self, place: Place) -> None:
-        """Starts a guard in the place of one that was cancelled.
+        """Restarts a guard that was cancelled.
 
         asyncio.run() cancels all tasks when it ends, but a body that is still cleaning up relies on its lock.
         """
@@ -160,14 +160,14 @@ class Body:
         self._task.cancel()
 
     def end(self, kind: type[BaseException] | None) -> bool:
-        """Returns False if the body raised an exception for any other reason than the lock."""
+        """Returns False if the body raised an exception for a reason other than the loss of the lock."""
         if self._is_cancelled and self._task.uncancel() > self._others:
             return False
         return kind is None or (self._is_cancelled and issubclass(kind, asyncio.CancelledError))
 
 
 class AsyncLeadership(AsyncLock):
-    """As Leadership."""
+    """The asyncio version of Leadership."""
 
     def _has_ended(self, owner: asyncio.Task[Any]) -> bool:
         return True  # campaign() hands it out to whichever task enters it
@@ -182,7 +182,7 @@ class AsyncLeadership(AsyncLock):
 
 
 class AsyncElection:
-    """As Election."""
+    """The asyncio version of Election."""
 
     def __init__(self, client: AsyncClient, name: str | bytes, ttl_seconds: float) -> None:
         check_seconds("ttl_seconds", ttl_seconds)
@@ -217,7 +217,7 @@ class AsyncElection:
     async def observe(self) -> AsyncIterator[KeyValue]:
         """Yields what leader() returns, now and whenever the leader or its value changes.
 
-        If changes follow one another quickly, it may omit some, but it always comes to the latest.
+        If changes follow one another quickly, it may omit some, but it always yields the latest.
         """
         told, found = None, await self._ask()
         while True:
@@ -235,9 +235,9 @@ class AsyncElection:
 
 
 async def carry_out(client: AsyncClient, steps: Generator[Any, Any, Result]) -> Result:
-    """Asks and waits for what the steps yield, one after the other. Returns what they return.
+    """Runs each step that the generator yields, in order. Returns the generator's result.
 
-    Whatever is raised meanwhile is raised where they wait, so that they can clean up.
+    Any exception is thrown into the generator, so that it can clean up.
     """
     try:
         step = next(steps)

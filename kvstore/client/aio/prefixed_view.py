@@ -1,6 +1,6 @@
 """What `AsyncClient.under()` returns: a client of a part of the store.
 
-May know: the client that has all of it. What happens to keys is in `client/prefixed_view.py`.
+May know: the client of the whole store. Keys are translated in `client/prefixed_view.py`.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from kvstore.client.watch import Watch
 
 
 class AsyncClientOfPart(AsyncClient):
-    """Has the methods of `AsyncClient`, and shares the connections, the session and all else of one."""
+    """Has the methods of `AsyncClient`, and shares all its state with the underlying client."""
 
-    __slots__ = ("_part", "_whole")  # these alone are its own
+    __slots__ = ("_part", "_whole")  # the only attributes that are not shared
 
     def __init__(self, client: AsyncClient, path: str | bytes) -> None:
         self.__dict__ = client.__dict__
@@ -27,7 +27,7 @@ class AsyncClientOfPart(AsyncClient):
         self._part = Part(path)
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """A copy has a connection of its own, as one of the whole client."""
+        """A copy has its own connection, just like a copy of the underlying client."""
         return copy_under, (*self._whole.__reduce__(), self._part.path)
 
     def under(self, path: str | bytes) -> AsyncClient:

@@ -1,7 +1,7 @@
 """How a call of the client for asyncio is carried out.
 
 May know: the engine and the event loop. An operation is a plain future, without a task or a timer of its own.
-What is asked for in one iteration of the loop leaves in one frame. The loop waits for the descriptors.
+Requests made in one iteration of the loop are sent in one frame. The loop waits for the descriptors.
 
 A program may run one event loop after the other, as with several asyncio.run(). Then the client moves to the
 next one, and keeps its connections and its session.
@@ -59,7 +59,7 @@ class AsyncRequester:
         register(self)
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
-        """Makes everything that belongs to one process."""
+        """Creates all per-process state."""
         self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
         self._engine.connections.on_descriptor = self._on_descriptor
         self._descriptors: set[int] = set()  # that the loop waits for
@@ -124,8 +124,7 @@ class AsyncRequester:
         return future
 
     def _submit(self, call: Call, timeout_seconds: float | None) -> None:
-        """Sends a call soon, and has its callback called when it ends. If this raises, the call was not
-        taken."""
+        """Queues a call, whose callback runs when it ends. If this raises, the call was not accepted."""
         if not self._is_pump_due:
             loop = self._running_loop()
             self._is_pump_due = True
@@ -187,7 +186,7 @@ class AsyncRequester:
         self._pump_soon()
 
     def _pump_soon(self) -> None:
-        """Has _pump() called in the next iteration of the loop, once for all that is asked until then."""
+        """Schedules one _pump() for the loop's next iteration, for all requests made until then."""
         if not self._is_pump_due and self._loop is not None:
             self._is_pump_due = True
             self._loop.call_soon(self._pump)
@@ -212,7 +211,7 @@ class AsyncRequester:
         if deadline < (self._timer_at if self._timer is not None else float("inf")):
             if self._timer is not None:
                 self._timer.cancel()
-            # A timer that fires too early costs one _pump(). To move it for each answer would cost more.
+            # A timer that fires too early costs one _pump(). Moving it for each answer would cost more.
             self._timer_at = deadline
             self._timer = loop.call_later(deadline - now, self._on_timer)
         if engine.core.state_changes:
@@ -236,13 +235,12 @@ class AsyncRequester:
                 loop.remove_reader(descriptor)
 
     def _on_readable(self, descriptor: int) -> None:
-        """A caller that has its answer now may send its next request before the sockets are looked at
-        again."""
+        """Lets a caller that just got its answer send its next request before the sockets are read again."""
         if self._engine.hear(descriptor, monotonic()):
             self._pump_soon()
         else:
-            # Read before anything is sent: a connection may have ended, and a stream that nobody read was not
-            # silent.
+            # Read before anything is sent: a connection may have ended, and an unread stream must not count
+            # as silent.
             self._engine.connections.drain()
             self._pump()
 

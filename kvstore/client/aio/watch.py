@@ -49,7 +49,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
             client._running_loop()  # raises without one, as nobody might await the watch later
         self._on_item = on_item
         self._on_end = on_end
-        self._calling: asyncio.Task[None] | None = None  # calls back, until nothing is left to tell
+        self._calling: asyncio.Task[None] | None = None  # calls back, until the queue is empty
         self._client = client
         self._watch = watch
         self._timeout_seconds = timeout_seconds
@@ -85,7 +85,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         self._check_process()
         is_maker = self._is_holding and self._made_by is asyncio.current_task()
         if is_maker and self._made_after == self._client._engine.core.last_call:
-            self._let_go()  # its maker has asked nothing since, and waits here
+            self._let_go()  # its creator has made no request since, and waits here
         if not self._is_started:
             self._start()
         if not watch.is_established:
@@ -101,7 +101,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         return self
 
     def _call_soon(self) -> None:
-        """Has a task call back with all that is there. It needs no task while nothing comes."""
+        """Starts a task that passes all queued items to the callback. An idle watch needs no task."""
         loop, calling = _get_running_loop(), self._calling
         if self._on_item is None or loop is None:
             return
@@ -122,7 +122,8 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
                 await _call("on_end", on_end, error)
 
     def _call_again(self, calling: asyncio.Task[None]) -> None:
-        """asyncio.run() cancels all tasks when it ends. The rest is told after that, or in the next loop."""
+        """asyncio.run() cancels all tasks when it ends. The rest is delivered afterwards, or in the next
+        loop."""
         if calling.cancelled():
             calling.get_loop().call_soon(self._call_soon)
 
@@ -212,15 +213,14 @@ class AsyncWatch(_Following[WatchBatch]):
         return self._watch.revision
 
     def request_progress(self) -> None:
-        """Asks for a batch without events. It comes soon, and all changes up to its revision have been seen
-        then."""
+        """Asks for a batch without events. It arrives soon, after all changes up to its revision."""
         client = self._client
         client._running_loop()
         client._engine.watches.request_progress(self._watch, monotonic())
         client._pump_soon()
 
     def _leave_node(self) -> None:
-        """Has another node serve it, because this one lags."""
+        """Moves the watch to another node, because its current node lags."""
         self._client._engine.watches.leave_node(self._watch, monotonic())
         self._client._pump_soon()
 

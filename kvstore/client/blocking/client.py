@@ -1,4 +1,4 @@
-"""`Client`: the client that blocks. Each of its methods is here, with its documentation.
+"""`Client`: the blocking client. Each of its methods is here, with its documentation.
 
 `AsyncClient` has the same methods, with the same arguments. How a call is sent and its answer awaited is in
 `requester.py`.
@@ -92,7 +92,7 @@ class Client(Requester):
         return make(*arguments) if self._keys is None else make(*arguments, keys=self._keys)
 
     def __reduce__(self) -> tuple[Callable[..., Self], tuple[Any, ...]]:
-        """A copy, also one in another process, has a connection and a session of its own."""
+        """A copy, in this process or another, has its own connection and session."""
         make = partial(
             type(self),
             timeout_seconds=self._timeout_seconds,
@@ -120,7 +120,7 @@ class Client(Requester):
         ignore_lease: bool = False,
         timeout_seconds: float | None = None,
     ) -> PutResult:
-        """Stores a value. With `previous`, the result has what the key had before.
+        """Stores a value. With `previous`, the result includes the previous KeyValue.
 
         The key is deleted when its `lease` ends. A put without a lease removes the one that the key had. With
         `ignore_value` the key keeps its value, and `value` must be empty. With `ignore_lease` it keeps its
@@ -142,8 +142,8 @@ class Client(Requester):
     ) -> KeyValue | None:
         """Returns the key, or None if it does not exist.
 
-        With a `revision`, returns what the key had then, until that revision is compacted. With "local"
-        consistency, returns what the first endpoint that answers has now, which may be old.
+        With a `revision`, returns the key as it was then, until that revision is compacted. With "local"
+        consistency, reads from the first endpoint that answers, so the result may be stale.
         """
         found: KeyValue | None = self._ask(calls.get_call(key, consistency, revision), timeout_seconds)
         return found
@@ -161,7 +161,8 @@ class Client(Requester):
         timeout_seconds: float | None = None,
         **selection: Unpack[Selection],
     ) -> RangeResult:
-        """Returns all keys from `key` on and below `end`, in order. An `end` of one zero byte means no end.
+        """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
+        end.
 
         `sort_by` ("key", "version", "create", "mod" or "value") and `descending` give another order, and
         `limit` takes the first keys in it. `min_mod_revision`, `max_mod_revision`, `min_create_revision` and
@@ -218,9 +219,9 @@ class Client(Requester):
     ) -> Iterator[RangeResult]:
         """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
 
-        There is always at least one page, and the `count` of the first one is that of all keys. With another
-        `sort_by` than "key" there is only one page, whose `more` says whether it was cut. Each page may take
-        `timeout_seconds`.
+        There is always at least one page, and the `count` of the first one is that of all keys. With a
+        `sort_by` other than "key" there is only one page, whose `more` says whether it was cut. Each page may
+        take `timeout_seconds`.
         """
         pager = Pager(
             [calls.key_prefix(prefix)],
@@ -235,7 +236,7 @@ class Client(Requester):
     def delete(
         self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
     ) -> DeleteResult:
-        """Deletes a key, if it exists. With `previous`, the result has what the key had."""
+        """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = calls.delete_call(*calls.one_key(key), previous)
         result: DeleteResult = self._ask(call, timeout_seconds)
         return result
@@ -252,7 +253,7 @@ class Client(Requester):
         return result
 
     def delete_all(self, prefix: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
-        """Deletes all keys that begin with `prefix`, however many there are: in pieces, as delete_tree()."""
+        """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
         return self._carry_out(tree_calls.delete_steps([calls.key_prefix(prefix)]), timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float | None = None) -> CompactResult:
@@ -267,12 +268,12 @@ class Client(Requester):
         return Txn(self._ask)
 
     def atomically(self, function: Function[Result], *, timeout_seconds: float | None = None) -> Result:
-        """Runs a function, and carries out all that it wrote in one transaction. Returns its result.
+        """Runs a function, and commits all its writes in one transaction. Returns its result.
 
         The function reads and writes through its argument, with get(), range(), prefix(), put() and delete().
         If others have changed what it read, nothing is written and it runs again. So it may run several
-        times, and should have no other effects. What it raises is raised here, and nothing is written. After
-        `timeout_seconds` there is no other attempt, and Contended is raised.
+        times, and should have no other effects. Its exceptions propagate, and nothing is written. After
+        `timeout_seconds` there is no further attempt, and Contended is raised.
         """
         from kvstore.client.transaction_functions import Attempt, Attempts
 
@@ -354,16 +355,16 @@ class Client(Requester):
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> BlockingWatch:
-        """Follows the changes of a key, of a prefix, or with an `end` of all keys from `key` on and below it.
+        """Follows the changes of a key, of a prefix, or of the range from `key` up to but excluding `end`.
 
         Nothing that changes after this method returns is missed. The watch begins with `start_revision`
-        itself, or with the next change. With `previous`, an event has what the key had before. Without `puts`
-        or `deletes`, these events are omitted. With `progress`, a batch without events comes now and then:
-        all changes up to its revision have been seen. Up to 16 MiB of changes wait until somebody takes them;
-        the rest is fetched then.
+        itself, or with the next change. With `previous`, an event includes the previous KeyValue. Without
+        `puts` or `deletes`, these events are omitted. With `progress`, a batch without events comes now and
+        then: all changes up to its revision have been seen. Up to 16 MiB of changes wait until somebody takes
+        them; the rest is fetched then.
 
         With `on_batch`, nobody iterates: a thread of the client calls this function with each batch, one
-        after the other. What it raises is logged, and the watch goes on. If the watch ends by itself, the
+        after the other. Its exceptions are logged, and the watch goes on. If the watch ends by itself, the
         reason is logged, and `on_end` is called with it.
         """
         span = calls.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
@@ -413,9 +414,8 @@ class Client(Requester):
         """Follows changes of the leader, the members and their health.
 
         The events are leader_elected, leader_lost, member_added, member_promoted, member_demoted,
-        member_removed, member_unhealthy and member_healthy. After a move to another node, the watch tells the
-        difference between what it last told and what is. `on_event` is called with each event, as `on_batch`
-        of watch().
+        member_removed, member_unhealthy and member_healthy. After a move to another node, the watch reports
+        what has changed since its last event. `on_event` is called with each event, as `on_batch` of watch().
         """
         check_function("on_event", on_event, may_be_awaited=False)
         watch = BlockingClusterWatch(self._usable())
@@ -437,7 +437,7 @@ class Client(Requester):
         """Grants a lease, and renews it in the background until it is revoked, released or lost.
 
         Keys that are put with it are deleted when it ends. `on_lost` is called when it is lost, by a thread
-        of the client, which it must not hold up. Without an `id`, the cluster chooses a free one.
+        of the client, and must not block. Without an `id`, the cluster chooses a free one.
         """
         check_function("on_lost", on_lost)
         self._follow_fork()
@@ -495,8 +495,8 @@ class Client(Requester):
     ) -> Lock:
         """Returns a lock, to be acquired by `with` or by acquire(). Clients get it in the order of asking.
 
-        If its holder is not heard of any more, the lock is free after `ttl_seconds`. The holder learns of the
-        loss before that: `on_lost` is called by a thread of the client, which it must not hold up. Outside
+        If its holder goes silent, the lock is free after `ttl_seconds`. The holder learns of the
+        loss before that: `on_lost` is called by a thread of the client, and must not block. Outside
         the store, only the lock's token protects anything. Store no other keys below the lock's name.
         """
         from kvstore.client.blocking.locks import Lock
@@ -525,7 +525,7 @@ class Client(Requester):
     # -- nodes -----------------------------------------------------------------------------------------
 
     def status(self, endpoint: str | None = None, *, timeout_seconds: float | None = None) -> NodeStatus:
-        """Returns what the node at `endpoint` says of itself, or else the first node that answers."""
+        """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
         call = calls.status_call()
         result: NodeStatus = (
             self._ask(call, timeout_seconds)
@@ -535,7 +535,7 @@ class Client(Requester):
         return result
 
     def metrics(self, endpoint: str | None = None, *, timeout_seconds: float | None = None) -> dict[str, Any]:
-        """Returns what the node at `endpoint` has measured, or else the first node that answers.
+        """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
 
         docs/protocol.md has the names, and the form of each value. A node of version 0.1.0 raises BadFrame.
         """
@@ -550,7 +550,7 @@ class Client(Requester):
     def status_all(self, *, timeout_seconds: float = STATUS_ALL_SECONDS) -> dict[str, NodeStatus | None]:
         """Returns the status of the node at each endpoint of this client, or None where no node answers.
 
-        Raises KeyRefused if none does, because of the keys of this client.
+        Raises KeyRefused if no node answers and some refused this client's keys.
         """
         client, endpoints = self._usable(), self._engine.core.links.configured
         asked = [
@@ -595,14 +595,16 @@ class Client(Requester):
 
     @property
     def counters(self) -> Counter[str]:
-        """What happened to this client so far, for operators and tests."""
+        """Counts of this client's events so far, for operators and tests."""
         self._follow_fork()
         with self._lock:
             return self._engine.core.counters.copy()
 
     def add_listener(self, listener: StateListener) -> None:
-        """Has `listener` called with each new state, by any thread, which it must not hold up for long. It
-        may call the client."""
+        """Registers `listener` to be called with each new state.
+
+        It runs on any thread, and must not block for long. It may call the client.
+        """
         check_function("listener", listener)
         self._follow_fork()
         with self._lock:
@@ -619,7 +621,7 @@ class Client(Requester):
             self._listeners.remove(listener)
 
     def close(self) -> None:
-        """Ends the client and all that is outstanding.
+        """Closes the client and ends all outstanding requests.
 
         If the cluster answers quickly, it learns that the session is over and that this client waits for no
         lock any more. In a signal handler that interrupted this client, that may happen after the handler.

@@ -45,14 +45,14 @@ class Lease(BaseLease):
         self._hold(granted, asked_at)
 
     def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
-        """Ends it now, and deletes all its keys. Raises LeaseNotFound if it had already ended."""
+        """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return self._client._carry_out(self._revoke(), timeout_seconds)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        with suppress(AssentError):  # it ends by itself
+        with suppress(AssentError):  # the lease expires anyway
             self.revoke()
 
 
@@ -83,7 +83,7 @@ class LeaseKeeper(Keeper):
             self._changed.notify_all()
 
     def close(self) -> list[Call]:
-        """Renews nothing any more. Returns what to tell the cluster."""
+        """Stops all renewals. Returns the last calls to send to the cluster."""
         with self._changed:
             self._is_closed = True
             lost = self._renewal.overdue(float("inf"))

@@ -1,7 +1,7 @@
-"""Locks and elections of the client that blocks.
+"""Locks and elections of the blocking client.
 
 May know: the client, threads and the clock. What happens in which order is decided in
-`client/lock_steps.py`; this file asks and waits. A held lock has a thread that watches its key.
+`client/lock_steps.py`; this file sends the requests and waits. A held lock has a thread that watches its key.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ class Lock(BaseLock):
         """Waits until all earlier clients have had the lock. An attempt that fails or is interrupted leaves
         nothing behind.
 
-        Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and what a
-        request raises if the cluster does not answer. Raises RuntimeError if this thread holds it already.
+        Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and the
+        request's error if the cluster does not answer. Raises RuntimeError if this thread holds it already.
         """
         deadline = time.monotonic() + self._wait_seconds
         caller = threading.current_thread()
@@ -167,7 +167,7 @@ class Election:
     def observe(self) -> Iterator[KeyValue]:
         """Yields what leader() returns, now and whenever the leader or its value changes.
 
-        If changes follow one another quickly, it may omit some, but it always comes to the latest.
+        If changes follow one another quickly, it may omit some, but it always yields the latest.
         """
         told, found = None, self._ask()
         while True:
@@ -185,9 +185,9 @@ class Election:
 
 
 def carry_out(client: Client, steps: Generator[Any, Any, Result]) -> Result:
-    """Asks and waits for what the steps yield, one after the other. Returns what they return.
+    """Runs each step that the generator yields, in order. Returns the generator's result.
 
-    Whatever is raised meanwhile is raised where they wait, so that they can clean up.
+    Any exception is thrown into the generator, so that it can clean up.
     """
     try:
         step = next(steps)

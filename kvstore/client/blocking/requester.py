@@ -3,14 +3,13 @@
 May know: the engine, threads and the clock. No thread of its own moves the bytes: a caller that waits drives
 the sockets itself, so a lone caller's answer passes through no other thread. When several callers wait, one
 of them drives for all, and hands over once its own answer is there. The lock guards the engine, and nobody
-holds it while waiting. A background thread exists only while there are listeners, which hear of states
-although nobody calls.
+holds it while waiting. A background thread exists only while there are listeners, so that they learn of state
+changes while no call is running.
 
 A signal handler, a `__del__` or a log handler may call the client while its own thread is inside:
 
-- If the thread holds the lock, the engine is in the middle of something. Then another client, beside this
-one,
-  carries out the call.
+- If the thread holds the lock, the engine is in the middle of something. Then a second, auxiliary client runs
+  the call.
 - If the thread waits, it drives nothing until the handler returns. So threads that sleep look at the sockets
   themselves now and then.
 """
@@ -74,7 +73,7 @@ class Requester:
         self._is_closed = False
         self._why_closed = "the client was closed"
         self._is_last = False  # all other threads have stopped, because the interpreter ends
-        self._beside: Self | None = None  # carries out what interrupts this one
+        self._beside: Self | None = None  # runs the calls that interrupt this client
         self._take_lock()
         self._keys = read_keys(keys)
         self._begin_anew(calls.endpoint_list(endpoints, self._keys))
@@ -87,7 +86,7 @@ class Requester:
         self._is_inherited = False  # by a forked child, which has not used it yet
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
-        """Makes everything that belongs to one process."""
+        """Creates all per-process state."""
         self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
         self._driver = WaitingThreads(self._engine)
         self._driving: Waiter | None = None  # of the thread that drives the sockets
@@ -107,7 +106,7 @@ class Requester:
         self._is_barred = lambda: sys.is_finalizing() or is_barred()
 
     def _outlive_threads(self) -> None:
-        """Comes first in calls that may be made when the interpreter is finalized. Daemon threads have
+        """Must run first in any call that may be made during interpreter shutdown. Daemon threads have
         stopped then, and one of them may have the lock or the sockets."""
         if self._is_last or not sys.is_finalizing():
             return
@@ -140,7 +139,7 @@ class Requester:
                     self._start_housekeeper()
 
     def _usable(self) -> Self:
-        """Returns the client that carries out a call of this thread: this one, or another one beside it."""
+        """Returns the client that carries out a call of this thread: this one, or the auxiliary client."""
         self._follow_fork()
         if not self._is_barred():
             return self
@@ -180,7 +179,7 @@ class Requester:
         return client._ask(client._pinned(endpoint, call), timeout_seconds)
 
     def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Callable[[], Any]:
-        """Asks the node at this endpoint. What it returns waits for the answer."""
+        """Asks the node at this endpoint. Returns a function that waits for the answer."""
         client = self._usable()
         return partial(client._finish, *client._begin(client._pinned(endpoint, call), timeout_seconds))
 
@@ -240,7 +239,7 @@ class Requester:
 
     def _catch_up(self, now: float) -> None:
         """Reads what arrived while nobody looked, before anything is decided: a connection may have ended,
-        and a stream that nobody read was not silent. Called under the lock."""
+        and an unread stream must not count as silent. Called under the lock."""
         if now - self._engine.looked_at > IDLE_SECONDS and self._driving is None:
             self._look(now)
 
@@ -340,7 +339,7 @@ class Requester:
     def _tell_listeners(self) -> None:
         """Calls the listeners with each new state.
 
-        One thread at a time does so, and also tells what changes meanwhile, so states come in their order. A
+        One thread at a time does so, and also reports any changes meanwhile, so states arrive in order. A
         thread that drives never does: others wait for it, and a listener may take its time.
         """
         if not self._listeners or not self._engine.core.state_changes:

@@ -36,7 +36,7 @@ class Waiter:
             signal.release()
 
     def ready(self, _what: object = None) -> None:
-        """The callback of what the thread waits for. Under the client's lock."""
+        """The callback of the call or watch that the thread waits for. Under the client's lock."""
         self.is_ready = True
         if self.signal is not None:
             self.wake()
@@ -101,8 +101,8 @@ class WaitingThreads:
     def run_beside(self, sleeper: Waiter, now: float) -> None:
         """Runs the engine under the lock, while another thread sleeps on the sockets.
 
-        That thread is woken if it has to look again. A descriptor tells of an arrival only once, so the
-        sleeper may not hear of what was read here.
+        That thread is woken if it has to look again. A descriptor signals an arrival only once, so the
+        sleeper may not notice what was read here.
         """
         due_at = self._engine.run_until_idle(now)
         if self._is_changed or due_at < self._sleeps_until or sleeper.is_ready:

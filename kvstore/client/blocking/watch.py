@@ -1,4 +1,4 @@
-"""Watches of the client that blocks.
+"""Watches of the blocking client.
 
 May know: the client, and the clock. A thread that waits for a batch drives the sockets, as for any other
 answer.
@@ -39,7 +39,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         self._watch = watch
         self._waiter: Waiter | None = None
         self._process_id = os.getpid()  # a forked child cannot read it
-        self._caller: threading.Thread | None = None  # the one that calls back, and reads alone
+        self._caller: threading.Thread | None = None  # runs the callbacks, and is the only reader
         watch.on_ready = self._on_ready
 
     @abstractmethod
@@ -48,7 +48,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
 
     @abstractmethod
     def _has_item(self) -> bool:
-        """Whether _take() would return one. Under the client's lock."""
+        """Whether _take() would return an item. Under the client's lock."""
 
     def _establish(self, timeout_seconds: float) -> None:
         client, watch = self._client, self._watch
@@ -71,7 +71,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
             raise watch.error
 
     def _call_back(self, function: Callable[[Item], object], on_end: OnEnd | None) -> None:
-        """Has a thread call the function with each item."""
+        """Starts a thread that calls the function with each item."""
         self._caller = threading.Thread(
             target=self._call_all, args=(function, on_end), name="assent-client-watch", daemon=True
         )
@@ -105,7 +105,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         return self._has_item() or self._watch.phase is Phase.ENDED
 
     def _check_process(self) -> None:
-        """Comes before the lock is taken, which in a child guards another engine."""
+        """Must run before taking the lock, which in a forked child guards another engine."""
         if self._process_id != os.getpid():
             raise errors.ClientClosed(
                 "this watch belongs to the process that made it: begin another one after the fork"
@@ -154,7 +154,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
             yield item
 
     def next(self, timeout_seconds: float = float("inf")) -> Item | None:
-        """Waits for the next one. Returns None if none came in time, or if the watch was cancelled."""
+        """Waits for the next item. Returns None if none came in time, or if the watch was cancelled."""
         client, watch = self._client, self._watch
         now = time.monotonic()
         try:
@@ -210,8 +210,7 @@ class BlockingWatch(_Following[WatchBatch]):
             return self._watch.revision
 
     def request_progress(self) -> None:
-        """Asks for a batch without events. It comes soon, and all changes up to its revision have been seen
-        then."""
+        """Asks for a batch without events. It arrives soon, after all changes up to its revision."""
         client = self._client
         self._check_process()
         self._check_thread()
@@ -221,7 +220,7 @@ class BlockingWatch(_Following[WatchBatch]):
             client._send(now)
 
     def _leave_node(self) -> None:
-        """Has another node serve it, because this one lags."""
+        """Moves the watch to another node, because its current node lags."""
         client = self._client
         with client._lock:
             now = time.monotonic()
