@@ -24,5 +24,5 @@ def lease_now() -> float:
 
 
 def seconds_to_wait(until: float) -> float:
-    """Returns how long to wait now, on the way to this time of lease_now()."""
+    """Returns the seconds left to `until`, a time of lease_now(), but at most LOOK_SECONDS."""
     return min(max(0.0, until - lease_now()), LOOK_SECONDS)

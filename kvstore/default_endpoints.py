@@ -1,4 +1,4 @@
-"""Where programs and the command line find the cluster and their keys, unless they are told.
+"""Where programs and the command line find the cluster and their keys, by default.
 
 Imports little, because the quickest command imports it.
 """

@@ -13,7 +13,7 @@ from kvstore import protocol
 
 
 class AssentError(Exception):
-    """The base of all. `code` is the protocol's number; None if no node ever sends the error."""
+    """The base class. `code` is the protocol's number; None if no node ever sends the error."""
 
     __slots__ = ()
 
@@ -84,7 +84,7 @@ class SequenceForgotten(MaybeApplied, RequestFailed):
 class Compacted(NotApplied, RequestFailed):
     """The requested revision was compacted. `compact_revision` is the oldest that can still be read.
 
-    For a refused compaction it is the revision of the last one.
+    For a refused compaction it is the revision of the last compaction.
     """
 
     __slots__ = ("compact_revision",)
@@ -161,21 +161,21 @@ class SpaceExceeded(NotApplied, RequestFailed):
 
 
 class KeyNotFound(NotApplied, RequestFailed):
-    """A put should keep the value or the lease of a key that does not exist."""
+    """A put asked to keep the value or the lease of a key that does not exist."""
 
     __slots__ = ()
     code = protocol.KEY_NOT_FOUND
 
 
 class ValueProvided(NotApplied, RequestFailed):
-    """A put that keeps the value must not have one."""
+    """A put that keeps the value must not also give a value."""
 
     __slots__ = ()
     code = protocol.VALUE_PROVIDED
 
 
 class LeaseProvided(NotApplied, RequestFailed):
-    """A put that keeps the lease must not have one."""
+    """A put that keeps the lease must not also give a lease."""
 
     __slots__ = ()
     code = protocol.LEASE_PROVIDED
@@ -342,7 +342,7 @@ class BadFrame(NotApplied, RequestRefused):
 
 
 class NotMember(NotApplied, RequestRefused):
-    """The node is no member of the cluster: it was removed, or waits to be added. Go to another one."""
+    """The node is not a member of the cluster: it was removed, or waits to be added. Try another node."""
 
     __slots__ = ()
     code = protocol.NOT_MEMBER
@@ -364,7 +364,7 @@ class DeadlineExceeded(NotApplied, RequestRefused):
     code = protocol.DEADLINE_EXCEEDED
 
 
-# ---------------------------------------------------------------- a client's own
+# ---------------------------------------------------------------- raised by the client itself
 
 
 class Unreachable(NotApplied):

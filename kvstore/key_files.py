@@ -1,6 +1,6 @@
 """Key files: what nodes and clients need to encrypt their connections, as TOML that only the owner can read.
 
-May know: files, TOML and how keys look; nothing of sockets. No error and no `repr` has a secret in it.
+May know: files, TOML and how keys look; nothing of sockets. No error or `repr` contains a secret.
 """
 
 from __future__ import annotations
@@ -59,19 +59,19 @@ class KeyFileUnusable(AssentError):
 
 @dataclass(frozen=True, slots=True)
 class ClientKeys:
-    """With these a client connects to a cluster. `cluster_keys` are public keys, the likeliest first: nodes
+    """The keys that a client connects with. `cluster_keys` are public keys, the likeliest first: nodes
     may listen with any of them."""
 
     name: str
     pair: KeyPair
     cluster_keys: tuple[bytes, ...]
     endpoints: tuple[str, ...] = ()
-    path: str = field(default="", compare=False)  # of the file that has them; empty: none can be read again
+    path: str = field(default="", compare=False)  # of the key file; empty if there is none to read again
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterKeys:
-    """With these the nodes of one cluster listen, and connect to each other. All nodes have the same file.
+    """The keys with which the nodes of a cluster listen and connect to each other. All have the same file.
 
     A rotation replaces the pair in three steps: nodes first know the next pair, then listen with it, then
     forget the former one. Two nodes may be one step apart, and still accept each other.
@@ -79,7 +79,7 @@ class ClusterKeys:
 
     pair: KeyPair
     next_pair: KeyPair | None = None
-    former_pair: KeyPair | None = None  # there is never a next pair and a former one
+    former_pair: KeyPair | None = None  # never set together with `next_pair`
     endpoints: tuple[str, ...] = ()  # for the files of clients
 
     @property
@@ -94,7 +94,7 @@ class ClusterKeys:
 
     @property
     def observer_keys(self) -> tuple[bytes, ...]:
-        """The public keys that the observer may have, in the same way."""
+        """The public keys that the observer may have: one for each known key of the cluster."""
         return tuple(_derived(pair, OBSERVER_PERSON).public for pair in self._pairs())
 
     def root(self) -> KeyPair:
@@ -102,11 +102,11 @@ class ClusterKeys:
         return _derived(self.pair, ROOT_PERSON)
 
     def root_client(self) -> ClientKeys:
-        """What root's key file has."""
+        """Returns the content of root's key file."""
         return ClientKeys(ROOT, self.root(), self.known, self.endpoints)
 
     def observer_client(self) -> ClientKeys:
-        """What `assent http` gets from the node that starts it."""
+        """Returns the keys that `assent http` gets from the node that starts it."""
         return ClientKeys(OBSERVER, _derived(self.pair, OBSERVER_PERSON), self.known, self.endpoints)
 
     def rotated(self) -> ClusterKeys:
@@ -122,7 +122,7 @@ class ClusterKeys:
 
 
 def new_pair() -> KeyPair:
-    """Makes a key pair by chance."""
+    """Generates a random key pair."""
     public, secret = zmq.curve_keypair()
     return KeyPair(z85.decode(public), z85.decode(secret))
 
@@ -138,17 +138,17 @@ def key_text(key: bytes) -> str:
 
 
 def key_of(text: object) -> bytes | None:
-    """Returns the key that is written like this, or None if none is."""
+    """Decodes a key from its text form. Returns None if the text is not a key."""
     if not isinstance(text, str) or len(text) != _KEY_CHARACTERS:
         return None
     try:
         return z85.decode(text)
-    except Exception:  # which one depends on what is wrong
+    except Exception:  # the type of the exception depends on what is wrong
         return None
 
 
 def _derived(pair: KeyPair, person: bytes) -> KeyPair:
-    """Returns the pair of a client that every node knows, because it can derive it, too."""
+    """Derives a client's pair from the cluster's. Every node can do the same, and so knows that client."""
     return pair_of(hashlib.blake2b(pair.secret, digest_size=32, person=person).digest())
 
 
@@ -176,7 +176,7 @@ def read_keys(path: Place) -> ClusterKeys | ClientKeys:
     """Reads a file of either kind. Raises KeyFileUnusable."""
     data = _read_bytes(path)
     table: dict[str, Any] = {}
-    # Python's errors have the whole text with them, so none may become the context of another error.
+    # Python's errors carry the whole text, so they must not become the context of another error.
     with suppress(ValueError, RecursionError):
         table = tomllib.loads(data.decode("utf-8-sig"))  # some editors write a byte order mark
     kind, version = table.get("kind"), table.get("version")
@@ -274,7 +274,7 @@ def write_client_keys(path: Place, keys: ClientKeys, *, overwrite: bool = False)
 
 
 def client_keys_lines(keys: ClientKeys) -> list[str]:
-    """Returns what the file of a client has."""
+    """Returns the lines of a client's key file."""
     return [
         "# The key of a client of an Assent cluster: `assent --keys FILE`, or Client(keys=FILE) in Python.",
         "# Whoever has it may do what this client may do.",
@@ -298,7 +298,7 @@ def _list(items: Sequence[str]) -> str:
 
 
 def _string(text: str) -> str:
-    """TOML escapes as JSON does, and one character more."""
+    """Quotes a string for TOML, which escapes the same characters as JSON, and also DEL."""
     return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 

@@ -1,6 +1,6 @@
 """The numbers of the protocol, each written once: kinds, operations, flags, codes and limits.
 
-Imports nothing. `kvstore.protocol` hands these names on. docs/protocol.md describes them.
+Imports nothing. `kvstore.protocol` re-exports these names. docs/protocol.md describes them.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ INTERNAL_BYTE: Final = b"\xc1"
 LEASE_TICK: Final = 32
 LEASE_EXPIRE: Final = 33
 REMEMBERED: Final = 34  # a read, which never leaves its node
-MAY: Final = 35  # the same: has the user this right?
-# Begins a body that is judged by the rights of a user. Then come 8 bytes, the number of the user or of one of
+MAY: Final = 35  # also a read within a node: does the user have this right?
+# Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this mark may do everything.
 MARK: Final = INTERNAL_BYTE + INTERNAL_BYTE
 MARK_BYTES: Final = len(MARK) + 8
@@ -139,7 +139,7 @@ CHANGE_REFUSED: Final = 9  # [code, message, reason]
 CHANGE_UNFINISHED: Final = 10
 SPACE_EXCEEDED: Final = 11  # a disk is nearly full, or the quota exceeded: no write may grow the store
 SNAPSHOT_GONE: Final = 12  # not open at this node
-KEY_NOT_FOUND: Final = 13  # a put should keep a value or lease, and the key does not exist
+KEY_NOT_FOUND: Final = 13  # a put asked to keep a value or lease, and the key does not exist
 VALUE_PROVIDED: Final = 14
 LEASE_PROVIDED: Final = 15
 LEASE_NOT_FOUND: Final = 16
@@ -150,7 +150,7 @@ TOO_MANY_OPERATIONS: Final = 20
 PERMISSION_DENIED: Final = 21
 USER_NOT_FOUND: Final = 22
 USER_EXISTS: Final = 23
-TOO_MANY_USERS: Final = 24  # or too many rights or keys of one
+TOO_MANY_USERS: Final = 24  # or one user has too many rights or keys
 # Codes of a REFUSED frame.
 NOT_LEADER: Final = 32
 NO_LEADER: Final = 33
@@ -221,11 +221,11 @@ MAX_RANGE_REPLY_BYTES: Final = 4 << 20  # a longer answer is cut here, with `mor
 MAX_PREVIOUS_BYTES: Final = 4 << 20  # previous records in the events of one revision
 MAX_CHANGE_REPLY_BYTES: Final = 2 << 20  # keys and values in the result of a write, which is remembered
 MAX_DELETE_KEYS: Final = 20_000  # of one delete, because nothing can interrupt it
-MAX_RAISED_KEYS: Final = 20_000  # that a store may have when its revision is raised: it copies them at once
+MAX_RAISED_KEYS: Final = 20_000  # in a store whose revision is raised, because all are copied in one step
 # In each list. Nested transactions share what the longest list of their parent leaves.
 MAX_TXN_OPERATIONS: Final = 128
-MAX_TXN_DEPTH: Final = 8  # nested transactions, with the outermost
-MAX_TXN_ITEMS: Final = 8192  # compares and operations, with those of nested transactions
+MAX_TXN_DEPTH: Final = 8  # nested transactions, including the outermost
+MAX_TXN_ITEMS: Final = 8192  # compares and operations, including those of nested transactions
 MAX_TXN_KEYS: Final = 20_000  # keys that a TXN may look at, because nothing can interrupt it
 MAX_TXN_KEPT_BYTES: Final = 16 << 20  # values that the puts of a TXN keep (IGNORE_VALUE)
 MAX_TTL_SECONDS: Final = 9_000_000_000

@@ -1,13 +1,13 @@
-"""The quick way of `assent get KEY`: one read over one plain connection.
+"""The fast path of `assent get KEY`: one read over one plain connection.
 
 Scripts call this command again and again, and most of its time goes into importing click and ZeroMQ. So this
 module speaks as much of ZMTP 3 as one request needs (rfc.zeromq.org/spec/23), and imports little. It knows
-only the case in which all goes well. Otherwise it returns None, and the caller goes the usual way, which has
+only the case in which all goes well. Otherwise it returns None, and the caller uses the usual path, which has
 the retries and the messages. A read does no harm when it is sent twice. When no node answers, the command
 takes `SECONDS` longer.
 
 With an installed wheel, `assent get` takes 2.8 times as long as `python -c pass`, and 7.8 times as long
-without this module (medians of 31 runs in turns, two virtual cores).
+without this module (medians of 31 alternating runs, two virtual cores).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import msgpack
 
 from kvstore.default_endpoints import KEYS_VARIABLE, default_endpoints
 
-SECONDS = 0.25  # for everything; the usual way then takes as long as it may
+SECONDS = 0.25  # for the whole attempt; the usual path then still has its full timeout
 MOST_BYTES = 4 << 20  # of an answer
 
 _GREETING = b"\xff" + bytes(8) + b"\x7f" + b"\x03\x00" + b"NULL".ljust(20, b"\0") + bytes(32)
@@ -71,7 +71,7 @@ def _ask(connection: _Connection, key: bytes) -> bytes | None:
 
 
 class _Connection:
-    """A socket whose calls all together have a deadline."""
+    """A socket whose calls share one deadline."""
 
     def __init__(self, connection: socket.socket, until: float) -> None:
         self._socket = connection

@@ -125,7 +125,7 @@ class _ReadOnly(OsFiles):
 
 @contextmanager
 def reading(path: Path, remedy: str = USE_ANOTHER) -> Iterator[SnapshotReader]:
-    """Check every byte of a backup, and give its reader. Raises DamagedBackup."""
+    """Check every byte of a backup, and yield its reader. Raises DamagedBackup."""
     try:
         reader = SnapshotReader(path, FailStop(_ReadOnly()), None)
     except CorruptSnapshot as error:

@@ -86,9 +86,9 @@ class CheckedRestore:
             raise self._refusal(error) from error
 
     def finish(self) -> None:
-        """Raises UnusableSnapshot, also if the content ends at another index than the file says.
+        """Raises UnusableSnapshot, also if the content ends at a different index than the file says.
 
-        Commands would be applied twice then, or never.
+        With such a snapshot, commands would be applied twice or never.
         """
         try:
             self._restorer.finish()

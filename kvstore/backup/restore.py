@@ -21,7 +21,7 @@ from raft.disk.snapshot_files import SnapshotHeader, SnapshotReader
 
 
 class RestoredNode(NamedTuple):
-    """What the new directory has."""
+    """Describes the new data directory."""
 
     node: str
     cluster_id: str

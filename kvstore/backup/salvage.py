@@ -43,7 +43,7 @@ def salvage(directory: Path, file: Path, *, overwrite: bool = False) -> Salvaged
 
     If `fenced` is set in the result, prefer the directory of another member. Takes as much memory as the
     node. Raises BackupRefused, DirectoryInUse, and UnknownFormat for files of another version. If nothing is
-    intact, raises what is wrong with the log.
+    intact, raises the error found in the log.
     """
     with closing(Inspection(directory, makes_do=True)) as inspection:
         cluster_id, node = inspection.identity.cluster_id, inspection.identity.node_id
@@ -63,7 +63,7 @@ def salvage(directory: Path, file: Path, *, overwrite: bool = False) -> Salvaged
 
 
 def _place(damage: StorageError) -> str:
-    """Return place and reason of a damage, without the remedy: that is for a node with other members."""
+    """Return the location and cause of the damage. Omit the remedy, which assumes other members are left."""
     if isinstance(damage, UnusableSnapshot):
         return f"{damage.file}, log index {damage.index}: the store cannot restore it: {damage.reason}"
     if isinstance(damage, CorruptLog | CorruptSnapshot):

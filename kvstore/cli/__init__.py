@@ -1,5 +1,8 @@
 """The command `assent`: its global options and the list of its subcommands.
 
+This folder is the top layer: it may import all of `actors`, `raft` and `kvstore`, and none of their other
+folders may import it.
+
 Users notice the start-up time of every call, so each module is imported only when it is needed. This matters
 most for ZeroMQ. `exit_codes` alone decides which exit code belongs to which failure.
 """
@@ -82,7 +85,7 @@ class CommandMissing(click.UsageError):
 
 
 class Group(click.Group):
-    """A command that has subcommands. Calling it without one is wrong usage, which click 8.1 does not say."""
+    """A command that has subcommands. Calling it without one is a usage error, unlike in click 8.1."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not args and not ctx.resilient_parsing:
@@ -270,7 +273,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def _written(code: int) -> int:
-    """Writes the rest of the output. Returns the exit code, which says so if that fails."""
+    """Writes the rest of the output. Returns `code`, or 1 if that is 0 and the write fails."""
     try:
         sys.stdout.flush()
     except BrokenPipeError:
@@ -279,7 +282,7 @@ def _written(code: int) -> int:
         from kvstore.cli.output import OutputFailed
 
         _give_up_stdout()
-        if not code:  # otherwise the command has told why it failed
+        if not code:  # otherwise the command has reported why it failed
             click.echo(f"assent: {OutputFailed(error)}", err=True)
             return 1
     return code
@@ -293,7 +296,7 @@ def _give_up_stdout() -> None:
 def _open_standard_files() -> None:
     """Opens /dev/null for each of the three standard files that is closed.
 
-    Otherwise the next file or socket would get its number. What a library says on standard error could then
+    Otherwise the next file or socket would get its number. A library's output to standard error could then
     end up in the log of a node.
     """
     if None not in (sys.stdin, sys.stdout, sys.stderr):

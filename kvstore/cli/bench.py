@@ -54,7 +54,7 @@ def bench(
         client_keys=invocation.keys,
     )
     with invocation.client() as client:
-        client.status()  # otherwise says why no node takes this client
+        client.status()  # fails early, with the reason, if no node accepts this client
     result = run_load(settings).as_dict()
     if invocation.write_out == "json":
         output.write_json(result)

@@ -21,7 +21,7 @@ from kvstore.errors import AssentError
 if TYPE_CHECKING:
     from kvstore.client import Event
 
-# The kernel takes no longer string in the environment of a process: 128 KiB, with its name and a zero byte.
+# The kernel limits an environment variable to 128 KiB, including its name and a zero byte.
 MOST_VARIABLE_BYTES = (128 << 10) - 256
 
 
@@ -73,7 +73,7 @@ def leave_on_signals() -> None:
 
 
 def run_for_event(command: tuple[str, ...], environment: Mapping[bytes, bytes], event: Event) -> None:
-    """Runs the command to its end. Says on standard error if it failed."""
+    """Runs the command to its end. Reports a failure on standard error."""
     variables = {
         **environment,
         b"ASSENT_EVENT": b"delete" if event.is_delete else b"put",
@@ -81,7 +81,7 @@ def run_for_event(command: tuple[str, ...], environment: Mapping[bytes, bytes], 
         b"ASSENT_VALUE": event.value,
         b"ASSENT_REVISION": str(event.mod_revision).encode(),
     }
-    # What does not fit is missing. The value is also the standard input.
+    # Variables that do not fit are left out. The value is also the standard input.
     fitting = {
         name: value
         for name, value in variables.items()
@@ -96,7 +96,7 @@ def run_for_event(command: tuple[str, ...], environment: Mapping[bytes, bytes], 
 
 
 class ChildCommand:
-    """Runs a command in a process group of its own. The end of the `with` statement ends all of it."""
+    """Runs a command in a process group of its own. Leaving the `with` block ends the whole group."""
 
     process: subprocess.Popen[bytes]
 
@@ -138,7 +138,7 @@ class ChildCommand:
         self.process.wait()
 
     def exit_code(self) -> int | None:
-        """As a shell shows it. None while the command runs."""
+        """Returns the exit code as a shell shows it, or None while the command runs."""
         code = self.process.poll()
         return code if code is None or code >= 0 else 128 - code
 

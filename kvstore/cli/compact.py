@@ -59,7 +59,7 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
 def _compact_logs(
     invocation: Invocation, client: Client, names: tuple[str, ...]
 ) -> tuple[list[dict[str, object]], int]:
-    """The result of each node, and the exit code. If one node fails, the others still follow."""
+    """The result of each node, and the exit code. A failure on one node does not stop the others."""
     from kvstore.cli.node import status_rows
 
     rows = status_rows(client, invocation.timeout_seconds)

@@ -1,6 +1,6 @@
 """Reads and writes dumps of other stores: those of `consul kv export` and `etcdctl get --prefix -w json`.
 
-They are JSON. Their values are in Base64, and their keys are paths. They are the same keys below the prefix.
+A dump is JSON. Its values are in Base64. Its keys are paths, which are stored unchanged below the prefix.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def _check_whole(rows: list[dict[str, Any]], tree: dict[str, Any]) -> None:
 
 
 def dump_of(items: Sequence[KeyValue], root: bytes, store: str) -> bytes:
-    """The keys below the root, without its path. Raises TreeError for a key that the format cannot have."""
+    """Returns a dump with keys relative to `root`. Raises TreeError for a key the format cannot hold."""
     import json
 
     rows: list[dict[str, object]] = []

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _COLOURS: Final = {OK: "green", WARNING: "yellow", ERROR: "red"}
 _HEADER: Final = ("RESULT", "CHECK", "FOUND", "WHAT TO DO")
 _THREADS: Final = 32
-_INDENT: Final = 24  # of what was found
+_INDENT: Final = 24  # of the text that describes a finding
 
 
 @click.command("doctor")
@@ -71,11 +71,11 @@ def _lines(finding: CheckResult) -> str:
     return f"{result} {finding.check.ljust(_INDENT - 9)}" + "\n".join(paragraphs)[_INDENT:] + "\n"
 
 
-# ---------------------------------------------------------------- what there is to see
+# ---------------------------------------------------------------- asking the nodes
 
 
 def _look(invocation: Invocation) -> SeenCluster:
-    """Asks the given endpoints, and then the other nodes that these know. Each takes half of the time."""
+    """Asks the given endpoints, and then the other nodes that they know. Each round gets half the time."""
     seconds = invocation.timeout_seconds / 2
     with invocation.client() as client, ThreadPoolExecutor(_THREADS) as threads:
         seen = list(threads.map(lambda endpoint: _ask(client, endpoint, seconds), invocation.endpoints))
@@ -116,18 +116,18 @@ def _ask(client: Client, endpoint: str, seconds: float) -> AskedNode:
 
 
 def _read(client: Client, seconds: float) -> AssentError | None:
-    """Reads a key as of now, which takes a leader and a majority. Returns what was in the way."""
+    """Does a linearizable read, which needs a leader and a majority. Returns the error, if any."""
     try:
         client.get(b"/", timeout_seconds=seconds)
     except PermissionDenied:
-        return None  # a majority was asked for that, too
+        return None  # this refusal needed a majority, too
     except AssentError as error:
         return error
     return None
 
 
 def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:
-    """The default endpoints are a guess: a cluster of one node has only the first of them."""
+    """Drops default endpoints that no member has. They are a guess: a single node has only the first."""
     members = {name for node in seen if node.status is not None for name in node.status.members}
     if not members or not members <= {node.name for node in seen}:
         return seen
@@ -136,7 +136,7 @@ def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:
 
 
 def _why_silent(endpoint: str, seconds: float) -> str:
-    """What a plain connection to a silent endpoint tells."""
+    """Tries a plain connection to a silent endpoint, and returns why it seems to be silent."""
     from kvstore.client.host_lookup import numeric_endpoint
     from kvstore.protocol.endpoints import parse_endpoint
 

@@ -1,7 +1,7 @@
 """The checks of `assent doctor`: what is judged, by which limits, and what to do.
 
-Pure: knows the answers of the nodes, and asks nobody. Each check says something as soon as there is something
-to judge. Nodes of earlier versions tell less.
+Pure: knows the answers of the nodes, and asks nobody. Each check yields a result whenever it has data
+to judge. Nodes of earlier versions report less.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ OK: Final = "ok"
 WARNING: Final = "warning"
 ERROR: Final = "error"
 
-MOST_LAG_ENTRIES: Final = 10_000  # then a node may need a snapshot, since the others keep no longer log
+MOST_LAG_ENTRIES: Final = 10_000  # beyond this a node may need a snapshot: the others keep no more entries
 MOST_SYNC_SECONDS: Final = 0.1
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
@@ -29,7 +29,7 @@ FULL_SHARE: Final = 0.8  # of the open files
 SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 
-# Most reasons for a lost frame come with every restart of a node or client. These do not.
+# Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
 _LOST_FRAMES: Final = {
     "connection_refused": "It has as many clients as its open files allow. Raise that limit.",
     "host_unknown": "Look whether the name service knows all members.",
@@ -39,7 +39,7 @@ _LOST_FRAMES: Final = {
 
 
 class CheckResult(NamedTuple):
-    """One line of the doctor."""
+    """One line of the output of `assent doctor`."""
 
     result: str  # OK, WARNING or ERROR
     check: str
@@ -51,15 +51,15 @@ class AskedNode(NamedTuple):
     """What a node answered, or why it did not."""
 
     endpoint: str
-    name: str = ""  # empty: nobody knows it
+    name: str = ""  # empty if unknown
     status: NodeStatus | None = None
-    metrics: Mapping[str, Any] = {}  # empty: it has an earlier version
+    metrics: Mapping[str, Any] = {}  # empty if the node runs an earlier version
     error: AssentError | None = None  # not None if and only if there is no status
     why_silent: str = ""
 
     @property
     def is_silent(self) -> bool:
-        """Whether nobody answered, and not even refused this client."""
+        """True if the node sent no answer at all, not even a refusal of this client."""
         from kvstore.client import ClusterMismatch, KeyRefused
 
         return self.error is not None and not isinstance(self.error, ClusterMismatch | KeyRefused)
@@ -69,8 +69,8 @@ class SeenCluster(NamedTuple):
     """Everything that the checks judge."""
 
     nodes: Sequence[AskedNode]
-    read_error: AssentError | None  # why a read did not succeed that takes a majority
-    has_keys: bool  # the client has some
+    read_error: AssentError | None  # why a read that needs a majority failed
+    has_keys: bool  # the client has encryption keys
 
     @property
     def statuses(self) -> list[NodeStatus]:
@@ -78,7 +78,7 @@ class SeenCluster(NamedTuple):
 
 
 def check(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """Yields all findings, in the order in which one may explain the next."""
+    """Yields all findings, ordered so that a cause comes before its effects."""
     yield from _endpoints(cluster)
     if not cluster.statuses:
         return
@@ -265,13 +265,13 @@ def _open_files(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _remedy(alarm: ToldAlarm, revision: int) -> tuple[str, str]:
-    """How bad it is, and what to do: the same as on the page of the cluster."""
+    """Returns an alarm's severity and remedy, the same as on the cluster's web page."""
     known = REMEDIES.get(alarm.name)
     if known is None:
         return WARNING, "This alarm is of a later version. See its docs/operations.md."
     what_to_do = f"{known.advice} `{known.command}`" if known.command else known.advice
     if known.command == "assent doctor":
-        what_to_do = known.advice.rpartition(". ")[0] + "."  # the last sentence leads here
+        what_to_do = known.advice.rpartition(". ")[0] + "."  # the last sentence refers to this command
     what_to_do = what_to_do.format(subject=alarm.subject, peer="ENDPOINT", revision=revision)
     return ERROR if known.level == "bad" else WARNING, what_to_do
 

@@ -18,27 +18,27 @@ from kvstore.cli.tree_to_keys import Tree, encode_value
 from kvstore.errors import TreeError
 
 _OTHERS = "use --format json or yaml"
-# Names do not begin like this, but files of other formats do, and lines that somebody took for comments.
+# Names do not begin like this, but files of other formats do, and lines that were meant as comments.
 _ODD_BEGINNING = re.compile(r"[\[{}<\"';]|//|-(?:\s|$)")
 
 # A line of a .env file: its value as it is written.
 _ENV_VALUE = re.compile(r"[^=]*=\s*(?P<value>.*)", re.DOTALL)
 _ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
-_NAME_IN_ENV = re.compile(r"[\w./-]+")  # as some write it, such as a path
+_NAME_IN_ENV = re.compile(r"[\w./-]+")  # more lenient: some files use names such as paths
 _VARIABLE = re.compile(r"\$[{(A-Za-z_]|`")
-# In double quotes, all programs agree on \n, \", \\ and \$ only, or nearly all.
+# In double quotes, \n, \", \\ and \$ are the only escapes that nearly all programs agree on.
 _ODD_ESCAPE = re.compile(r'"(?:[^"\\]|\\.)*?(\\[^nr"\\$`])', re.DOTALL)
 _NEEDS_NO_QUOTES = re.compile(r"[A-Za-z0-9_./:@%,+=-]*")
 
 # A line of a .properties file. Java also takes a space between name and value, as in any text.
 _PROPERTY = re.compile(r"\s*(?:\\.|[^\\\s=:])*[ \t\f]*(?P<sign>[=:]?)[ \t\f]*(?P<value>.*)", re.DOTALL)
-# Java drops a backslash that means nothing, and makes a tab of the one in C:\temp.
+# Java drops a backslash that means nothing, and reads the \t in C:\temp as a tab.
 _LOST_BACKSLASH = re.compile(
     r"""(?:[^\\]|\\.)*?(?P<lost>\\[^\\tnrfu\s=:#!"'“”„‘’‚]|\b[A-Za-z]:\\[^\\])""", re.DOTALL
 )
 _QUOTED_PROPERTY = re.compile(r"""^((?:[^=\\]|\\.)*=)(["'“”„‘’‚])""", re.DOTALL)
 
-# [section], perhaps with a comment behind it
+# [section], perhaps with a comment after it
 _SECTION = re.compile(r"\[\s*(?P<header>[^\[\]\s](?:[^\[\]]*[^\[\]\s])?)\s*\]\s*(?:[;#].*)?$")
 # Some programs end the name at the colon, others at the equals sign.
 _TWO_NAMES = re.compile(r"^[^\S\n]*(?P<name>[^\s=:;#\[][^=:\n]*):[^\s=][^=\n]*=", re.MULTILINE)
@@ -80,7 +80,7 @@ def _is_read_as(texts: Any, data: bytes, format_name: str) -> bool:
 
 
 def _parts(texts: dict[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Each value as a file of its own, after its path."""
+    """Yields the path of each value, and the content of a file with only that value."""
     for name, content in texts.items():
         if isinstance(content, dict):
             yield from ((f"{name}/{path}", {name: part}) for path, part in _parts(content))
@@ -170,7 +170,7 @@ def _parse_properties(text: str) -> dict[str, str]:
 
     table: dict[str, str] = {}
     number = 1
-    has_value = True  # the name before this one
+    has_value = True  # whether the previous name had a value
     try:
         for element in javaproperties.parse(text):
             line = f"line {number}"
@@ -187,7 +187,7 @@ def _parse_properties(text: str) -> dict[str, str]:
 def _check_property(written: str, line: str, *, is_below: bool) -> None:
     """Refuses lines of other formats, and backslashes that would be lost.
 
-    `is_below` says that the name before this one has no value, as that of a table in YAML.
+    `is_below` says that the name before this one has no value, like the name of a table in YAML.
     """
     found = _PROPERTY.fullmatch(written)
     assert found is not None, written
@@ -224,7 +224,7 @@ def _dump_properties(table: dict[str, str]) -> str:
 
 
 def _parse_ini(text: str) -> dict[str, dict[str, str]]:
-    # Other programs know neither a section whose values all others have, nor references between values.
+    # Other programs support neither a section of defaults nor references between values.
     parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=False)
     parser.optionxform = str  # type: ignore[assignment,method-assign]  # keeps capitals
     parser.SECTCRE = _SECTION

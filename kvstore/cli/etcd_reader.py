@@ -17,10 +17,10 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.errors import AssentError
 
-PAGE_BYTES: Final = 4 << 20  # that a page should have
+PAGE_BYTES: Final = 4 << 20  # the target size of a page
 MOST_ROWS: Final = 4000  # of a page
 FIRST_ROWS: Final = 50  # of the first page, when the size of values is not known yet
-_NEEDS_LOGIN: Final = "etcdserver: user name is empty"  # what etcd says without a login
+_NEEDS_LOGIN: Final = "etcdserver: user name is empty"  # etcd's error without a login
 
 
 class SourceFailed(AssentError):
@@ -43,7 +43,7 @@ class Page(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How to reach an etcd that wants TLS or a password. These are files, and NAME:PASSWORD."""
+    """How to reach an etcd that wants TLS or a password. `user` is NAME:PASSWORD, the rest are files."""
 
     ca: str | None = None
     certificate: str | None = None
@@ -52,7 +52,7 @@ class Access:
 
 
 class EtcdSource:
-    """Owned by one import."""
+    """A client of one etcd. Owned by one import."""
 
     def __init__(self, endpoint: str, access: Access, timeout_seconds: float) -> None:
         self.url = endpoint.rstrip("/")
@@ -60,8 +60,8 @@ class EtcdSource:
             self.url = f"{'https' if access.ca or access.certificate else 'http'}://{self.url}"
         if not self.url.startswith(("http://", "https://")):
             raise SourceFailed(f"{endpoint}: expected http://HOST:PORT or https://HOST:PORT")
-        self.revision = 0  # as the last answer said
-        self.count = 0  # keys, as the last page said
+        self.revision = 0  # from the last answer
+        self.count = 0  # of keys, from the last page
         self._timeout_seconds = timeout_seconds
         self._headers = {"Content-Type": "application/json"}
         self._tls: ssl.SSLContext | None = None
@@ -125,7 +125,7 @@ class EtcdSource:
 
 
 def _reason(error: urllib.error.HTTPError) -> str:
-    """What etcd says in the body of an error, or else the HTTP status."""
+    """Returns etcd's message from the body of an error, or else the HTTP status."""
     try:
         said = json.loads(error.read())
         text = said.get("message") or said.get("error")

@@ -106,7 +106,7 @@ class AnswerCut(AssentError):
 
 
 class BadKey(AssentError):
-    """No key can be like this."""
+    """The given key is not valid."""
 
     __slots__ = ()
 

@@ -1,7 +1,7 @@
-"""The formats of files that import reads and export writes, and how a file's format and encoding are known.
+"""The formats of files that import reads and export writes, and how a file's format and encoding are found.
 
 Each format has a module that turns text into a tree and a tree into text. They are imported when they are
-needed. What cannot be read for certain raises a TreeError that names the place and the cause.
+needed. Ambiguous or invalid input raises a TreeError that names the place and the cause.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def parse(text: str, format_name: str) -> Tree:
 
 
 def dump(tree: Tree, format_name: str) -> bytes:
-    """The tree as a file. Raises TreeError for what the format cannot say."""
+    """The tree as a file. Raises TreeError for what the format cannot express."""
     data: bytes = _module_of(format_name).dump(tree, format_name)
     if _why_no_settings(data.decode()):
         return b"# settings\n" + data  # the first name looks like something else
@@ -63,7 +63,7 @@ def _module_of(format_name: str) -> ModuleType:
 
 
 def format_of(file: str) -> str | None:
-    """The format that a file's name tells, as in `a.yml`, `.env` and `.env.production`."""
+    """The format that a file's name implies, as in `a.yml`, `.env` and `.env.production`."""
     name = Path(file).name.lower()
     if name == ".env" or name.startswith(".env."):
         return "env"
@@ -71,7 +71,7 @@ def format_of(file: str) -> str | None:
 
 
 def decode(data: bytes, file: str) -> str:
-    """The text of a file, by its byte order mark, or else as UTF-8. All lines end with a newline then.
+    """Decodes a file by its byte order mark, or else as UTF-8. Turns all line endings into newlines.
 
     Raises TreeError.
     """
@@ -96,5 +96,5 @@ def decode(data: bytes, file: str) -> str:
 
 
 def _why_no_settings(text: str) -> str:
-    """Returns what a text is, by its beginning. Empty if it may have settings."""
+    """Returns why a text is not a settings file, judging by its beginning. Empty if it may be one."""
     return next((problem for beginning, problem in _NO_SETTINGS if beginning.match(text)), "")

@@ -84,7 +84,7 @@ class Invocation:
 
     @property
     def keys(self) -> ClientKeys | None:
-        """Read when a command needs them. Raises KeyFileUnusable."""
+        """The client's keys, read on first use. Raises KeyFileUnusable."""
         if self._keys is None and self.key_file:
             from kvstore.key_files import read_client_keys
 
@@ -93,8 +93,8 @@ class Invocation:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """Parsed when a command needs them. Raises a usage error if one is malformed."""
-        if self._endpoints is None:  # no user has named them
+        """The endpoints, parsed on first use. Raises a usage error if one is malformed."""
+        if self._endpoints is None:  # the user gave none
             usual = tuple(default_endpoints.LOCAL_CLUSTER.split(","))
             self._endpoints = (self.keys.endpoints if self.keys is not None else ()) or usual
         if callable(self._endpoints):
@@ -111,13 +111,13 @@ class Invocation:
         return clients.client(self.endpoints, self.timeout_seconds)
 
     def async_client(self) -> AbstractAsyncContextManager[AsyncClient]:
-        """The same for asyncio, with many requests at a time."""
+        """An asyncio client of the cluster, for many requests at a time."""
         clients = self._clients or ClusterClients(self.keys)
         return clients.async_client(self.endpoints, self.timeout_seconds)
 
     def child_environment(self) -> dict[bytes, bytes]:
-        """Leads a command that is started to the same cluster. It is told where the key file is, and no
-        key."""
+        """Returns the variables that point a child command at the same cluster. They hold the path of the
+        key file, never a key."""
         variables = {default_endpoints.VARIABLE.encode(): ",".join(self.endpoints).encode()}
         if self.key_file is not None:
             path = os.path.abspath(self.key_file) if self.key_file else ""
@@ -128,7 +128,7 @@ class Invocation:
 def read_endpoints(ctx: click.Context, parameter: click.Parameter, value: str) -> Endpoints | None:
     """Parses ASSENT_ENDPOINTS later: a command that asks no cluster works even if it is malformed.
 
-    Returns None if no user has named any: the key file may.
+    Returns None if the user gave no endpoints: the key file may have some.
     """
     source = ctx.get_parameter_source("endpoints")
     if source is ParameterSource.DEFAULT:

@@ -33,7 +33,7 @@ def health(invocation: Invocation) -> None:
     enough, because each node asks the others.
     """
     with suppress(PermissionDenied), invocation.client() as client:
-        client.get(b"/")  # linearizable: it takes a majority, also to refuse it to a user
+        client.get(b"/")  # linearizable: even a PermissionDenied needs a majority
     if invocation.write_out == "json":
         output.write_json({"healthy": True})
     else:
@@ -60,7 +60,7 @@ def top(ctx: click.Context, interval_seconds: float, most: int | None) -> None:
     invocation: Invocation = ctx.obj
     in_place = sys.stdout.isatty() and most != 1
     before: tuple[float, int] | None = None
-    wait_seconds = invocation.timeout_seconds  # to connect to distant nodes takes longer than later looks
+    wait_seconds = invocation.timeout_seconds  # the first poll is slower: it connects to distant nodes
     with invocation.client() as client:
         for number in count(1):
             now = time.monotonic()

@@ -1,4 +1,4 @@
-"""help, version and completion, and what is said to a command that does not exist."""
+"""help, version and completion, and the error for an unknown command."""
 
 from __future__ import annotations
 

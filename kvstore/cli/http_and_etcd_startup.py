@@ -1,6 +1,6 @@
 """How `assent etcd` and `assent http` begin: which signals end them, and where they listen.
 
-They wait for the host name in their own address as a node does. Until that leads to this machine, nobody can
+Like a node, they wait until the host name in their address resolves to this machine. Before that, nobody can
 tell whether other machines will reach them.
 """
 
@@ -21,7 +21,7 @@ log = logging.getLogger("assent.processes")
 
 
 def ending_signals() -> set[signal.Signals]:
-    """Returns the signals that end this program. They do so at once until the caller handles them itself."""
+    """Returns the signals that end this program. Until the caller handles them, they end it at once."""
     from kvstore.node.signals import stopping_signals
 
     found = stopping_signals()
@@ -36,7 +36,7 @@ def _end(*_: object) -> NoReturn:
 
 
 def open_port(listen: Endpoint, danger: str, lifeline: int | None, processes: int = 1) -> list[socket.socket]:
-    """Returns a socket for each process, once the host name in the address leads to this machine.
+    """Returns a socket for each process, once the host name in the address resolves to this machine.
 
     `danger` says what everyone on other machines could do there, and how to prevent it. It is empty if they
     may reach the address. The program ends if `lifeline` becomes readable meanwhile.

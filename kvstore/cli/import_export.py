@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from kvstore.client import AsyncClient, Client, KeyValue
 
 PROGRESS_SECONDS = 1.0
-OPEN_BYTES = 4 << 20  # of puts at a time
+OPEN_BYTES = 4 << 20  # of the puts in flight
 MAX_READINGS = 5  # attempts of an export whose revision is compacted while it reads
 
 
@@ -44,7 +44,7 @@ MAX_READINGS = 5  # attempts of an export whose revision is compacted while it r
     "--format",
     "format_name",
     type=click.Choice(file_formats.FORMATS),
-    help="The format of FILE.  [default: as its name ends]",
+    help="The format of FILE.  [default: by its extension]",
 )
 @click.option(
     "--replace",
@@ -64,7 +64,7 @@ MAX_READINGS = 5  # attempts of an export whose revision is compacted while it r
     metavar="N",
     help="How many puts run at a time.",
 )
-@click.option("--from-etcd", metavar="URL", help="Take over all keys and leases of this etcd, without FILE.")
+@click.option("--from-etcd", metavar="URL", help="Copy all keys and leases from this etcd instead of FILE.")
 @click.option("--etcd-cacert", envvar="ETCDCTL_CACERT", metavar="FILE", help="The CA of an etcd with TLS.")
 @click.option("--etcd-cert", envvar="ETCDCTL_CERT", metavar="FILE", help="A client certificate for etcd.")
 @click.option("--etcd-key", envvar="ETCDCTL_KEY", metavar="FILE", help="The key of that certificate.")
@@ -95,7 +95,7 @@ def import_file(
 
     Without --replace, other keys of the store stay as they are. After a failure, repeat the command.
 
-    With --from-etcd, keys and leases keep their names, and revisions go on above those of etcd.
+    With --from-etcd, keys and leases keep their names, and revisions continue above those of etcd.
     """
     invocation: Invocation = ctx.obj
     if from_etcd is not None:
@@ -250,7 +250,7 @@ def _put_all(invocation: Invocation, items: list[Item], in_flight: int, progress
 
 
 def _read_all(client: Client, root: bytes) -> list[KeyValue]:
-    """All items at and below the root, of one revision. Reads a later one if that is compacted meanwhile."""
+    """Reads all items at and below the root at one revision. Starts over if that revision is compacted."""
     for _ in range(MAX_READINGS - 1):
         with suppress(Compacted):
             return list(client.walk(root))
@@ -267,11 +267,11 @@ def _items_of(
     data, file = _read(file), "standard input" if file == "-" else file
     text = file_formats.decode(data, file)
     if not text.strip() and (replace or format_name != "toml"):
-        raise TreeError(file, "it is empty")  # as a failed program leaves it
+        raise TreeError(file, "it is empty")  # typical of the output of a failed program
     try:
         with Progress("reading the file"):
             tree = file_formats.parse(text, format_name)
-        # An empty table is written as {} in these two, and in the others it is a file of comments.
+        # JSON and YAML write an empty table as {}. In other formats it means a file with only comments.
         if tree == {} and format_name not in ("json", "yaml") and (replace or format_name != "toml"):
             raise TreeError(WHOLE_FILE, "it has nothing but comments")
         dump = items_of_dump(tree, prefix) if format_name in ("json", "yaml") else None
@@ -297,7 +297,7 @@ def _items_of(
 
 
 def _tell_of_single_value(tree: Tree, items: list[Item], file: str, replace: bool) -> None:
-    """Say that the file is a single value. Perhaps a program found nothing and wrote that, as jq does."""
+    """Reports that the file is a single value. Perhaps a program found nothing and wrote that, as jq does."""
     for key, value in items:
         written = shorten(value.decode(errors="replace"), 60, placeholder="…")
         if replace and tree != {}:

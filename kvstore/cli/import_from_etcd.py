@@ -1,4 +1,4 @@
-"""Takes the keys and leases of an etcd over, so that its clients can change to this cluster.
+"""Copies the keys and leases of an etcd, so that its clients can switch to this cluster.
 
 Knows the client and an EtcdSource. It can be repeated: then it only changes what differs. So a large etcd is
 copied while it serves, and once more, quickly, when its clients have stopped.
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from kvstore.cli.global_options import Invocation
     from kvstore.client import Client, KeyValue
 
-# How far the revisions go above etcd's. A repeated import then finds them above, though etcd was written to.
-# They cannot be raised again once all keys are here. 10 000 writes a second take a day for this number.
+# How far the revisions go above etcd's. They then stay ahead for a repeated import, despite writes to etcd.
+# They cannot be raised again once all keys are here. 10 000 writes a second use this up in a day.
 MARGIN: Final = 1_000_000_000
 _SHOWN_BYTES: Final = 80  # of a key, in a message
 LEAST_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of large values
@@ -34,7 +34,7 @@ LEAST_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of lar
 class TakenOver:
     """What an import has found and done."""
 
-    keys: int = 0  # that etcd has
+    keys: int = 0  # in etcd
     changed: int = 0  # puts and deletes that this cluster needed
     leases: int = 0
     etcd_revision: int = 0
@@ -82,7 +82,7 @@ def take_over(
 
 
 class _Leases:
-    """Grants the leases of etcd under their ids, each for its whole time."""
+    """Grants the leases of etcd under their ids, each with its full TTL."""
 
     def __init__(self, client: Client, source: EtcdSource) -> None:
         self._client = client
@@ -92,7 +92,7 @@ class _Leases:
             self.is_alive(lease)
 
     def is_alive(self, lease: int) -> bool:
-        """Grants a lease that was not seen yet. False: it has ended, and with it its keys."""
+        """Grants a lease that was not seen yet. Returns False if it has ended, along with its keys."""
         if lease not in self.granted:
             ttl_seconds = self._source.lease_ttl(lease)
             if not ttl_seconds:
@@ -106,9 +106,9 @@ class _Leases:
 
 
 def _go_above(client: Client, revision: int) -> None:
-    """Lets the revisions of this cluster go on far above etcd's, which its clients remember.
+    """Raises the revision of this cluster far above etcd's, because etcd's clients remember revisions.
 
-    If it has too many keys for that, being ahead is enough.
+    If the cluster has too many keys for that, it is enough that its revision is already ahead.
     """
     present = client.range("/", "0", count_only=True).revision
     if present >= revision + MARGIN // 2:  # as in a repeated import
@@ -125,7 +125,7 @@ def _go_above(client: Client, revision: int) -> None:
 
 
 def _forget_up_to(client: Client, revision: int) -> None:
-    """Compacts the past of this cluster. Its revisions mean something else than the same ones of etcd."""
+    """Compacts this cluster's history, where the same revision numbers mean other changes than in etcd."""
     with suppress(Compacted):  # as in a cluster whose revisions were raised
         client.compact(_oldest_kept(revision))
 
@@ -140,7 +140,7 @@ def _oldest_kept(revision: int) -> int:
 
 
 def _check_members(client: Client) -> None:
-    """Raises ChangeRefused unless every member is known to understand that revisions are raised."""
+    """Raises ChangeRefused unless every member is known to support raising the revision."""
     status = client.status()
     endpoints = {status.node: status.client_endpoint, **status.peers}
     for name in status.members:
@@ -153,7 +153,7 @@ def _check_members(client: Client) -> None:
 
 
 def _copy(client: Client, page: Page, leases: _Leases, replace: bool) -> int:
-    """Makes the keys of a page those of etcd. Returns how many had to change."""
+    """Makes the keys in a page's range match etcd's. Returns how many had to change."""
     from kvstore.client import Operation
 
     present = {item.key: item for item in _present(client, page)}

@@ -14,7 +14,7 @@ from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS, 
 if TYPE_CHECKING:
     from kvstore.client import Client, Operation
 
-_OPERATION_BYTES = 40  # of an operation, beside its key and value; more than it takes
+_OPERATION_BYTES = 40  # an upper bound for an operation without its key and value
 _MOST_BYTES = MAX_BODY_BYTES - 4096  # of all operations of a transaction
 # How many operations, and how many transactions of them, are nested in one. Lists within each other may have
 # MAX_TXN_OPERATIONS items together, and all lists MAX_TXN_ITEMS.
@@ -25,7 +25,7 @@ _MOST_OPERATIONS = MAX_TXN_ITEMS - 8 * 11
 def replace_tree(client: Client, path: str, wanted: dict[bytes, bytes], on_put: Callable[[], None]) -> None:
     """Puts what is new or different, and deletes what is not wanted.
 
-    Calls `on_put` for each wanted key that is there.
+    Calls `on_put` for each wanted key once it is stored, or if it already was.
     """
     from kvstore.client import Operation
 
@@ -39,7 +39,7 @@ def replace_tree(client: Client, path: str, wanted: dict[bytes, bytes], on_put: 
 
 
 def commit_all(client: Client, operations: list[Operation], on_put: Callable[[], None]) -> None:
-    """Carries the operations out in as few revisions as the protocol allows. Calls `on_put` for each put."""
+    """Commits the operations in as few revisions as the protocol allows. Calls `on_put` for each put."""
     from kvstore.client import Operation
 
     for some in _revisions(operations):

@@ -59,7 +59,7 @@ def _with_comments(text: str) -> Tree:
 
 
 def dump(tree: Tree, format_name: str) -> bytes:
-    """The tree as a file; raises TreeError for what the format cannot say."""
+    """The tree as a file; raises TreeError for what the format cannot express."""
     try:
         text = _toml(tree) if format_name == "toml" else _json(tree, ensure_ascii=False)
     except RecursionError:

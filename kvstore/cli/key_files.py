@@ -25,8 +25,8 @@ _FILE = click.Path(path_type=Path)
 def keys() -> None:
     """Make and replace the keys of encrypted connections.
 
-    A cluster with keys takes only nodes and clients that have one. A key file that every user of the machine
-    can read is refused; its group may read it.
+    A cluster with keys accepts only nodes and clients that have one. A key file that every user of the
+    machine can read is refused; its group may read it.
     """
 
 
@@ -35,7 +35,7 @@ def keys() -> None:
     "--endpoints",
     metavar="ENDPOINTS",
     callback=lambda ctx, parameter, value: () if value is None else parse_endpoints(ctx, parameter, value),
-    help="Where the nodes will listen for clients. Key files tell clients, which then need no --endpoints.",
+    help="Where the nodes will listen for clients. Stored in key files, so clients need no --endpoints.",
 )
 def new(endpoints: tuple[str, ...]) -> None:
     """Make the keys of a new cluster.
@@ -84,7 +84,7 @@ def root(cluster_file: Path, force: bool) -> None:
 
 
 def _absolute(file: Path) -> str:
-    """As a shell takes it."""
+    """Returns the absolute path, quoted for a shell."""
     return shlex.quote(str(file.absolute()))
 
 
@@ -126,7 +126,7 @@ def rotate(cluster_file: Path, client_files: tuple[Path, ...]) -> None:
 
 
 def _renewed(file: Path, former: ClusterKeys, rotated: ClusterKeys) -> ClientKeys:
-    """Returns what the file of a client has after a step. Raises KeyFileUnusable."""
+    """Returns the content of a client's key file after a step of the rotation. Raises KeyFileUnusable."""
     from kvstore.key_files import KeyFileUnusable, read_client_keys
 
     found = read_client_keys(file)

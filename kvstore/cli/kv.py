@@ -187,7 +187,7 @@ def _chosen(options: dict[str, str | int | None]) -> Selection:
 def _write_pages(
     invocation: Invocation, pages: Iterator[RangeResult], *, limit: int, keys_only: bool
 ) -> None:
-    """Writes all pages, which are of one revision. In the format `simple`, each page is written at once."""
+    """Writes all pages, which share one revision. In the format `simple`, each page is written at once."""
     first = page = next(pages)
     count = len(first.items)
     is_simple = invocation.write_out in (None, "simple")
@@ -270,7 +270,7 @@ def key_bytes(text: str) -> bytes:
 def path_bytes(client: Client, text: str) -> bytes:
     """The bytes of a path, which may be written without its first slash. Raises BadKey.
 
-    Refuses that where keys begin without a slash, too: such a path would be taken for another one.
+    Refuses a path without that slash if keys also exist under that spelling, because it would be ambiguous.
     """
     path = key_bytes(text)
     name = path.strip(SEPARATOR)

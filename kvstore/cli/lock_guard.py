@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 GRACE_SECONDS: Final = 0.5  # from SIGTERM to SIGKILL
 SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may hold the lock
-PARTS: Final = 20  # how often the guard is told, in the time for which the lock is held
+PARTS: Final = 20  # how many updates the guard gets within the lock's remaining time
 PASSED_ON: Final = (
     signal.SIGHUP,
     signal.SIGINT,
@@ -36,7 +36,7 @@ PASSED_ON: Final = (
     signal.SIGUSR1,
     signal.SIGUSR2,
 )
-_UNTIL: Final = struct.Struct("d")  # a time of the clock of leases, which all processes share
+_UNTIL: Final = struct.Struct("d")  # a time on the lease clock, which all processes share
 _ENDED: Final = float("inf")  # sent instead of a time when there is nothing left to guard
 
 

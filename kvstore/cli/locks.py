@@ -54,7 +54,7 @@ ttl_option = click.option(
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long it stays taken when its holder no longer answers.",
+    help="How long the lock stays held after its holder stops answering.",
 )
 wait_option = click.option(
     "--wait",

@@ -17,7 +17,7 @@ _IN_CURLY_QUOTES = re.compile("[“”„‘’‚].*[“”‘’]", re.DOTALL)
 
 
 def problem_of(text: str) -> str | None:
-    """What is wrong with a name or value that stands in a file without quotes."""
+    """Returns what is wrong with an unquoted name or value, or None."""
     if found := _OUTER_SPACE.search(text):
         return f"{text!r} begins or ends with the character U+{ord(found[0]):04X}: remove it"
     if _IN_CURLY_QUOTES.fullmatch(text):
@@ -32,7 +32,7 @@ def check_plain(text: str, where: str) -> None:
 
 
 def hint(text: str, error: Exception) -> str:
-    """What to add to a parser's message if the line that it names has such a character."""
+    """Returns a hint to add to a parser's message, if the line that it names has such a character."""
     numbers = [int(number) for number in re.findall(r"line (\d+)", str(error))]
     line = "".join(text.split("\n")[numbers[-1] - 1 : numbers[-1]]) if numbers else ""
     found = _ANYWHERE.search(line)

@@ -1,7 +1,7 @@
 """ls and tree: the keys below a path.
 
 They know the blocking client and how results are written. Slashes at the ends of a path are ignored. All that
-one command shows is of one revision.
+one command shows is from one revision.
 """
 
 from __future__ import annotations

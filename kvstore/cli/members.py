@@ -68,8 +68,8 @@ def list_members(ctx: click.Context) -> None:
 @member.command("add")
 @click.argument("name")
 @click.argument("endpoint", metavar=_ENDPOINT)
-@click.option("--learner", is_flag=True, help="Keep it a learner, without a vote.")
-@click.option("--spare", is_flag=True, help="Keep it a learner that replaces a voter which stays silent.")
+@click.option("--learner", is_flag=True, help="Keep the node a learner, without a vote.")
+@click.option("--spare", is_flag=True, help="Keep the node a learner until it replaces a silent voter.")
 @click.pass_context
 def add(ctx: click.Context, name: str, endpoint: str, learner: bool, spare: bool) -> None:
     """Add the node NAME to the cluster.
@@ -79,8 +79,8 @@ def add(ctx: click.Context, name: str, endpoint: str, learner: bool, spare: bool
 
     The node is a learner until it has caught up, and then a voter, even if this command was interrupted.
 
-    A spare takes the place of a voter that is silent for 10 minutes, or what --spare-after-seconds of the
-    nodes says. The name of that voter can never be used again.
+    A spare takes the place of a voter that is silent for 10 minutes, or for the --spare-after-seconds of the
+    nodes. The name of that voter can never be used again.
     """
     with ctx.obj.client() as client, Progress("changing members"):
         changed = client.cluster.add_member(name, endpoint, learner=learner, spare=spare)
@@ -231,7 +231,7 @@ def init(ctx: click.Context, members: str | None) -> None:
                 f"{founder}, the first member by name, is not among the nodes that wait at "
                 f"{', '.join(invocation.endpoints)}: {found}"
             )
-        # The first by name begins alone, and the others are added to it: so two clusters cannot begin.
+        # The first node by name starts alone and the others are added, so two clusters cannot form.
         _initialise(client, waiting[founder].client_endpoint, invocation.timeout_seconds)
     with invocation.client() as client, Progress("adding members"):
         membership = client.cluster.members()
@@ -249,8 +249,8 @@ def init(ctx: click.Context, members: str | None) -> None:
 def _initialise(client: Client, endpoint: str, seconds: float) -> None:
     """Asks the node to begin a cluster, and asks again if the connection ends.
 
-    The node closes its connections when it begins, maybe because of somebody else's request. By the nonce it
-    knows whose request it was."""
+    The node closes its connections when it begins, maybe because of somebody else's request. The nonce tells
+    it whose request that was."""
     nonce = os.urandom(16)
     give_up_at = time.monotonic() + seconds
     while True:

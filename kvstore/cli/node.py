@@ -102,7 +102,7 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
 def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
     """Run one node of a cluster until Ctrl-C or SIGTERM.
 
-    Without settings that tell of a cluster, it is a single node, with its data in ./assent-data/n1. So
+    Without any cluster settings, it runs as a single node, with its data in ./assent-data/n1. So
     `assent node --etcd 127.0.0.1:2379` is enough.
 
     \b
@@ -114,7 +114,7 @@ def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
     Each option can also be set in the environment (ASSENT_NAME, ASSENT_DATA_DIR, …) or in the file that
     --config names. Options override the environment, which overrides the file.
     """
-    gc.disable()  # until the node's modules are there: collections would take a tenth of that time
+    gc.disable()  # while the node's modules load: collections would take a tenth of that time
     from kvstore.node.settings import SettingsError, is_single_node, load_settings
 
     single = _single_node() if is_single_node(flags, os.environ, config) else None
@@ -151,7 +151,7 @@ def _single_node() -> LocalCluster:
 
 
 def _defaults(single: LocalCluster) -> dict[str, str]:
-    """The settings of a single node, with the addresses at which nobody else listens."""
+    """The settings of a single node, with its etcd and HTTP addresses if their ports are free."""
     return single.settings("n1") | {
         name: addresses["n1"]
         for name, addresses in (("etcd", single.etcd_addresses()), ("http", single.http_addresses()))
@@ -200,7 +200,7 @@ def status(ctx: click.Context) -> None:
 
 
 def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
-    """The nodes at the given endpoints, and the other nodes that these know."""
+    """The nodes at the given endpoints, and the other nodes that they know."""
     from kvstore.client import ClusterMismatch
 
     answers = client.status_all(timeout_seconds=seconds)

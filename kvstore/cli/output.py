@@ -18,7 +18,7 @@ _CONTROLS = re.compile(rb"[\x00-\x1f\x7f]")
 
 
 class OutputFailed(AssentError):
-    """Standard output takes no more: the disk is full, for example."""
+    """Standard output cannot be written: the disk is full, for example."""
 
     __slots__ = ()
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class WholeNumber(click.types.IntParamType):
-    """An integer that is large enough. Unlike click.IntRange, `--help` does not show its bounds."""
+    """An integer with a lower bound. Unlike click.IntRange, `--help` does not show its bounds."""
 
     name = "n"
 

@@ -11,7 +11,7 @@ SECONDS = 1  # from one line to the next, and before the first
 
 
 class Progress:
-    """Shows `doing`, which may change, while the `with` statement runs. Nothing is left of it at the end.
+    """Shows `doing`, which may change, while the `with` statement runs. Erases the line at the end.
 
     Do not write to the terminal meanwhile. `pause` waits for some seconds and says whether the work is done.
     """

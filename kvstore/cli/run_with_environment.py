@@ -1,6 +1,6 @@
 """run: a command that has keys as its environment, and starts again when they change.
 
-Knows the blocking client. What a program reads only at its start follows the store in this way.
+Knows the blocking client. So a program follows the store even if it reads its settings only at startup.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from kvstore.protocol.key_paths import SEPARATOR, normal_path
 if TYPE_CHECKING:
     from kvstore.client import BlockingWatch, Client, KeyValue
 
-_LOOK_SECONDS = 0.2  # how often it looks whether the command has ended
-_QUIET_SECONDS = 0.3  # after the last change the command starts again, since an import makes many changes
+_LOOK_SECONDS = 0.2  # how often to check whether the command has ended
+_QUIET_SECONDS = 0.3  # a restart waits this long after the last change: an import makes many changes
 _MOST_CHANGES = 100_000  # after this many changes the command starts again, even if more follow
 _NOT_IN_NAMES = re.compile(rb"[^A-Za-z0-9_]")
 
@@ -76,7 +76,7 @@ def run(ctx: click.Context, path: str, grace_seconds: float, command: tuple[str,
 
 
 def _read_again(client: Client, root: bytes, before: dict[bytes, bytes], command: str) -> dict[bytes, bytes]:
-    """The variables, or those of before if there is a key that cannot be one."""
+    """Returns the current variables, or `before` if a key cannot be turned into a variable."""
     try:
         return _read(client, root)[1]
     except BadKey as error:
@@ -107,7 +107,7 @@ def _read(client: Client, root: bytes) -> tuple[int, dict[bytes, bytes]]:
 
 
 def variables_of(items: Iterable[KeyValue], root: bytes) -> dict[bytes, bytes]:
-    """Raises BadKey if a key or value can be no part of an environment, or if two keys have the same name."""
+    """Raises BadKey if a key or value cannot be put in an environment, or if two keys map to one name."""
     keys: dict[bytes, bytes] = {}
     variables: dict[bytes, bytes] = {}
     for item in items:

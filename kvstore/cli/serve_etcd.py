@@ -1,4 +1,4 @@
-"""etcd: serve clients of etcd, before any Assent cluster."""
+"""etcd: serve clients of etcd, in front of any Assent cluster."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _DANGER = (
     "could read and write all keys. Give --tls-client-ca, so that clients need a certificate, or --insecure "
     "where the network itself keeps everyone else out."
 )
-_SILENCE_SECONDS = 2.0  # without an answer of any node, before the log says so
+_SILENCE_SECONDS = 2.0  # a warning is logged if no node answers for this long
 _LOG_LEVELS = ["debug", "info", "warning", "error"]
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -54,7 +54,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 )
 @click.option("--tls-cert", type=_FILE, help="Encrypt, with the certificate in this file.")
 @click.option("--tls-key", type=_FILE, help="The key of the certificate.")
-@click.option("--tls-client-ca", type=_FILE, help="Serve only clients whose certificate this one has signed.")
+@click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate signed by this CA.")
 @click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
@@ -63,9 +63,9 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     "--log-level",
     type=click.Choice(_LOG_LEVELS),
     default="info",
-    help="The least severe log lines.",
+    help="The lowest level to log.",
 )
-@click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that starts this and ends it.")
+@click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
 @click.pass_context
 def etcd(
     ctx: click.Context,
@@ -84,7 +84,7 @@ def etcd(
     They read and write the keys of the cluster at --endpoints. This program stores nothing, so any number of
     them can serve one cluster.
 
-    Renewed certificates are used for new connections within seconds. If they do not belong together, the
+    Renewed certificates are used for new connections within seconds. If the new files cannot be used, the
     former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
     other calls two seconds.
     """
@@ -122,8 +122,8 @@ def etcd(
 
 
 def _needs_login(invocation: Invocation) -> bool | None:
-    """With root's key, a front that served everybody would open a cluster that has keys. With the key of
-    another user, it serves everybody, and only what this user may do."""
+    """Returns whether clients must log in, or None without keys. With root's key they must, or the cluster
+    would be open to everybody. With another user's key, everybody is served with that user's rights."""
     from kvstore.key_files import ROOT
 
     return None if invocation.keys is None else invocation.keys.name == ROOT
@@ -169,10 +169,10 @@ async def _serve(
 
 
 async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> None:
-    """Listens at once: a probe must not take an outage of the cluster for one of this program.
+    """Listens at once: a probe must not mistake an outage of the cluster for a failure of this program.
 
-    A front beside a node listens when that has answered. While a node reads its store, clients are better off
-    at another address that they know.
+    A front beside a node listens only once that node has answered. While the node loads its store, clients
+    are better off at another address that they know.
     """
     from kvstore.node.memory_tuning import collect_and_freeze, use_large_pages
 

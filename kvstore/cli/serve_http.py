@@ -42,8 +42,8 @@ _DANGER = (
     "--hosts",
     default="",
     metavar="NAMES",
-    help="Further names by which browsers may ask for this. Addresses, localhost and the machine's own name "
-    "are known. Others are refused, because another site could use them.",
+    help="More host names that browsers may use for this server. Addresses, localhost and the machine's own "
+    "name always work. Others are refused, because another site could use them.",
 )
 @click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
 @click.option(
@@ -53,9 +53,9 @@ _DANGER = (
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
-    help="The least severe log lines.",
+    help="The lowest level to log.",
 )
-@click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that starts this and ends it.")
+@click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
 @click.pass_context
 def http(
     ctx: click.Context,
@@ -77,7 +77,7 @@ def http(
     /readyz        200 if it is a member, is not fenced, knows a leader, and has
                    applied what was committed a second ago. /healthz is the same
 
-    With ?verbose, a health check tells what it looked at. Leader, quorum and alarms do not count for /livez,
+    With ?verbose, a health check lists what it looked at. Leader, quorum and alarms do not count for /livez,
     because no restart heals them.
     """
     from kvstore.http.optional_packages import remedy_if_missing
@@ -109,8 +109,8 @@ def http(
 
 
 def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[str]:
-    """Returns the names by which others may ask for this server. Those of the endpoints lead to the
-    nodes, so no other site can have them."""
+    """Returns the host names that requests to this server may use. The hosts of the endpoints are included:
+    they resolve to the nodes, so no other site can have them."""
     from kvstore.protocol.endpoints import parse_endpoint
 
     further = [name.strip() for name in hosts.split(",") if name.strip()]
@@ -118,8 +118,8 @@ def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[st
 
 
 def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> str:
-    """Returns why the page shows no keys; empty: it shows them. Everyone who gets there sees what this client
-    may read."""
+    """Returns why the page shows no keys, or "" if it shows them. Every visitor sees what this client may
+    read."""
     from kvstore.key_files import ROOT
 
     if is_open:
@@ -139,7 +139,7 @@ async def _serve(
     is_beside: bool,
     closed_because: str,
 ) -> None:
-    """Serves until one of these signals comes, or until the node that has started this ends."""
+    """Serves until one of these signals comes, or until the node that started this process ends."""
     from kvstore.http.app import App
     from kvstore.http.request_protection import Protection
     from kvstore.http.server import serve

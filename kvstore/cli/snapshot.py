@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from kvstore.client.snapshot_download import SavedSnapshot
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
-FIRST_RETRY_SECONDS = 60  # after a failure. The pause doubles with each, up to the regular one
+FIRST_RETRY_SECONDS = 60  # after a failure. The pause doubles with each failure, up to --every
 
 
 @click.group("snapshot", cls=Group)
@@ -45,7 +45,7 @@ def save(ctx: click.Context, file: Path, force: bool) -> None:
     """Save all keys to FILE.
 
     The file has the keys as of one moment after the command began. Others can write meanwhile. FILE appears
-    only when it is complete and verified. If it is -, that is when the backup goes to standard output.
+    only when it is complete and verified. If FILE is -, the backup then goes to standard output.
 
     If a node sends nothing for --timeout seconds, the next one of --endpoints is asked. A node serves two
     backups at a time.
@@ -58,7 +58,7 @@ def save(ctx: click.Context, file: Path, force: bool) -> None:
 
 
 def _save_to_stdout(invocation: Invocation) -> None:
-    """A program behind the pipe must not take a part for the whole. So nothing is written before the end."""
+    """Writes the backup only once it is complete, so that a reader cannot mistake a part for the whole."""
     if sys.stdout.isatty():
         raise click.UsageError("a backup is not text: write it to a pipe or a file")
     import shutil
@@ -75,7 +75,7 @@ def _save_to_stdout(invocation: Invocation) -> None:
 @click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path)
 )
-@click.option("--every", type=Duration(), default="1h", show_default=True, help="The time between two.")
+@click.option("--every", type=Duration(), default="1h", show_default=True, help="The time between snapshots.")
 @click.option("--keep", type=POSITIVE, default=24, show_default=True, metavar="N", help="Keep the newest N.")
 @click.option(
     "--keep-daily",
@@ -83,7 +83,7 @@ def _save_to_stdout(invocation: Invocation) -> None:
     default=7,
     show_default=True,
     metavar="N",
-    help="Also keep the last one of each of N days.",
+    help="Also keep the last snapshot of each of N days.",
 )
 @click.option(
     "--keep-weekly",
@@ -91,7 +91,7 @@ def _save_to_stdout(invocation: Invocation) -> None:
     default=4,
     show_default=True,
     metavar="N",
-    help="Also keep the last one of each of N weeks.",
+    help="Also keep the last snapshot of each of N weeks.",
 )
 @click.option("--once", is_flag=True, help="Save one snapshot and end, as for cron.")
 @click.pass_context
@@ -100,13 +100,13 @@ def schedule(
 ) -> None:
     """Save all keys regularly to files in DIR, and delete old files.
 
-    The first snapshot is saved at once. Each is restored on trial, below TMPDIR. Old ones are deleted only
-    after that. DIR/untried is one whose trial has not ended, or has failed. DIR must exist, so that nothing
-    is saved to a disk that is not mounted.
+    The first snapshot is saved at once. Each is tested by a restore below TMPDIR. Old ones are deleted only
+    after that. DIR/untried is a snapshot whose test has not ended, or has failed. DIR must exist, so that
+    nothing is saved to a disk that is not mounted.
 
     Of several commands for one DIR, only the first runs. After a failure the next try comes sooner. The
     command runs until Ctrl-C or SIGTERM, and then ends with the exit code of the last try. DIR/last-good.prom
-    tells monitors when the last good one was taken.
+    tells monitors when the last good snapshot was taken.
     """
     from datetime import UTC, datetime
 
@@ -130,7 +130,7 @@ def schedule(
 
 def _repeat(take: Callable[[], None], every_seconds: int) -> int:
     """Takes one snapshot after the other, until a signal. Returns the exit code of the last try."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it ends this as Ctrl-C does
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM acts like Ctrl-C
     code = failures = 0
     try:
         while True:

@@ -19,7 +19,7 @@ from kvstore.backup.backup_file import BackupRefused
 from kvstore.backup.restore import restore_node
 from raft.disk.file_system import OsFiles, failure_of
 
-UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it was restored on trial
+UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it has passed a trial restore
 LAST_GOOD_NAME: Final = "last-good.prom"
 _NAME: Final = "assent-%Y%m%dT%H%M%SZ"  # of the others, in UTC: they sort by time
 _LAST_GOOD: Final = """\
@@ -51,7 +51,7 @@ class Rotation(NamedTuple):
 
 
 class SnapshotFolder:
-    """Owned by one command, which has the folder for itself from __enter__() to __exit__()."""
+    """Owned by one command, which has exclusive use of the folder from __enter__() to __exit__()."""
 
     def __init__(self, path: Path, rotation: Rotation) -> None:
         self._path = path
@@ -73,9 +73,9 @@ class SnapshotFolder:
         os.close(self._lock)
 
     def take(self, save: Callable[[Path], Saved], now: datetime) -> tuple[Path, Saved]:
-        """Keeps what `save` writes to a file, if that can be restored. Then deletes those that are too many.
+        """Keeps what `save` writes to a file, if that can be restored. Then deletes surplus snapshots.
 
-        Returns the file and the result of `save`. Raises what that and restore_node() raise, and
+        Returns the file and the result of `save`. Raises the errors of `save` and restore_node(), and
         StorageFailed.
         """
         now = now.replace(microsecond=0)
@@ -93,7 +93,7 @@ class SnapshotFolder:
         return file, saved
 
     def _delete_others(self, now: datetime) -> None:
-        """Leaves alone what seems to be newer than `now`: the clock may have been wrong."""
+        """Deletes surplus snapshots, but none that seems newer than `now`: the clock may have been wrong."""
         found = {time: name for name in os.listdir(self._path) if (time := _time_of(name)) and time <= now}
         for time in found.keys() - self._rotation.kept(found):
             (self._path / found[time]).unlink()

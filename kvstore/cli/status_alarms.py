@@ -1,4 +1,4 @@
-"""What `status` says about nodes that need a person: their alarms, and troubles that are no alarm yet.
+"""The lines of `status` about nodes that need attention: alarms, and problems that are not alarms yet.
 
 Knows the rows of `status`, and the client's types.
 """
@@ -25,14 +25,14 @@ class ToldAlarm(NamedTuple):
     told_by: list[str]
 
     def sentence(self, text: str = "") -> str:
-        """Says how long it has lasted, and what is wrong: `text`, if somebody knows more."""
+        """Says how long the alarm has lasted, and what is wrong. `text`, if given, replaces its own text."""
         others = [] if self.told_by == [self.subject] else self.told_by
         says = f" (says {', '.join(others)})" if others else ""
         return f"{self.name} for {_how_long(time.time() - self.since)}: {text or self.text}{says}"
 
 
 def merged(alarms: Iterable[tuple[str, Iterable[Alarm]]]) -> list[ToldAlarm]:
-    """Puts the alarms of several nodes together, given by the node's name. The oldest comes first."""
+    """Merges the alarms of several nodes, given as (node name, alarms). The oldest comes first."""
     found: dict[Key, ToldAlarm] = {}
     for node, some in alarms:
         for name, subject, text, since in some:
@@ -51,13 +51,13 @@ def _how_long(seconds: float) -> str:
 
 
 def trouble_lines(rows: Sequence[Mapping[str, Any]]) -> list[str]:
-    """A line for each alarm, and one for each trouble that the rows show and that is no alarm yet."""
+    """A line for each alarm, and one for each problem in the rows that is not an alarm yet."""
     fenced = _fenced(rows)
     details = _refused(rows) | _differences(rows) | fenced | _shortages(rows)
     lines = []
     for alarm in merged((row["node"], row["alarms"]) for row in rows if row["alarms"]):
         if alarm.name == "divergence" and ("fenced", alarm.subject) in fenced:
-            continue  # the node itself says more
+            continue  # the fenced node's own report has more detail
         lines.append(f"assent: alarm {alarm.sentence(details.pop((alarm.name, alarm.subject), ''))}")
     return lines + [f"assent: {text}" for text in details.values()]
 
@@ -82,7 +82,7 @@ def _fenced(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
 
 
 def _differences(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
-    """About each two nodes that differ while neither is fenced."""
+    """Returns a message for each pair of nodes whose states differ while neither is fenced."""
     fenced = {row["node"] for row in rows if row["fenced"]}
     return {
         ("divergence", other): f"{row['node']} has another state than {other}: {_values(found)}"

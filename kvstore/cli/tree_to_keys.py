@@ -32,7 +32,7 @@ Scalar: TypeAlias = str | int | float | bool | None
 Tree: TypeAlias = "Scalar | dict[str, Tree] | list[Tree]"
 Item: TypeAlias = tuple[bytes, bytes]
 
-WHOLE_FILE = "the file"  # where a TreeError is that has no place in it
+WHOLE_FILE = "the file"  # the `where` of a TreeError that concerns the whole file
 _SEPARATOR = "/"
 _NOT_AN_INDEX = "~2"
 OWN_VALUE = "~value"

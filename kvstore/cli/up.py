@@ -62,7 +62,7 @@ def up(
 ) -> None:
     """Run a cluster on this machine until Ctrl-C, to try Assent or to develop with it.
 
-    A node that is killed starts again. So `kill -9` shows what your program notices of a failure.
+    A node that is killed starts again. So `kill -9` shows how a failure affects your program.
 
     Other nodes and watchers connect to ports 100 and 200 higher than clients, and browsers to ports 300
     higher. Clients of etcd connect to 2379, 22379 and so on, or with --port to ports 400 higher.
@@ -103,7 +103,7 @@ def _alone_in(directory: Path) -> Iterator[None]:
 
 
 def _prepare(directory: Path, size: int | None, port: int | None, clean: bool) -> LocalCluster:
-    """Chooses between what is there and what was asked for."""
+    """Returns the cluster to run: the existing one, or a new one as the options ask."""
     there = existing_cluster(directory)
     if there is not None and clean:
         _check_ports(there)  # its nodes may still run
@@ -148,7 +148,7 @@ def _greet(cluster: LocalCluster, pages: dict[str, str]) -> None:
 
 
 class Fronts:
-    """Tells of clients of etcd as soon as these can connect. The processes for them start after the nodes."""
+    """Announces the etcd addresses once they accept connections. Their processes start after the nodes."""
 
     def __init__(self, cluster: LocalCluster, addresses: Mapping[str, str]) -> None:
         """`addresses` are by node. A node whose port is taken has none."""
@@ -163,7 +163,7 @@ class Fronts:
                 )
 
     def look(self, running: Container[str]) -> None:
-        """Called again and again, with the nodes that run now."""
+        """Checks which addresses are ready. Called repeatedly, with the nodes that run now."""
         if not self._awaited:
             return
         for name, address in list(self._awaited.items()):
@@ -204,7 +204,7 @@ class _Nodes:
     """The processes of the nodes. None of them is left at the end of the `with` statement."""
 
     def __init__(self, cluster: LocalCluster, addresses: dict[str, dict[str, str]]) -> None:
-        """`addresses` has those that not every node may have, by setting and node."""
+        """`addresses` has the optional addresses, which a node may lack, by setting and node."""
         self._cluster = cluster
         self._addresses = addresses
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -278,7 +278,7 @@ class _Nodes:
         return "\n  ".join([f"The end of {file}:", *lines])
 
     def watch_over(self, fronts: Fronts) -> int:
-        """Starts nodes again that are killed. Returns an exit code when no node is left."""
+        """Restarts nodes that are killed. Returns an exit code when no node is left."""
         while self._processes or self._restart_at:
             fronts.look(self._processes)
             for name, process in list(self._processes.items()):

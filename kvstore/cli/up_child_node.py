@@ -14,7 +14,7 @@ from kvstore.cli import main
 
 def _end_with_the_command() -> None:
     os.read(0, 1)  # returns when the pipe is closed
-    # To this thread, because only then its system calls notice the signal at once.
+    # Sent to the main thread, because only then do its system calls notice the signal at once.
     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 
 

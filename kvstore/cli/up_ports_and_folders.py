@@ -1,7 +1,7 @@
 """Where the nodes of a cluster on one machine listen and keep their data: a folder for each, and three ports.
 
-`assent up` starts such a cluster, and `assent node` without settings is one of a single node. The first start
-decides how many nodes there are, and at which ports. Later ones read it from the data.
+`assent up` starts such a cluster, and `assent node` without settings runs one with one node. The first start
+decides how many nodes there are, and at which ports. Later starts read that from the data.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _HOST = "127.0.0.1"
 _PEER_PORTS, _WATCH_PORTS = 100, 200
 HIGHEST_FIRST_PORT = 65_535 - _WATCH_PORTS - 8
 _HTTP_PORTS = 300  # for browsers and Prometheus
-# Clients of etcd expect these ports. A cluster that has not the usual ports serves them at N + 400.
+# Clients of etcd expect these ports. A cluster on other than the default ports serves them at N + 400.
 _USUAL_ETCD_PORTS: Sequence[int] = (2379, 22379, 32379, 42379, 52379)
 _ETCD_PORTS = 400
 
@@ -55,7 +55,7 @@ class LocalCluster:
         return {name: self._endpoint(number + _PEER_PORTS) for number, name in enumerate(self.names)}
 
     def settings(self, name: str) -> dict[str, str]:
-        """What `assent node` needs to know, by the names of its settings."""
+        """Returns the settings of `assent node` for the node `name`."""
         number = self.names.index(name)
         return {
             "name": name,
@@ -76,7 +76,7 @@ class LocalCluster:
 
     @property
     def is_encrypted(self) -> bool:
-        """A cluster that has keys keeps them."""
+        """True if the key file exists: once encrypted, a cluster stays encrypted."""
         return self.cluster_keys_file.exists()
 
     def make_keys(self) -> None:
@@ -104,7 +104,7 @@ class LocalCluster:
 
     @property
     def http_ports(self) -> dict[str, int]:
-        """Where the nodes serve metrics, health and the page, in the same way."""
+        """Where the nodes serve metrics, health and the page, by name, unless the port is taken."""
         return {name: self.first_port + _HTTP_PORTS + number for number, name in enumerate(self.names)}
 
     def etcd_addresses(self) -> dict[str, str]:
@@ -116,7 +116,7 @@ class LocalCluster:
         return {} if remedy_if_missing() else _free_addresses(self.http_ports)
 
     def about_pages(self, addresses: Mapping[str, str]) -> str:
-        """What users are told of the pages at these addresses, by the names of their nodes."""
+        """Returns the message for users about the web pages. `addresses` are by node name."""
         if remedy := remedy_if_missing():
             return f"To see the cluster in a browser, run this and start the nodes again: {remedy}"
         lines = []
@@ -162,13 +162,13 @@ def _is_free(port: int) -> bool:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((_HOST, port))
-        except (OSError, OverflowError):  # the highest ports have none that are 400 higher
+        except (OSError, OverflowError):  # a port plus 400 may exceed 65535
             return False
     return True
 
 
 def existing_cluster(directory: Path) -> LocalCluster | None:
-    """The cluster whose data is there, as any of its nodes knows it: others may have lost theirs.
+    """Returns the cluster whose data is in `directory`. One node's data is enough: others may be lost.
 
     Raises a usage error if the data is that of another cluster, or damaged.
     """

@@ -36,9 +36,9 @@ def _takes_rights(function: Function) -> Function:
     """Adds the options that name rights. The function gets them as `others` and `**rights`."""
     options = (
         click.option("--read", multiple=True, metavar="PATH", help="Reading PATH and all keys below it."),
-        click.option("--write", multiple=True, metavar="PATH", help="The same, and changing them."),
+        click.option("--write", multiple=True, metavar="PATH", help="Reading and writing PATH and below."),
         click.option("--read-prefix", multiple=True, metavar="PREFIX", help="Reading keys with this prefix."),
-        click.option("--write-prefix", multiple=True, metavar="PREFIX", help="The same, and changing them."),
+        click.option("--write-prefix", multiple=True, metavar="PREFIX", help="Reading and writing them."),
         click.option("--operate", is_flag=True, help="Members, leadership, compaction, leases of others."),
         click.option("--admin", is_flag=True, help="Everything, users too."),
         click.option(
@@ -63,7 +63,7 @@ def user() -> None:
 @_takes_rights
 @click.option("--label", default=FIRST_LABEL, show_default=True, help="What to call this key of the user.")
 @click.option("--file", "path", metavar="FILE", help=_FILE_HELP.format("NAME"))
-@click.option("--no-key", is_flag=True, help="Make no key: the user's rights are for others to have.")
+@click.option("--no-key", is_flag=True, help="Make no key, as for a user that only serves --rights-of.")
 @click.pass_context
 def add(
     ctx: click.Context,
@@ -78,7 +78,7 @@ def add(
     """Add a user, and write its key to a file.
 
     Whoever has that file can do what the user may do. Its name ends with .new until the cluster knows the
-    key. If this command fails in the middle, give it again: it finishes what was begun.
+    key. If this command fails halfway, run it again: it finishes what was begun.
     """
     from kvstore.key_files import ROOT
 
@@ -124,7 +124,7 @@ def list_users(ctx: click.Context) -> None:
 def show(ctx: click.Context, name: str) -> None:
     """Show what a user may do, and its keys.
 
-    A key has a label, a number that logs name it by, and its public part.
+    A key has a label, a number that identifies it in logs, and its public part.
     """
     with ctx.obj.client() as client:
         _show(ctx.obj, client.users.show(name))
@@ -144,12 +144,12 @@ def remove(ctx: click.Context, name: str) -> None:
 
 @user.command("password")
 @click.argument("name")
-@click.option("--remove", "is_removed", is_flag=True, help="Leave the user without one.")
+@click.option("--remove", "is_removed", is_flag=True, help="Remove the user's password.")
 @click.pass_context
 def password(ctx: click.Context, name: str, is_removed: bool) -> None:
     """Set the password with which clients of etcd log in as this user.
 
-    It is asked for, or the first line of the standard input if that is no terminal.
+    The command prompts for the password. If standard input is not a terminal, its first line is used.
     """
     from kvstore.etcd.passwords import hashed
 
@@ -203,8 +203,8 @@ def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: 
 
 
 def _say_missing(text: str) -> None:
-    """What was to be removed is not there. That is no failure: the answer to an earlier command may have been
-    lost, and this is the same command again."""
+    """Reports that there was nothing to remove. That is not a failure: this may be the retry of a command
+    whose answer was lost."""
     click.echo(f"assent: {text}", err=True)
 
 
@@ -215,7 +215,7 @@ def _say_missing(text: str) -> None:
 def key() -> None:
     """Manage the keys of a user.
 
-    With a key for each host, one can be removed alone.
+    If each host has its own key, you can remove one without affecting the others.
     """
 
 
@@ -312,7 +312,7 @@ class _UserKey:
         return any((key.label, key.public_key) == (label, self.keys.pair.public) for key in keys)
 
     def make_known(self, client: Client, label: str) -> None:
-        """Writes the file first: a key that the cluster knows and nobody has would be of no use."""
+        """Adds the key to the cluster. Writes the file first, because a key that nobody has is useless."""
         from kvstore.key_files import write_client_keys
 
         if self._is_finished:
@@ -332,7 +332,7 @@ class _UserKey:
 
 
 def _rights(options: dict[str, Any]) -> Rights:
-    """Leaves those that were named."""
+    """Returns only the rights that were given as options."""
     named: Any = {name: value for name, value in options.items() if value}
     rights: Rights = named
     return rights
@@ -348,8 +348,8 @@ def _some_rights(options: dict[str, Any], others: tuple[str, ...]) -> Rights:
 def _add_or_finish(
     client: Client, name: str, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
 ) -> None:
-    """Adds a user. If it exists, this may be the rest of an earlier call: then it has nothing that this one
-    does not give it."""
+    """Adds a user, or finishes an earlier call. An existing user is accepted only if it has no right or key
+    beyond those that this call gives it."""
     try:
         client.users.add(name, **given)
         return

@@ -119,7 +119,7 @@ def dump(
     Entries that were replaced later are shown, too. At a damaged record the command stops, with the message
     and exit code of `assent wal check`.
 
-    `writer` is the number of the key that an entry came with, as `assent user show` has it. Entries of root
+    `writer` is the number of the key that wrote an entry, as shown by `assent user show`. Entries of root
     have none.
 
     DIR is the data directory of a stopped node, or the log in it. Nothing in it is changed.

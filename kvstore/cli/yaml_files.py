@@ -1,7 +1,7 @@
 """Reads and writes trees as YAML.
 
-A value without quotes is taken as it is written: `NO`, `1.10` and `2024-05-06` stay such. Other readers make
-a boolean, another number and a date of them. Only null is told apart, as in JSON.
+A value without quotes is taken as it is written: `NO`, `1.10` and `2024-05-06` stay text. Other readers turn
+them into a boolean, a different number and a date. Only null is told apart, as in JSON.
 
 YAML takes nearly any text for a value, even the error message of a server. So a file that is one text needs
 quotes, and so does a text that looks like names or items with a missing space.
@@ -29,12 +29,12 @@ _KNOWN_TAGS = frozenset(
 )
 # Versions of YAML differ about whether these end a line.
 _LINE_ENDS = re.compile("[\x85\u2028\u2029]")
-# Several lines like this, without a space after the colon, are one text. A URL is none of them.
+# Several lines like this, without a space after the colon, are one text. A URL does not match.
 _LOOKS_LIKE_A_NAME = re.compile(r"[\w.-]+:(?!//)[^ ]")
 # The same for a text that begins below its name. There it may also be a list, or lines of a .env file.
 _LOOKS_LIKE_A_TABLE = re.compile(r"[\w.-]+[:=](?!//)[^ ]|-(?![\d.]+$)[^ -]")
 _MISSING_SPACE = "write a space after the colon of a name or the dash of an item, or quotes around a text"
-# Without C, PyYAML has only the slower one.
+# Without its C extension, PyYAML has only the slower loader.
 _Loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 
 

@@ -1,4 +1,4 @@
-"""A cluster of real nodes on this machine, which a test can harm, and which is whole again for the next one.
+"""A cluster of real nodes on this machine, which a test can disrupt, and which is reset for the next test.
 
 Each node is a process of its own. All of them end with the process that started them.
 """
@@ -33,11 +33,11 @@ Found = TypeVar("Found")
 
 
 class ClusterFailed(Exception):
-    """The cluster did not become what was asked for. The message has the end of a node's log."""
+    """The cluster did not reach the requested state. The message has the end of a node's log."""
 
 
 class _Node:
-    """The process of a node, and the socket by which it takes orders."""
+    """The process of a node, and the socket on which it receives commands."""
 
     def __init__(self, settings: dict[str, str], log_file: Path) -> None:
         self.is_paused = self.is_cut = False
@@ -59,8 +59,8 @@ class _Node:
                 stdin=its_end.fileno(),
                 stdout=log,
                 stderr=log,
-                # Ctrl-C is for the tests. A group of its own also has the system wake a paused node when the
-                # tests are killed, so that it ends.
+                # Ctrl-C is for the tests. With its own group, a paused node is also woken by the system
+                # when the tests are killed, so that it ends.
                 process_group=0,
             )
 
@@ -73,7 +73,7 @@ class _Node:
         return self.is_running and not self.is_paused and not self.is_cut
 
     def process_status(self) -> str:
-        """As the system calls it, such as "running" or "stopped"."""
+        """Returns the system's status of the process, such as "running" or "stopped"."""
         return str(psutil.Process(self.process.pid).status())
 
     def pause(self, is_paused: bool) -> None:
@@ -81,7 +81,7 @@ class _Node:
         self.is_paused = is_paused
 
     def cut(self, is_cut: bool) -> None:
-        """Returns when the node has done it."""
+        """Cuts or heals the node's network, and returns when the node has confirmed it."""
         self._orders.sendall(CUT if is_cut else HEAL)
         self._orders.recv(1)
         self.is_cut = is_cut
@@ -152,7 +152,7 @@ class ClusterForTests:
         self._running(name).end(signal.SIGKILL)
 
     def stop(self, name: str) -> None:
-        """Stops a node in order: a leader hands over its leadership first."""
+        """Stops a node gracefully: a leader hands over its leadership first."""
         self._running(name).end(signal.SIGTERM)
 
     def start(self, name: str) -> None:
@@ -177,10 +177,10 @@ class ClusterForTests:
         self._awake(name).cut(True)
 
     def heal(self, name: str) -> None:
-        """Ends `cut()`."""
+        """Reconnects a node after `cut()`."""
         self._awake(name).cut(False)
 
-    # ---- what the cluster says
+    # ---- the state of the cluster
 
     def leader(self) -> str:
         """Returns the name of the leader. While there is none, waits for it."""
@@ -192,7 +192,7 @@ class ClusterForTests:
         return self._log_file(name).read_text("utf-8", "replace")
 
     def recover(self) -> None:
-        """Ends all that was done to the nodes, and returns when all serve. The keys stay."""
+        """Restarts, resumes and reconnects the nodes, and returns when all serve. The keys stay."""
         for name, node in self._nodes.items():
             if not node.is_running:
                 self._start(name)
@@ -204,7 +204,7 @@ class ClusterForTests:
         self._wait("all nodes to follow one leader", self._is_whole)
 
     def renew(self) -> None:
-        """Makes the cluster whole and empty: without keys, leases and users.
+        """Makes the cluster healthy and empty: without keys, leases and users.
 
         All nodes begin anew, at the same ports, if a test has changed the members or done worse.
         """
@@ -215,7 +215,7 @@ class ClusterForTests:
             self.end()
             self._start_anew()
 
-    # ---- within
+    # ---- internals
 
     def _choose_ports(self) -> None:
         ports = iter(f"tcp://127.0.0.1:{port}" for port in free_ports(3 * len(self.names)))
@@ -271,7 +271,7 @@ class ClusterForTests:
         return node
 
     def _statuses(self, names: Sequence[str]) -> list[NodeStatus]:
-        """What these nodes say of themselves, as far as they answer."""
+        """Returns the status of each of these nodes that answers."""
         endpoints = [self._settings[name]["client"] for name in names if self._nodes[name].is_reachable]
         if not endpoints:
             return []

@@ -54,7 +54,7 @@ def _take_orders(transport: CuttableTransport) -> None:
         while order := orders.recv(1):
             transport.is_cut = order == CUT
             orders.sendall(order)
-    # To the main thread, because only then its system calls notice the signal at once.
+    # Sent to the main thread, because only then do its system calls notice the signal at once.
     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 
 

@@ -1,3 +1,3 @@
-"""What the process of the tests can order a node to do."""
+"""The commands that the test process can send to a node."""
 
 CUT, HEAL = b"-", b"+"

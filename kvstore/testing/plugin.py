@@ -25,7 +25,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Makes the cluster whole and empty, before any fixture of the test stores something in it."""
+    """Makes the cluster healthy and empty, before any fixture of the test stores something in it."""
     cluster = item.config.stash.get(_RUNNING, None)
     if cluster is not None and "assent_cluster" in getattr(item, "fixturenames", ()):
         cluster.renew()
@@ -35,7 +35,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def assent_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[ClusterForTests]:
-    """A real cluster of Assent, whole and empty for each test, which may kill, pause and cut its nodes."""
+    """A real cluster of Assent, healthy and empty for each test, which may kill, pause and cut its nodes."""
     from kvstore.testing.cluster import ClusterFailed, ClusterForTests
 
     size = str(pytestconfig.getini("assent_nodes"))
@@ -82,7 +82,7 @@ def assent_async_client(
     _renew_if_unforeseen(request, assent_cluster)
     client = AsyncClient(assent_cluster.endpoints)
     yield client
-    loop = asyncio.new_event_loop()  # that of the test may have ended
+    loop = asyncio.new_event_loop()  # the test's own loop may have ended
     try:
         loop.run_until_complete(client.close())
     finally:

@@ -13,7 +13,7 @@ from kvstore.node.ephemeral_port_warning import outgoing_ports
 
 LOWEST = 15_000
 BLOCK_SIZE = 500  # `assent up` needs five rows of ports, each 100 above the one before
-_FIRST_EPHEMERAL = 32_768  # where nearly all ports are
+_FIRST_EPHEMERAL = 32_768  # where the ports for outgoing connections usually begin
 
 
 def free_ports(count: int) -> list[int]:
@@ -35,10 +35,10 @@ def free_ports(count: int) -> list[int]:
 def own_ports() -> range:
     """The block of ports that only this process gives out.
 
-    It holds the first one as long as it runs, which tells the others that the block is taken. If all blocks
-    are, several processes share one.
+    The process keeps the first port bound while it runs, which tells others that the block is taken. If all
+    blocks are taken, several processes share one.
     """
-    process = os.getpid()  # a child begins with what its parent knew
+    process = os.getpid()  # a forked child inherits `_own`, but needs its own block
     if process not in _own:
         starts = list(range(LOWEST, first_ephemeral_port() - BLOCK_SIZE + 1, BLOCK_SIZE))
         random.SystemRandom().shuffle(starts)
