@@ -24,7 +24,7 @@ class Reason(StrEnum):
     SHUTTING_DOWN = "shutting_down"  # this node is about to end: go to another
     EXPIRED = "expired"  # the deadline passed before it was proposed
     FENCED = "fenced"  # this node's state differs from the others': go to another node
-    # With these two, the command was proposed. It may be applied, or may be later.
+    # With these two, the command was proposed. It may have been applied, or may be applied later.
     CONFLICT_WITH_LEADER = "conflict_with_leader"  # a new leader overwrote it here (Raft figure 8)
     OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the deadline passed, before it was applied
 
@@ -33,7 +33,7 @@ class Reason(StrEnum):
 class Propose:
     """gateway to replication: commands to replicate; `counts[i]` bodies belong to `tickets[i]`.
 
-    The applier proposes without tickets, and hears nothing of the outcome.
+    The applier proposes without tickets, and is not notified of the outcome.
     With `wants_notices`, replication reports each stage: Queued, then CommitNotice.
     """
 
@@ -63,7 +63,7 @@ class CommitNotice:
 
 @dataclass(slots=True)
 class Read:
-    """gateway to replication: linearizable queries. Their answers have all that was applied before now."""
+    """gateway to replication: linearizable queries. Their answers reflect everything applied so far."""
 
     tickets: list[int]
     counts: list[int]
@@ -124,7 +124,7 @@ class Refused:
 
     @classmethod
     def by_follower(cls, tickets: list[int], leader_id: str | None) -> Refused:
-        """The answer of a node that would have to lead, and does not."""
+        """Returns the refusal of a request that only the leader can serve."""
         return cls(tickets, Reason.NO_LEADER if leader_id is None else Reason.NOT_LEADER, leader_id)
 
 
@@ -143,7 +143,7 @@ class Abandoned:
 class QueryStatus:
     """gateway to replication to applier: each adds its facts to `fields`.
 
-    If `metrics` is a map, each adds what it has measured there, by the names of the series.
+    If `metrics` is a map, each adds its measurements to it, keyed by series name.
     """
 
     ticket: int
@@ -187,7 +187,7 @@ class Campaign:
 
 @dataclass(slots=True)
 class LeaderSilent:
-    """election to replication: no leader was heard for the least election timeout. Open the vote gate."""
+    """election to replication: no leader was heard for the minimum election timeout. Open the vote gate."""
 
     term: int
 
@@ -305,7 +305,7 @@ class NodeFenced:
 
 @dataclass(slots=True)
 class LogForgotten:
-    """replication to applier, which has the fence: this node has lost entries that it had acknowledged."""
+    """replication to applier, which owns the fence: this node has lost entries that it had acknowledged."""
 
     forgotten: Forgotten
 

@@ -78,7 +78,7 @@ def target_of(configuration: Configuration, change: Change) -> Configuration:
 
 
 def _has_left(now: Configuration, change: Change) -> bool:
-    """Whether this removal or replacement is in force: somebody asks again who had no answer."""
+    """True if this removal or replacement is in force already: the caller got no answer and retries."""
     if change.verb == Verb.REPLACE:
         old, *new = change.nodes
         return old in now.removed and len(new) == 1 and now.voters.issuperset(new)

@@ -79,7 +79,7 @@ class ElectionActor(Actor):
         # (None: the connection is there), and when a message of the leader counts again.
         self._regular_campaign_at: float | None = None
         self._ignores_leader_until = 0.0
-        self._campaigned_at: float | None = None  # the last time, since a leader was known
+        self._campaigned_at: float | None = None  # the last campaign since a leader was last known
         self._has_told_of_slow_votes = False
         # Leader: when the next heartbeat and the next check of the quorum are due.
         self._heartbeat_at = 0.0
@@ -138,7 +138,7 @@ class ElectionActor(Actor):
             return
         if self._regular_campaign_at is not None and self.now() < self._ignores_leader_until:
             return  # the leader may have sent this before its process ended
-        # This actor may have given the leader up, by a campaign that replication did not begin.
+        # This actor may have forgotten the leader by asking for a campaign that replication did not begin.
         self._leader_id = contact.leader_id
         self._regular_campaign_at = None
         self._restart_timeout()
@@ -161,7 +161,7 @@ class ElectionActor(Actor):
             self._campaigned_at = None
 
     def _tell_of_slow_votes(self, now: float) -> None:
-        """Once, and only if this node leads because of a campaign of its own."""
+        """Warn of slow votes: only once, and only if this node leads after a campaign of its own."""
         if self._campaigned_at is None or self._has_told_of_slow_votes:
             return
         took_seconds = now - self._campaigned_at
@@ -189,7 +189,7 @@ class ElectionActor(Actor):
         if self._regular_campaign_at is not None and self._regular_campaign_at > now:
             # The early campaign has failed. It must not put off the regular one.
             self._campaign_at = min(self._campaign_at, self._regular_campaign_at)
-        # Nobody may depose a leader that was heard within the least timeout (dissertation 4.2.3).
+        # Nobody may depose a leader that was heard within the minimum timeout (dissertation 4.2.3).
         self._gate_opens_at = now + self._election_timeout_seconds if self._leader_id is not None else None
 
     def _lead(self, now: float) -> None:

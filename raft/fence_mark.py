@@ -31,7 +31,7 @@ class FenceMark(NamedTuple):
     has_forgotten: bool = False
 
     def fields(self) -> dict[str, object]:
-        """Return the fields for people and programs, with fingerprints as hexadecimal digits."""
+        """Return the fields for display and status reports, with fingerprints as hexadecimal digits."""
         return {
             "index": self.index,
             "own": f"{self.own:016x}",

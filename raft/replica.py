@@ -74,7 +74,7 @@ class Replica(OperatorApi):
         """`members` has the peer endpoint of every replica. This one listens at its own.
 
         A new cluster begins with these members. If the cluster exists already, its log has the members, and
-        only this replica's endpoint is used. A replica that `joins` is no member until a leader adds it.
+        only this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
 
         `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
         used, and EndpointUnusable if the endpoint cannot be bound.
@@ -262,10 +262,10 @@ class Replica(OperatorApi):
         on_applied: Callable[[Command], None] | None = None,
         on_abandoned: Callable[[Command], None] | None = None,
     ) -> Command:
-        """Have a command replicated, and return at once. Only the leader can replicate it.
+        """Submit a command for replication, and return at once. Only the leader can replicate it.
 
-        Either on_applied or on_abandoned is called, once, on the loop's thread. A command that is refused
-        before it reaches the loop has its on_abandoned called within this call. Raises TooLarge at once.
+        Either on_applied or on_abandoned is called, once, on the loop's thread. If the command is refused
+        before it reaches the loop, on_abandoned is called within this call. Raises TooLarge at once.
         """
         callbacks = {
             stage: callback
@@ -286,8 +286,8 @@ class Replica(OperatorApi):
     def apply(self, body: bytes, *, timeout_seconds: float = 10.0) -> bytes:
         """Replicate a command and return the state machine's answer. Needs start(); not for callbacks.
 
-        Raises a NotApplied (NotLeader, Overloaded, Transferring, TooLarge, Expired or ShuttingDown) if the
-        command was not applied and never will be, and otherwise OutcomeUnknown.
+        Raises a NotApplied (NotLeader, Overloaded, Transferring, TooLarge, Expired, Fenced or ShuttingDown)
+        if the command was not applied and never will be, and otherwise OutcomeUnknown.
         """
         done = self._event()
 
@@ -440,7 +440,7 @@ class Replica(OperatorApi):
             call_back(self._hooks.on_stop, failure)
 
     def _close_storage(self) -> None:
-        with suppress(Exception):  # the caller hears of the first failure, and not of this one
+        with suppress(Exception):  # the caller gets the first failure, not this one
             self._storage.close()
 
     def _close_directory(self) -> None:

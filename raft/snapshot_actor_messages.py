@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-# Length of a slice, unless it is the last one or the state machine ends it earlier. To encode it from small
-# records takes one to two milliseconds, and a command may have to wait for that.
+# Length of a slice, unless it is the last one or the state machine ends it earlier. Encoding a slice from
+# small records takes one to two milliseconds, and a command may have to wait for that.
 SLICE_BYTES = 64 << 10
 
 
@@ -90,7 +90,7 @@ class SnapshotRestored:
 
 @dataclass(slots=True)
 class OpenSnapshot:
-    """gateway to replication: open a snapshot that has all that was acknowledged before now.
+    """gateway to replication: open a snapshot that includes everything acknowledged so far.
 
     `stream` is the client's name for it. Answered by SnapshotOpened; by SnapshotPending, after which the
     gateway asks again; or by Refused or SnapshotGone, after which nothing is open.

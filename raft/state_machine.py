@@ -74,8 +74,9 @@ class StateMachine(Protocol):
 class BaseStateMachine(StateMachine):
     """Derive a state machine from this class: it must define apply(), query(), snapshot() and restorer().
 
-    All methods below are optional. The applier looks once, when it gets the machine, which of them are
-    overridden (see `overridden`), and never calls a default.
+    All methods below are optional. Which of them are overridden is checked once, at the start (see
+    `overridden`). The applier calls no default method except status() and, if due_commands() is overridden,
+    the methods of Timekeeper: begin_leading(), was_applied() and due_at().
     """
 
     def status(self) -> dict[str, object]:
@@ -101,7 +102,7 @@ class BaseStateMachine(StateMachine):
 
         Only four LongAnswers run at a time. A thousand others may wait after their first step, or before it,
         so they should keep next to nothing until the second. One that nobody waits for is dropped. One that
-        waits for 1 s, runs for 10 s or ends without an answer is refused as too much at once, with the later
+        waits for 1 s, runs for 10 s or ends without an answer is refused as overloaded, with the later
         queries of the same frame; the client may ask again.
         """
         return list(self.query(bodies))
@@ -163,8 +164,9 @@ def overridden(
 class Housekeeper(Protocol):
     """Knows which commands a state machine needs by itself, such as to forget what has expired.
 
-    Called four times a second, on the leader only, once it has applied what earlier leaders left. Time may
-    decide here, and nowhere else: the resulting command is in the log, and has the same effect on every node.
+    Called four times a second, on the leader only, once it has applied what earlier leaders left. Decisions
+    may depend on time here, and nowhere else: the resulting command is in the log, and has the same effect on
+    every node.
     """
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
@@ -178,7 +180,7 @@ class Housekeeper(Protocol):
 
 @runtime_checkable
 class Timekeeper(Protocol):
-    """The further methods of a Housekeeper that measures time."""
+    """The additional methods of a Housekeeper that measures time."""
 
     def begin_leading(self) -> None:
         """This node leads from now on, or leads again in a new term: others may have led meanwhile."""
@@ -212,7 +214,7 @@ class Tidying(Protocol):
 
 
 class Interruptible(Protocol):
-    """A state machine with commands that may take long."""
+    """A state machine with commands that may take long. Kept for programs written for 0.1.0."""
 
     def apply_some(
         self, first_index: int, bodies: Sequence[bytes | None], *, is_time_up: Callable[[], bool]
@@ -221,14 +223,14 @@ class Interruptible(Protocol):
 
 
 class Unhurried(Protocol):
-    """A state machine with queries that may take long."""
+    """A state machine with queries that may take long. Kept for programs written for 0.1.0."""
 
     def begin_query(self, bodies: Sequence[bytes]) -> list[bytes | LongAnswer]:
         """See BaseStateMachine."""
 
 
 class Restorable(Protocol):
-    """A state machine, as far as restoring a snapshot needs it."""
+    """The part of a state machine that is needed to restore a snapshot."""
 
     def restorer(self) -> Restorer: ...
 
@@ -266,13 +268,13 @@ class Announcer(Protocol):
         """Note raw XPUB frames (b"\\x01topic" or b"\\x00topic"), and return what to publish at once."""
 
     def announcements(self) -> list[Frame]:
-        """Return what was applied since the last call, as far as there are subscribers for it."""
+        """Return frames for the changes applied since the last call, if they have subscribers."""
 
     def heartbeats(self, now_seconds: float) -> list[Frame]:
         """Return signs of life for subscribers of idle topics, due at `now_seconds` on the caller's clock."""
 
     def cut_off(self) -> list[Frame]:
-        """Return what makes subscribers go to another node. The last call: the state may be wrong."""
+        """Return frames that send subscribers to another node. The last call: the state may be wrong."""
 
     def role_changed(self, role: str, term: int, leader_id: str | None) -> list[Frame]:
         """Return the news of another role, term or leader, for subscribers of the cluster's own topic."""
@@ -281,7 +283,7 @@ class Announcer(Protocol):
         """Return the news of a change of membership; called when it is committed and not a joint one."""
 
     def health_changed(self, term: int, silent: Sequence[str]) -> list[Frame]:
-        """Return the news of members that the leader of `term` does not hear. Repeated though unchanged."""
+        """Return the news of members that the leader of `term` does not hear. May repeat unchanged news."""
 
 
 class Silent:

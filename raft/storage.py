@@ -172,7 +172,7 @@ class CorruptSnapshot(StorageError):
 
 
 class DirectoryInUse(StorageError):
-    """Another process uses the data directory. `pid` is None if that process left no number."""
+    """Another process uses the data directory. `pid` is None if that process recorded no id."""
 
     __slots__ = ("path", "pid")
 
@@ -261,7 +261,7 @@ class Storage(Protocol):
         """Return everything that is durable. Called once, before all others."""
 
     def append(self, hard_state: HardState | None, batch: EntryBatch | None) -> None:
-        """Take over the hard state, then the entries. Nothing needs to be durable before sync().
+        """Accept the hard state, then the entries. Nothing needs to be durable before sync().
 
         A batch that begins at or below the last index replaces everything from there on.
         """
@@ -293,7 +293,7 @@ class Storage(Protocol):
         """Return part of the content of the snapshot at `index`; less than `size_bytes` only at its end."""
 
     def compact(self, index: Index, keep_snapshots: frozenset[Index] = frozenset()) -> bool | None:
-        """Release entries up to `index`, which a snapshot covers, and all older snapshots but those to keep.
+        """Release entries up to `index`, which a snapshot covers, and older snapshots except those to keep.
 
         Return True if something is left to release: then the same call comes again soon.
         """

@@ -1,7 +1,7 @@
 """Checks that run against your own Storage: one function for each rule, without a test framework.
 
 A check gets a function that opens the storage, always at the same place, which is empty at the first call.
-The check opens it again, as a process does after a clean end or after a crash. With pytest:
+The check opens it again, as a process does after a clean shutdown or after a crash. With pytest:
 
     @pytest.mark.parametrize("check", CHECKS)
     def test_my_storage(check, tmp_path):

@@ -94,8 +94,8 @@ class ApplierActor(Actor):
         """`applied_index` is the index of the snapshot that the machine was restored from, 0 for a new
         machine.
 
-        While the `fence` is up, the machine is not used, and need not have been restored. The longest turn is
-        a part of the heartbeat interval."""
+        While the `fence` is up, the machine is not used, and need not have been restored. A turn is limited
+        to a fraction of the heartbeat interval."""
         super().__init__()
         self._machine = machine
         self._announcer: Announcer = announcer if announcer is not None else Silent()
@@ -103,8 +103,8 @@ class ApplierActor(Actor):
         self._housekeeping = Housekeeping(housekeeper)
         self._tidy = overridden(machine, BaseStateMachine.tidy)
         self._size = overridden(machine, BaseStateMachine.size_bytes)
-        self._told_bytes = 0  # the size that the gateway was told last
-        self._told_suspects: list[str] = []  # and the members whose state differs
+        self._told_bytes = 0  # the size last reported to the gateway
+        self._told_suspects: list[str] = []  # likewise, the members whose state differs
         self._state_check = StateCheck(
             machine, fence if fence is not None else MemoryFence(), check_every=check_every
         )
@@ -123,7 +123,7 @@ class ApplierActor(Actor):
             partial(self.send_local, "replication"), self.now, self._note_restored, self._restorer_of
         )
         self._waiting_reads = WaitingReads(self.now)  # their index is not applied yet, or the turn was over
-        self._has_reads_left = False  # the index of some of them is applied
+        self._has_reads_left = False  # some waiting reads could be answered already
         self._begin_query: Callable[[list[bytes]], Sequence[bytes | LongAnswer]] = (
             overridden(machine, BaseStateMachine.begin_query) or machine.query
         )
@@ -221,7 +221,7 @@ class ApplierActor(Actor):
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         """Handle all messages, and then apply the committed entries, which may take the rest of the turn.
 
-        If earlier turns left something, new entries wait behind it for the deadline, which is due.
+        If earlier turns left work, new entries queue behind it. on_deadline(), which is due, handles both.
         """
         waiting = self._queue.waiting
         is_behind = self._has_reads_left or bool(waiting)
@@ -340,8 +340,7 @@ class ApplierActor(Actor):
         return True
 
     def _just_now(self) -> list[Moment]:
-        """Returns the present moment as the arrival of the applied entries, when the real one is not
-        known."""
+        """Returns the current time as the arrival time of the applied entries, if the real one is unknown."""
         return [(self.applied_index, self.now())]
 
     def _answer_waiting(self) -> None:
@@ -366,8 +365,7 @@ class ApplierActor(Actor):
                 self._refused_tickets.append(ticket)
 
     def _continue_long_queries(self) -> None:
-        """Continue long queries. The answers leave before the refusals, which are for the rest of a
-        ticket."""
+        """Continue long queries. Answers are sent before refusals, which cover the rest of a ticket."""
         slices, overdue = self._long_queries.work(self.now)
         if slices:
             self.hand_over("gateway", Applied(slices))
@@ -406,7 +404,7 @@ class ApplierActor(Actor):
                 self._put_up_fence(self._state_check.verdict)
 
     def _fence_forgetful(self, message: LogForgotten) -> None:
-        """Put the fence up, even again: a node may vote when its state is wrong, but not without its log."""
+        """Put the fence up even if it is up: a node may vote with a wrong state, but not without its log."""
         self._put_up_fence(mark_of(message.forgotten))
 
     def _put_up_fence(self, mark: FenceMark) -> None:

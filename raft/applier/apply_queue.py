@@ -1,8 +1,8 @@
 """Entries and snapshots that wait to be applied, and the share of a turn that they may take.
 
 Knows the messages whose order matters; the time is passed in. Replication bounds the queue: it holds entries
-back while some wait here. Results are kept only for clients that wait for them, until the turn ends or there
-is a megabyte.
+back while some wait here. Results are kept only for clients that wait for them, until the turn ends or they
+reach a megabyte.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from raft.snapshot_actor_messages import RestoreSnapshot, TakeSnapshot
 # heartbeats and does all its other work between the turns.
 TURN_SHARE: Final = 0.5
 MOST_TURN_SECONDS: Final = 0.025  # the limit where heartbeats are rare
-READ_SHARE: Final = 0.25  # the least part of that time for reads that wait for applied entries
+READ_SHARE: Final = 0.25  # the minimum share of that time for reads that wait for applied entries
 # A turn ends when it has this many bytes of results. The last piece of entries or read may exceed it.
 TURN_RESULT_BYTES: Final = 4 << 20
 PIECE_ENTRIES: Final = 64  # the most entries for one call of a machine's apply()
@@ -56,7 +56,7 @@ class Share:
 
 
 class ApplyQueue:
-    """The waiting messages, and results of the first one that have not left. Owned by one applier."""
+    """The waiting messages, and the unsent results of the first one. Owned by one applier."""
 
     __slots__ = ("_kept", "_kept_bytes", "_place", "_sent", "done", "is_told", "waiting")
 
@@ -112,7 +112,7 @@ class ApplyQueue:
                 parts += self.part()
 
     def part(self) -> list[ResultPart]:
-        """Return the kept results, so that they leave, and keep them no longer."""
+        """Remove and return the kept results, to be sent."""
         kept = self._kept
         if not kept:
             return []

@@ -5,12 +5,12 @@ fingerprint. It stays valid forever, on every node, after a restart and after a 
 of a report does not matter. Reports have a version: fingerprints that were computed in different ways are
 never compared.
 
-This node is wrong if a majority of the voters has one other fingerprint at an index that this node passed
-since its start. So a false alarm takes several nodes that are wrong in the same way.
+This node is wrong if a majority of the voters agrees on a different fingerprint at an index that this node
+passed since its start. So a false alarm takes several nodes that are wrong in the same way.
 
 Nodes pass the same indexes at different times, and report seldom. So each node keeps a few fingerprints of
 each step size: the last ones at multiples of CHECK_EVERY, of twice as much, of four times as much, and so on.
-Two nodes that are n entries apart have a common one that lies at most a few times n back.
+Two nodes that are n entries apart share a checkpoint at most a few times n entries back.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ CHECK_EVERY: Final = 256  # every node takes a fingerprint at the multiples of t
 STEPS: Final = 16  # the number of step sizes, each twice the one before
 KEPT_OF_EACH: Final = 4
 KEPT_MARKS: Final = 4  # further indexes, at which the log stood still
-MOST_PAIRS: Final = STEPS * KEPT_OF_EACH + KEPT_MARKS  # in one report, and kept of one node
+MOST_PAIRS: Final = STEPS * KEPT_OF_EACH + KEPT_MARKS  # per report, and kept per node
 # With one node's word against another's, nobody can tell which of them is right.
 LEAST_WITNESSES: Final = 2
 
@@ -50,7 +50,7 @@ class Checkpoints:
     def __init__(self, every: int) -> None:
         self._every = every
         self._by_index: dict[Index, int] = {}
-        # For each step size, the indexes that are no multiple of a larger one; the last has all the rest.
+        # For each step size, the indexes that are not multiples of a larger step; the last has the rest.
         self._kept: list[deque[Index]] = [deque() for _ in range(STEPS)]
         self._marks: deque[Index] = deque()
 
@@ -84,7 +84,7 @@ class Checkpoints:
 
 
 class Divergence:
-    """The fingerprints that one node has of itself and of the other members. Owned by its StateCheck.
+    """A node's own fingerprints, and those reported by the other members. Owned by its StateCheck.
 
     Keeps at most MOST_PAIRS of each node, whatever is in a report.
     """
@@ -99,7 +99,7 @@ class Divergence:
         self._heard: dict[NodeId, dict[Index, int]] = {}  # the last report of each other member
 
     def follow(self, configuration: Configuration) -> None:
-        """Use another configuration, and forget the reports of nodes that are no members any more."""
+        """Use another configuration, and forget the reports of nodes that are no longer members."""
         self._configuration = configuration
         for node_id in self._heard.keys() - configuration.members:
             del self._heard[node_id]
@@ -156,7 +156,7 @@ class Divergence:
             self.suspects[node_id] = Difference(index, own, theirs)
 
     def _judged(self, index: Index, own: int) -> Difference | None:
-        """Returns a Difference if a quorum of the voters has one other fingerprint at this index.
+        """Returns a Difference if a quorum of the voters has a different fingerprint at this index.
 
         They must agree on it: nodes that are wrong in different ways outvote nobody.
         """

@@ -1,4 +1,4 @@
-"""Takes fingerprints of the state at the indexes where they are due, and has them compared.
+"""Takes fingerprints of the state at the indexes where they are due, and passes them on for comparison.
 
 Knows the state machine's fingerprint, the comparison and the node's fence; the time is passed in. Commands do
 not pay for it, because nothing here is called between two such indexes.
@@ -43,7 +43,7 @@ class StateCheck:
         self._seen_index: Index = 0  # applied at the last tick
         self._marked_index: Index = 0  # where the log last stood still
         self._repeat_at = 0.0
-        self._suspects: frozenset[NodeId] = frozenset()  # those that were logged
+        self._suspects: frozenset[NodeId] = frozenset()  # the suspects that were logged
 
     @property
     def compares(self) -> bool:

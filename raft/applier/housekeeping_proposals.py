@@ -1,8 +1,8 @@
 """Housekeeping: commands that the state machine itself needs, proposed by the leader's applier.
 
 Pure: no clock, no I/O; the time is passed in. Nobody waits for the results. The machine may return the same
-command until the state shows its effect: one that was just proposed is not proposed again. Their number and
-size are bounded.
+command until the state shows its effect: a command that was just proposed is not repeated. The number and
+size of commands are bounded.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ class Housekeeping:
         self.note_arrivals: Callable[[Sequence[Moment]], None] = (
             self._timekeeper.was_applied if self._timekeeper is not None else lambda arrivals: None
         )
-        self._proposed: dict[bytes, float] = {}  # when, in the last REPEAT_SECONDS; oldest first
+        self._proposed: dict[bytes, float] = {}  # proposal times of the last REPEAT_SECONDS, oldest first
 
     @property
     def is_wanted(self) -> bool:
         return self._housekeeper is not None
 
     def lead(self, is_leader: bool, last_index: Index = 0) -> None:
-        """This node leads from now on, or no longer.
+        """Notes that this node has become the leader, or is no longer the leader.
 
         Commands of an earlier leader may be in the log up to `last_index`. Until they are applied, the
         machine cannot know what it needs, and is not asked.

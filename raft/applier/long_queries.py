@@ -1,10 +1,10 @@
 """Queries that take several steps: which of them runs next, and which are refused.
 
 Knows tickets and answers; the time is passed in. The answers of a ticket leave in their order. Each query
-gets its first step soon, because it may be the only one. Of those that need more steps only a few run at a
-time, the oldest first, until they are finished. This bounds the memory for unfinished answers. Under too much
-load, some queries are still answered in time, where all would be late if all ran. The number of waiting
-queries, the memory for their tickets and the time that they may take are bounded.
+gets its first step soon, because it may need no other. Only a few of the queries that need more steps run at
+a time, the oldest first, until they are finished. This bounds the memory for unfinished answers. Under too
+much load, some queries are still answered in time, whereas running all of them would make all of them late.
+The number of waiting queries, the memory for their tickets and the time that they may take are bounded.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class LongQueries:
         self._at_work: list[_Open] = []  # running, at most MAX_AT_WORK, the oldest first
         self._kept_bytes = 0  # sum over all of them
         self._refused: list[int] = []  # tickets whose query ended without an answer in this turn
-        self._steps = 0  # of those at work; every second one is for the oldest
+        self._steps = 0  # steps of running queries; every second step goes to the oldest
         self._is_freshs_turn = True
 
     def __bool__(self) -> bool:

@@ -30,7 +30,7 @@ class Slices:
     def __init__(self, given: Iterator[bytes], slice_bytes: int = SLICE_BYTES) -> None:
         self._given: Iterator[bytes] | None = given  # slices of any size; None: the machine has no more
         self._slice_bytes = slice_bytes
-        self._rest = bytearray()  # of the last one given, and not handed out yet
+        self._rest = bytearray()  # data from the machine that is not handed out yet
         self.offset = 0  # of the next slice
 
     def next_slice(self) -> tuple[bytes, bool]:
@@ -68,7 +68,7 @@ class Slices:
 class SnapshotExchange:
     """Sends one snapshot at a time, and restores one at a time. Owned by one applier.
 
-    A leader's snapshot is restored while it still comes. Only when it is whole does it replace the state.
+    A leader's snapshot is restored while it is still arriving. It replaces the state once it is complete.
     """
 
     def __init__(
@@ -86,10 +86,10 @@ class SnapshotExchange:
         self._slices: Slices | None = None  # of the snapshot that is being sent
         self._slices_index: Index = 0  # the applied index when it was taken
         self.restoring: RestoreSnapshot | None = None  # until it is restored, no entry is applied
-        # For `restoring`, or for a snapshot that still comes. The old state stays in use until the end.
+        # For `restoring`, or for a snapshot that is still arriving. The old state stays in use until the end.
         self._restorer: Restorer | None = None
         self.fed_bytes = 0  # how much the last restorer was given
-        # The snapshot that still comes: its index and term, and the applied index when it began to come.
+        # The incoming snapshot: its index and term, and the applied index when its first slice arrived.
         self._coming: tuple[Index, Term, Index] | None = None
 
     def begin_sending(self, snapshot: Iterator[bytes], index: Index) -> None:
@@ -114,7 +114,7 @@ class SnapshotExchange:
             self._slices = None
 
     def restore_early(self, message: IncomingSlice, applied_index: Index) -> None:
-        """Restore a slice of a snapshot that still comes. Slices that do not follow one another are left."""
+        """Restore a slice of a snapshot that is still arriving. Slices out of sequence are ignored."""
         if self.restoring is not None:
             return
         coming = (message.index, message.term, applied_index)
@@ -125,13 +125,13 @@ class SnapshotExchange:
             return
         try:
             self._restorer.feed(message.data)
-        except Exception:  # it comes again when the snapshot is whole, and is restored from its beginning
+        except Exception:  # it recurs when the complete snapshot is restored from its beginning
             self._coming = self._restorer = None
         self.fed_bytes += len(message.data)
         message.data = b""  # the other slices of this turn are in memory, too
 
     def drop_outdated(self, applied_index: Index) -> None:
-        """Drop a snapshot that still comes if an entry was applied: a restorer need not expect that."""
+        """Drop an incoming snapshot if an entry was applied: a restorer need not expect that."""
         if self._coming is not None and self._coming[2] != applied_index:
             self._coming = self._restorer = None
 

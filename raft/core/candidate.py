@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class _Campaigner:
-    """What both have in common: they count answers, and refuse proposals and reads."""
+    """The base of both roles: counts answers, and refuses proposals and reads."""
 
     __slots__ = ("_core", "denied", "granted")
 
@@ -90,7 +90,7 @@ class PreCandidate(_Campaigner):
 
         Otherwise both could become candidates of one term and split the votes. That costs an election
         timeout, and with a round trip of 125 ms it would happen after most crashes. The messages of a link
-        arrive in order, so each of two rivals hears the other's question before its grant.
+        arrive in order, so each of two rivals receives the other's request before its grant.
 
         This node only gives up its own campaign. It has answered like any other voter (dissertation 9.6): a
         refusal could keep the only node that reaches a quorum from leading. Raft §5.2 warns of ranks among
@@ -100,7 +100,7 @@ class PreCandidate(_Campaigner):
         """
         core = self._core
         rival = (message.last_term, message.last_index, sender)
-        # A question about this term or an older one is no rival's: its sender is new or behind.
+        # A request for this term or an older one is not from a rival: its sender is new or behind.
         if (
             message.term > core.term
             and rival > (core.log.last_term, core.log.last_index, core.node_id)

@@ -60,19 +60,19 @@ class Core:
         storage_state: Recovered,
         config: RaftConfig | None = None,
     ) -> None:
-        """`configuration` counts until the log has one. It holds the founding members, or nobody if this node
-        waits to be added to a cluster."""
+        """`configuration` applies until the log has one. It holds the founding members, or nobody if this
+        node waits to be added to a cluster."""
         self.node_id = node_id
         self.config = config or RaftConfig()
         self.log = Log(storage_state.first_index, storage_state.entries, storage_state.previous_term)
         self.snapshots = Snapshots(self, storage_state.snapshot)
         self.configurations = recovered_history(configuration, storage_state)
-        # The last one in the log, committed or not (Raft §6).
+        # The last configuration in the log, committed or not (Raft §6).
         self.configuration: Configuration = self.configurations.in_force
         self.is_removed = False  # a member or the committed configuration says that this node was removed
         self.is_withdrawn = False  # this node ignores all messages and sends none; see withdraw()
-        # Whether the member of this name in a configuration is this very node. It is another one if it had
-        # another disk. Its votes are not this node's, which therefore neither votes nor campaigns.
+        # Tells whether the member with this name in a configuration is this node. A member that had another
+        # disk is not. Its votes are not this node's, so this node then neither votes nor campaigns.
         self.is_same_member: Callable[[Configuration], bool] = _is_always
         hard_state = storage_state.hard_state
         self.term: Term = hard_state.term  # never decreases
@@ -119,7 +119,7 @@ class Core:
 
     @property
     def has_sent_all(self) -> bool:
-        """Does a leader believe that no peer is due an append? New entries are not considered."""
+        """True if this node leads and knows of no append that is due. New entries are not considered."""
         return isinstance(self._role, Leader) and self._role.has_sent_all
 
     is_settled = has_sent_all  # its name in 0.1.0
@@ -253,8 +253,8 @@ class Core:
         """The election timeout has passed: ask whether a campaign could succeed, and if so campaign (Raft
         §5.2, dissertation 9.6).
 
-        A node with many entries left to apply lets one timeout pass. If it led, all clients would wait for
-        that, and another node may be further.
+        A node with many entries left to apply lets one timeout pass. If it led, all clients would wait for it
+        to catch up, and another node may be further ahead.
         """
         stands_back = self.leader_id is not None and self.snapshots.holds_back
         if self.role is not Role.LEADER and self.may_campaign() and not stands_back:
@@ -290,14 +290,14 @@ class Core:
             self._role.ask(node_id)
 
     def is_commit_untold(self) -> bool:
-        """Could a leader now tell some peer of a newer commit index? True whenever entries are held back."""
+        """True if this leader could send some peer a newer commit index now, or holds entries back."""
         return isinstance(self._role, Leader) and self._role.is_commit_untold()
 
     def tell_all(self) -> None:
         """Send all peers the entries that are held back, and the commit index even without entries.
 
-        The owner decides when, because the core has no clock. Called later, it takes fewer messages; called
-        sooner, followers are less behind.
+        The owner decides when, because the core has no clock. A later call saves messages; an earlier call
+        keeps the followers more up to date.
         """
         if isinstance(self._role, Leader):
             self._role.tell_all()
@@ -335,7 +335,7 @@ class Core:
         self._enter(Follower(self))
 
     def start_election(self, *, is_transfer: bool = False) -> None:
-        """Begin a new term, and vote for itself in it (Raft §5.2)."""
+        """Begin a new term, in which this node votes for itself (Raft §5.2)."""
         self.term += 1
         self.voted_for = self.node_id
         self.leader_id = None
@@ -389,7 +389,7 @@ class Core:
         upcoming.has_events = True
 
     def compact(self, index: Index) -> None:
-        """Remove the entries up to `index`, which a snapshot replaces. Call it in steps for many."""
+        """Remove the entries up to `index`, which a snapshot replaces. Remove many in several calls."""
         if index > self.snapshots.index:
             raise broken("no snapshot stands for the entries up to", index, self.snapshots.index)
         self.log.compact(max(index, self.log.snapshot_index))
@@ -408,7 +408,7 @@ class Core:
 
     @property
     def committed_configuration(self) -> Configuration:
-        """The last one known to be committed; until there is one, the one that the node started with."""
+        """The last configuration known to be committed; until there is one, the node's initial one."""
         return self.configurations.at(self.commit_index)
 
     def adopt(self, logged: list[Logged]) -> None:
@@ -463,7 +463,7 @@ class Core:
     # -- output ----------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
-        """Is there anything to do? A new term, vote or truncation always comes with one of these."""
+        """True if ready() has work. A new term, vote or truncation always meets one of these conditions."""
         if self.log.persisting_index < self.log.last_index:
             return True
         upcoming = self.upcoming

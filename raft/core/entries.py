@@ -56,8 +56,7 @@ assert _LAST_KIND is EntryKind.CONFIGURATION  # EntryBatch.holds_configurations 
 
 
 class HardState(NamedTuple):
-    """What a node must remember over a restart. Written as one record, since term and vote change
-    together."""
+    """The state that must survive a restart. Written as one record: term and vote change together."""
 
     term: Term = 0
     voted_for: NodeId | None = None  # the vote in this term
@@ -65,7 +64,7 @@ class HardState(NamedTuple):
 
 
 class SnapshotMeta(NamedTuple):
-    """What describes a snapshot, without its content."""
+    """The description of a snapshot, without its content."""
 
     index: Index  # type: ignore[assignment]  # of the last entry that it stands for; hides tuple.index
     term: Term  # of that entry
@@ -76,7 +75,7 @@ class SnapshotMeta(NamedTuple):
 
 @dataclass(slots=True)
 class Recovered:
-    """What a node finds on its disk when it starts. The receiver owns the list.
+    """The state that a node reads from its disk when it starts. The receiver owns the list.
 
     There is no gap between the snapshot and the entries. They may overlap.
     """
@@ -94,7 +93,7 @@ class Recovered:
 
 
 class CorruptEntries(Exception):
-    """The bytes are no encoded batch."""
+    """The bytes are not an encoded batch."""
 
     __slots__ = ("reason",)
 
@@ -140,7 +139,7 @@ class EntryBatch:
 
     @property
     def holds_configurations(self) -> bool:
-        """Is any entry a configuration? A decoded batch knows without a look at its entries."""
+        """Is any entry a configuration? A decoded batch knows without scanning its entries."""
         if self._largest_kind is None:
             self._largest_kind = max([kind for _, kind, _ in self.entries], default=0)
         return self._largest_kind == _LAST_KIND

@@ -1,7 +1,7 @@
 """The errors of the core, and those that a proposer gets instead of a result.
 
-An error in operation carries data for the caller. An error that ends a command is either NotApplied or
-OutcomeUnknown, and the caller's next step depends only on that. InvariantBroken is no such error: this
+An operational error carries data for the caller. An error that ends a command is either NotApplied or
+OutcomeUnknown, and the caller's next step depends only on that. InvariantBroken is different: this
 program or its disk is wrong, and the process must end before it does damage."""
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ class OutcomeUnknown(RaftError):
 class ConflictWithLeader(OutcomeUnknown):
     """A new leader overwrote the command in this node's log. The outcome is unknown.
 
-    Another node that has the command may still lead and commit it (Raft figure 8). A client that took it for
-    refused would write a second time. A client with a session can ask again, and gets the one true answer.
+    Another node that has the command may still lead and commit it (Raft figure 8). A client that treated it
+    as refused would write a second time. A client with a session can ask again, and gets the one true answer.
     """
 
     __slots__ = ()
@@ -94,7 +94,7 @@ class ShuttingDown(NotApplied):
 
 
 class Fenced(NotApplied):
-    """This node's state differs from that of a majority, so that it serves no requests. Go to another node,
+    """This node's state differs from that of a majority, so it serves no requests. Go to another node,
     and replace this one."""
 
     __slots__ = ()
@@ -118,7 +118,7 @@ class ConfigurationReason(StrEnum):
 
     IN_FLIGHT = "in_flight"  # another change is not finished yet
     NO_COMMIT_IN_TERM = "no_commit_in_term"  # a new leader must first commit an entry of its own term
-    NOT_CAUGHT_UP = "not_caught_up"  # a future voter is no learner yet, or far behind the log
+    NOT_CAUGHT_UP = "not_caught_up"  # a future voter is not a learner yet, or far behind the log
     LOSES_QUORUM = "loses_quorum"  # the leader hears no majority of the future voters
     NEVER_LEADS = "never_leads"  # all live future voters have priority 0
     NO_VOTERS = "no_voters"

@@ -49,7 +49,7 @@ class Follower:
         self._core = core
         # The match index to acknowledge at the end of the turn: one answer for all appends of a turn.
         self._match_index: Index | None = None
-        self._acknowledged_index: Index = -1  # the highest match index that this leader was told
+        self._acknowledged_index: Index = -1  # the highest match index sent to this leader
         # The leader knows that this node has acknowledged entries up to here, perhaps before a restart.
         self._known_index: Index = 0
         self._new_reads: list[int] = []  # contexts for which the leader was not asked yet
@@ -126,8 +126,8 @@ class Follower:
         # rule 5).
         commit_index = min(message.commit_index, match_index)
         # An empty append that only brings a new commit index needs no answer, if the leader was told this
-        # match index before. If that answer got lost, the leader asks again after a heartbeat, without such
-        # news.
+        # match index before. If that answer got lost, the leader asks again after a heartbeat, without a new
+        # commit index.
         if entries or match_index > self._acknowledged_index or commit_index <= core.commit_index:
             self._acknowledge(match_index)
         core.commit_to(commit_index)

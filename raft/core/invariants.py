@@ -91,7 +91,7 @@ class Watch:
 
     def __init__(self, core: Core) -> None:
         check_state(core)
-        self._standing: tuple[Any, ...] = (core.role, core.term, core.voted_for)  # and more, once it looks
+        self._standing: tuple[Any, ...] = (core.role, core.term, core.voted_for)  # look() adds more fields
         self._commit_index = core.commit_index
         self._delivered_index = core.delivered_index
         self._last_index = core.log.last_index

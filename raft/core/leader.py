@@ -88,9 +88,9 @@ class Leader:
         # The same for proposals that are committed and not handed out yet. _account() brings both up to date.
         self._unapplied: deque[tuple[Index, int]] = deque()
         self.unapplied_bytes = 0  # the sum over _unapplied
-        self._commit_index_to_tell: Index = 0  # peers are to hear of it even if no entries go along
-        # Spares has_work() the look at each peer: no append was due when the last turn ended. Whatever may
-        # make one due sets this to False. Only new entries need not: collect() sees them.
+        self._commit_index_to_tell: Index = 0  # to be sent to the peers even without entries
+        # True if no append was due when the last turn ended, so has_work() need not check each peer. Anything
+        # that may make an append due sets this to False, except new entries: collect() sees those.
         self.has_sent_all = False
         self._has_attended = False  # somebody watches or reads at one of the peers
         self._begin_index = next_index  # of its first entry: all entries from there on are of its term
@@ -166,7 +166,7 @@ class Leader:
         return self._uncommitted_bytes
 
     def _account(self) -> None:
-        """Take note which own proposals are committed by now, and which of those were handed out."""
+        """Record which of this leader's proposals are committed by now, and which were handed out."""
         core, uncommitted, unapplied = self._core, self._uncommitted, self._unapplied
         while uncommitted and uncommitted[0][0] <= core.commit_index:
             last_index, size = uncommitted.popleft()
@@ -214,9 +214,9 @@ class Leader:
                 self._send_snapshot(node_id, progress.sender)
 
     def _due_commit_index(self, progress: Progress) -> Index:
-        """The peer is to hear of this one now, even if no entries go along."""
+        """Returns the commit index that the peer must be sent now, even without entries."""
         if progress.is_attended and self._core.commit_index == self._core.log.last_index:
-            return self._core.commit_index  # no entry is under way, behind which this could be told
+            return self._core.commit_index  # no entry is in flight, so no later append would carry it
         return self._commit_index_to_tell
 
     def _send_snapshot(self, node_id: NodeId, sender: SnapshotSender) -> None:
@@ -333,7 +333,7 @@ class Leader:
         """If this peer owes answers, it is asked in this turn whether messages got lost."""
         progress = self.progress.get(node_id)
         if progress is None:
-            return  # it is no member
+            return  # it is not a member
         if progress.match_index:
             # It may have forgotten what it acknowledged. A heartbeat shows that; a snapshot would hide it.
             self.heartbeat([node_id])
@@ -366,7 +366,7 @@ class Leader:
         self._reads.follow_configuration()
 
     def resign(self) -> None:
-        """Its removal from the voters is committed: have the best successor campaign, and follow."""
+        """This leader's removal as a voter is committed: tell the best successor to campaign; step down."""
         core = self._core
         successor = best_successor(core, self)
         if successor is not None:
@@ -398,8 +398,8 @@ class Leader:
         self.reconfiguration.observe()
 
     def heartbeat(self, peers: Iterable[NodeId] | None = None) -> None:
-        """Send one to all peers, or to these. It repeats the last read round, whose messages may have been
-        lost."""
+        """Send a heartbeat to `peers`, or to all peers. It repeats the last read round, whose messages may
+        have been lost."""
         core = self._core
         built: dict[Index, Heartbeat] = {}
         for node_id in self.progress if peers is None else peers:

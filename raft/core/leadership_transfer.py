@@ -5,7 +5,8 @@ tells the target to campaign at once. The election actor decides when a transfer
 
 A node with priority 0 never leads. Of the others, one with a higher priority campaigns sooner (see
 raft/election_timer_actor.py). A leader hands over to a live voter of higher priority that has all committed
-entries. An election needs no node's priority, so that it takes no longer when all preferred nodes are gone.
+entries. An election does not depend on any node's priority, so it takes no longer when all preferred nodes
+are gone.
 """
 
 from __future__ import annotations

@@ -73,8 +73,8 @@ class Log:
     def batch(self, first_index: Index, last_index: Index, max_bytes: int) -> tuple[EntryBatch, int]:
         """The entries of this range that fit in `max_bytes`, but at least one, and their size.
 
-        As a rule they are the newest, which came or were stored as one batch. Then it is that very batch, so
-        that it is encoded once.
+        Usually these are the newest entries, which arrived or were stored as one batch. Then that same batch
+        is returned, so that it is encoded only once.
         """
         batch = self._newest
         if batch is None or batch.first_index != first_index or batch.last_index != last_index:
@@ -90,7 +90,7 @@ class Log:
         return EntryBatch(first_index, entries[:count]), sizes[count - 1]
 
     def tail_before(self, index: Index, most_entries: int, most_bytes: int) -> Index:
-        """Where the tail up to `index` begins that keeps to both limits: the index before its first entry."""
+        """Returns the index just before the longest run of entries up to `index` that fits both limits."""
         first = max(self.snapshot_index + 1, index - most_entries + 1)
         if first > index:
             return index
@@ -176,7 +176,7 @@ class Log:
             del self._entries[:count]
 
     def restore(self, snapshot_index: Index, snapshot_term: Term) -> None:
-        """Replace all entries by a snapshot. They may be millions, so that give_up() frees them in steps."""
+        """Replace all entries by a snapshot. There may be millions, so give_up() frees them in steps."""
         if self._replaced:
             self._replaced += self._entries
         else:

@@ -18,11 +18,11 @@ LONGEST_NAME_BYTES = 255  # of a node's name; messages have no room for longer o
 
 
 class CorruptConfiguration(ValueError):
-    """The bytes are no encoded configuration."""
+    """The bytes are not an encoded configuration."""
 
 
 def has_bytes(text: str) -> bool:
-    """Can `text` be encoded? Lone surrogates cannot, so that no message or file takes them."""
+    """Can `text` be encoded? Lone surrogates cannot, so no message or file can hold them."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -71,7 +71,7 @@ class Configuration:
         self.learners: frozenset[NodeId] = frozenset(learners)
         self.outgoing: frozenset[NodeId] = frozenset(outgoing)  # the old voters while joint, otherwise empty
         self.members: frozenset[NodeId] = self.voters | self.learners | self.outgoing
-        # Of members only. Some may be unknown. This file does not know what an address means.
+        # The addresses of members only; some may be missing. This file does not know what an address means.
         self.addresses: Mapping[NodeId, str] = dict(addresses or {})
         # Names of former members, which are never used again: a node that lost its disk must not vote under
         # the name with which it voted before.
@@ -90,7 +90,7 @@ class Configuration:
             raise AssertionError(problem)  # not an assert: decode() relies on it
 
     def _problem(self) -> str | None:
-        """What is wrong with these sets, in words; None if they are valid."""
+        """Describes what is wrong with these sets. Returns None if they are valid."""
         both = self.voters & self.learners
         if both:
             return f"{sorted(both)} cannot be voters and learners at once"

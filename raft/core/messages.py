@@ -46,7 +46,7 @@ class VoteResponse:
 
 @dataclass(slots=True)
 class AppendEntries:
-    """Entries that follow (prev_index, prev_term). An empty one asks for an answer or tells the commit
+    """Entries that follow (prev_index, prev_term). If empty, it asks for an answer or carries the commit
     index."""
 
     term: Term
@@ -110,7 +110,7 @@ class ReadIndexRefused:
 
 @dataclass(slots=True)
 class FollowerAttended:
-    """A follower tells the leader whether somebody watches or reads there. Then it hears of commits soon."""
+    """A follower tells the leader whether somebody watches or reads there. If so, it gets commits sooner."""
 
     term: Term
     is_attended: bool

@@ -1,4 +1,4 @@
-"""What a leader knows of one peer, and the rule when an append leaves for it. Knows no messages.
+"""What a leader knows of one peer, and the rule for when to send it an append. Knows no messages.
 
 PROBE: the leader looks for the place where the logs meet, with one append at a time. REPLICATE: the place is
 known. Appends leave without waiting for answers, within a window (dissertation 10.2.1, 10.2.2). SNAPSHOT: the
@@ -37,8 +37,8 @@ class Inflights:
         self._max_messages = max_messages
         self._max_bytes = max_bytes
         self.bytes = 0  # the sum over _appends
-        # May another append with entries leave? The last one that enters may exceed the window, but no second
-        # one. A flag, because it is read more often than it changes.
+        # May another append with entries leave? Only the last append that was added may exceed the window. A
+        # flag, because it is read more often than it changes.
         self.has_room = True
 
     def __len__(self) -> int:
@@ -94,14 +94,14 @@ class Progress:
         self.next_index: Index = next_index  # always > match_index
         self.send_delay_entries = 0  # REPLICATE only: this many entries may wait, to be sent as one append
         self.inflights = Inflights(config.max_inflight_messages, config.max_inflight_bytes)
-        self.verify_due = False  # not SNAPSHOT: an append, even an empty one, shall show whether any got lost
-        self.commit_index_sent: Index = 0  # the highest one that an append told; the append may be lost
+        self.verify_due = False  # not SNAPSHOT: send an append, even an empty one, to detect lost ones
+        self.commit_index_sent: Index = 0  # the highest sent in an append, which may have been lost
         self.read_round = 0  # highest round of heartbeats that the peer answered; never decreases
         self.is_active = is_active  # heard since the last check_quorum
         self.was_active = False  # heard in the election timeout before that
-        self.priority = 1  # of the peer in elections, as it last said
-        self.is_attended = False  # the peer said that somebody watches or reads there
-        self.is_late = False  # the peer said that it has many entries left to apply
+        self.priority = 1  # the peer's election priority, as last reported
+        self.is_attended = False  # the peer reported that somebody watches or reads there
+        self.is_late = False  # the peer reported that it has many entries left to apply
         self.sender: SnapshotSender | None = None  # never None in SNAPSHOT, always None otherwise
         self.catch_up_index: Index = 0  # the end of the log when it was last sent a snapshot
         self._stalled_timeouts = 0  # election timeouts in which the peer owed answers and gave none
@@ -109,7 +109,7 @@ class Progress:
     def wants_append(self, last_index: Index, commit_index: Index) -> bool:
         """Does an append leave for this peer now? The whole rule is here.
 
-        The peer is to hear of `commit_index` even without entries. An append that leaves while there is no
+        The peer must be sent `commit_index` even without entries. An append that leaves while there is no
         room is empty: what is on its way may be large, and is not sent twice.
         """
         if self.verify_due:
@@ -157,7 +157,7 @@ class Progress:
     def reject(self, prev_index: Index, resume_index: Index) -> bool:
         """The peer's log does not match at `prev_index`. Returns False if the answer is out of date.
 
-        Entries that matched in this term stay, so that a rejection at or below match_index is always late.
+        Entries that matched in this term stay, so a rejection at or below match_index is always late.
         """
         if not self.match_index < prev_index < self.next_index or self.state is ProgressState.SNAPSHOT:
             return False  # late, or about entries that were never sent
@@ -199,7 +199,7 @@ class Progress:
             self.verify_due = True
 
     def heard_answer(self) -> None:
-        """The peer answered an append or a chunk of a snapshot, so these arrive."""
+        """The peer answered an append or a chunk of a snapshot, so such messages reach it."""
         self.is_active = True
         self._stalled_timeouts = 0
 

@@ -43,7 +43,7 @@ class RaftConfig:
     # they would take more than a quarter of max_log_bytes.
     trailing_entries: int = 10_000
     # The size of the chunks in which a snapshot travels, and how many may be on their way to one peer. In
-    # all, that is as much as of the log.
+    # total, that equals the window for log entries.
     snapshot_chunk_bytes: int = 256 * KIBIBYTE
     max_inflight_snapshot_chunks: int = 32
     # A node with priority 0 never leads. Of the others, one with a higher priority tends to lead

@@ -67,7 +67,7 @@ class ReadRounds:
         self._asked, self.waiting = self.waiting, {}
         self.round += 1
         self._read_index = core.commit_index
-        # While entries are under way, any peer may be busy with its disk: the first of all answers counts.
+        # While entries are under way, any peer may be busy with its disk: ask all, and use the first answers.
         self._has_spared = core.config.thrifty_entries > 0 and core.log.last_index == core.commit_index
         if self._has_spared:
             peers = self._leader.progress

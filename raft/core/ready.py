@@ -41,7 +41,7 @@ class ReceivedChunk(NamedTuple):
 
 
 class SnapshotWork(NamedTuple):
-    """What a Ready wants done with snapshots."""
+    """The snapshot work that a Ready asks for."""
 
     received: list[ReceivedChunk]  # write these in order; no sync is needed
     # This snapshot is whole. Make it durable in place of the log, after `hard_state` and before `batch` of
@@ -76,10 +76,10 @@ class Ready:
     committed: EntryBatch | None = None  # the next entries to apply; they follow those of the last Ready
     has_events: bool = False  # is there any read, or any of the rare fields below?
     # A new leader overwrote the log here from this index on. Another node may still have the old entries, so
-    # that they may be committed after all (Raft figure 8).
+    # they may be committed after all (Raft figure 8).
     truncated_from: Index | None = None
     role_change: RoleChange | None = None
-    # The configuration in force, if it has changed or is committed now, or if this node heard that it was
+    # The configuration in force, if it has changed or is committed now, or if this node learned that it was
     # removed.
     configuration: Configuration | None = None
     snapshots: SnapshotWork | None = None

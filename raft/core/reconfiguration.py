@@ -200,7 +200,7 @@ class Reconfiguration:
             catch_up.note_timeout()
 
     def _complete(self, now: Configuration) -> None:
-        """Make voters of incoming learners that are ready. If members retire for them, wait for all."""
+        """Promote the incoming learners that are ready. If members retire for them, wait for all."""
         ready: Collection[NodeId] = [
             node_id
             for node_id in sorted(now.incoming & self._leader.progress.keys())  # perhaps without this leader

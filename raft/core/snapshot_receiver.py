@@ -48,7 +48,7 @@ class SnapshotReceiver:
         self._leader_term = 0  # the term of the leader that sent the last accepted chunk
         self._offset = 0  # all data before it was accepted
         self._checksum = 0  # CRC-32 of that data
-        self._damaged_chunks = 0  # how many came since a snapshot was last begun or finished
+        self._damaged_chunks = 0  # the count since a snapshot was last begun or finished
         self._pauses = 0  # resume() must be called this many times before a chunk is accepted again
         self._next_pauses = 1  # _pauses after the next damaged snapshot
 
@@ -169,7 +169,7 @@ class SnapshotReceiver:
         assert meta is not None, "a chunk of no snapshot"
         self._core.snapshots.add_received(ReceivedChunk(meta, self._offset, message.data))
         self._offset += len(message.data)
-        # The checksum of the chunk is right, so the data need not be read again for that of the whole.
+        # The checksum of the chunk is right, so the data need not be read again for the overall checksum.
         before = self._checksum ^ message.checksum_before_data()
         self._checksum = crc32_behind(before, message.chunk_checksum, len(message.data))
 

@@ -1,7 +1,7 @@
 """Snapshots in a core: the newest one, when the next one is due, and how far the log may be compacted.
 
 May know the core. Reads and writes no snapshot: the owner of the core takes, stores, sends and restores them,
-and then tells this file.
+and then reports back.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Snapshots:
         self.receiver = SnapshotReceiver(core)
         self.is_restoring = False  # the state machine does not hold the installed snapshot yet
         self.is_applier_behind = False  # the state machine has enough to apply for now
-        self.holds_back = False  # one of the two: committed entries are not handed out
+        self.holds_back = False  # either of the above is true: committed entries are not handed out
         # The disk is nearly full: no entries are kept only because a peer might need them later.
         self.is_short_of_room = False
         # Work for the next Ready.

@@ -1,9 +1,9 @@
 """Sends one snapshot from a leader to one peer, in chunks.
 
 Knows offsets, and nothing of the content: the owner of the core reads that. At most a window of chunks is on
-its way, so that other messages to this peer never wait behind more. The window follows what the peer takes: a
-distant peer gets a large one, and a slow link or disk a small one. The peer decides where to go on: after a
-restart or a loss, or if it has a part of the same snapshot from an earlier leader.
+its way, so that other messages to this peer never wait behind more. The window adapts to the peer's
+throughput: a distant peer gets a large one, and a slow link or disk a small one. The peer decides where to go
+on: after a restart or a loss, or if it has a part of the same snapshot from an earlier leader.
 
 Chunks arrive in the order in which they left. So a peer that answers a chunk and lacks earlier data has lost
 it. An empty chunk asks whether the last ones arrived."""
@@ -18,19 +18,19 @@ from raft.core.raft_config import RaftConfig
 
 # The window at first, and the most that leaves in one turn: reading these takes a few milliseconds.
 BURST_CHUNKS: Final = 4
-# A doubled window is worth its size if the peer takes more by this factor. Less may be chance.
+# A doubled window is kept if the throughput grows by this factor. A smaller gain may be noise.
 LEAST_GAIN: Final = 1.5
 
 
 class Trial(NamedTuple):
-    """A doubled window is judged after this many heartbeat intervals, if the peer has taken it as often as
-    `windows` says."""
+    """A doubled window is judged after this many heartbeat intervals, if the peer has received at least
+    `windows` full windows."""
 
     intervals: int
     windows: int
 
 
-QUICK: Final = Trial(2, 1)  # until a doubled window was in vain
+QUICK: Final = Trial(2, 1)  # until a doubled window brings no gain
 THOROUGH: Final = Trial(3, 3)
 # A peer that has not taken a whole window in this many intervals has a slow link or disk.
 SLOW_INTERVALS: Final = 16
@@ -50,7 +50,7 @@ class Window:
         self._most_bytes = most_bytes
         self.bytes = least_bytes  # never above _most_bytes
         self._proven = (least_bytes, 0.0)  # the last size that was worth it, and the bytes taken per interval
-        self._taken_bytes = 0  # since the window has its size
+        self._taken_bytes = 0  # since the window size was last set
         self._intervals = 0  # heartbeat intervals since then
         self._trial = QUICK
 
@@ -105,7 +105,7 @@ class SnapshotSender:
         # After a loss, one chunk asks where to go on. At first the peer is presumed to have nothing: a whole
         # window leaves, and the first answer says if the peer has a part from an earlier leader.
         self._is_answered = True
-        self.question_due = False  # an empty chunk shall show whether any got lost
+        self.question_due = False  # an empty chunk is due, to detect lost chunks
 
     def wants_chunk(self) -> bool:
         if self._is_all_sent:
@@ -115,7 +115,7 @@ class SnapshotSender:
         return self._next_offset - self._acknowledged_offset < self._window.bytes
 
     def next_chunk(self, term: Term) -> InstallSnapshot:
-        """The next chunk, to be filled with data; the first one tells the configuration."""
+        """The next chunk, to be filled with data; the first one carries the configuration."""
         offset, size_bytes = self._next_offset, self.meta.size_bytes
         self._next_offset = min(offset + self._chunk_bytes, size_bytes)
         self._is_all_sent = self._next_offset == size_bytes

@@ -1,9 +1,9 @@
 """A thrifty leader: spares the followers that the quorum does not need.
 
-It delays and batches their appends, and does not ask them to confirm a round of reads. For nodes that share a
-machine, which a loopback or `ipc://` peer endpoint shows. There each follower takes processor time from the
-work that a client waits for. Without the second follower, a lone put takes an eighth less time, a lone read
-a seventh. On separate machines nobody competes, and the first of two answers comes sooner.
+It delays and batches their appends, and does not ask them to confirm a round of reads. This is for nodes that
+share a machine, as a loopback or `ipc://` peer endpoint indicates. There each follower takes processor time
+from the work that a client waits for. Without the second follower, a lone put takes an eighth less time, and
+a lone read a seventh less. On separate machines nobody competes, and the first of two answers comes sooner.
 
 It has a cost. If the follower that was chosen is silent, one request takes 2 ms longer. The other followers
 show lone puts late, and cannot win an election just then. A waiting leader uses more processor time.
@@ -24,7 +24,7 @@ from raft.core.ready import Role
 if TYPE_CHECKING:
     from raft.core.core import Core
 
-FEW = 2  # with more of them the next batch keeps the leader busy anyway
+FEW = 2  # with more entries or reads, the next batch keeps the leader busy anyway
 
 
 def delay_others(peers: Iterable[Progress], index: Index, config: RaftConfig) -> None:

@@ -64,9 +64,9 @@ def on_vote_response(core: Core, sender: NodeId, message: VoteResponse) -> None:
 
 
 def is_known_removed(core: Core, sender: NodeId) -> bool:
-    """Tell a sender whose removal is committed, and do not vote for it (dissertation 4.2.3).
+    """True if the sender's removal is committed. It is then notified, and gets no vote (dissertation 4.2.3).
 
-    Any other node may ask for votes, even if it is no member: the configuration here may be old (4.1).
+    Any other node may ask for votes, even if it is not a member: the configuration here may be old (4.1).
     """
     if sender not in core.configuration.removed or sender not in core.committed_configuration.removed:
         return False

@@ -1,6 +1,6 @@
 """Small files with one line of JSON, whose last field is a checksum of everything before it.
 
-A file is written whole or not at all. If any byte differs from what was written, nothing in it is believed.
+A file is written whole or not at all. If any byte differs from what was written, nothing in it is trusted.
 """
 
 from __future__ import annotations

@@ -165,7 +165,7 @@ def _runs(
                 if failure is not None:
                     damages.append(failure)
                 reader, _ = replay.segment(path, sequence, data, is_last=place == len(sequences))
-            # This tells whether the end is missing. The entries before it count all the same.
+            # This detects a missing end. The entries before it are still used.
             DurableEnd(inspection.directory, FailStop(ReadOnlyFiles())).check(path, reader, replay.next_index)
         except UnknownFormat:
             raise

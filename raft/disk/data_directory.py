@@ -43,18 +43,18 @@ _STORAGE_ID = re.compile("[0-9a-f]{1,32}")
 
 
 class Founding(NamedTuple):
-    """What the node began with; written once, when the directory is made."""
+    """The node's initial settings; written once, when the directory is made."""
 
     cluster_id: str
     # A random number by which peers recognise this directory; empty if none was given.
     storage_id: str
-    # Members and their addresses, which count until the log has a configuration. Empty for a node that waits
+    # Members and their addresses, which apply until the log has a configuration. Empty for a node that waits
     # to be added, None if none were given.
     members: Mapping[str, str] | None
 
 
 def read_founding(path: Path, files: Files | None = None) -> Founding | None:
-    """Return what the directory was made with, None if it has no identity. Locks and changes nothing."""
+    """Return the directory's initial settings, None if it has no identity. Locks and changes nothing."""
     used: Files = OsFiles() if files is None else files
     disk = FailStop(used)
     try:
@@ -146,7 +146,7 @@ class DataDirectory:
         path, disk, descriptor = self.path / LOCK_NAME, self._disk, self._lock
         assert descriptor is not None, f"{path} is not held"
         disk.call(path, self._files.truncate, descriptor, 0)
-        with suppress(DiskFull):  # only messages need the number
+        with suppress(DiskFull):  # only error messages need the pid
             disk.attempt_write(path, descriptor, f"{os.getpid()}\n".encode(), 0)
 
     def _names(self) -> list[str]:
@@ -254,7 +254,7 @@ def _identity(path: Path, content: Mapping[str, object]) -> _Identity:
 
 
 def read_owner(path: Path, files: Files) -> int | None:
-    """Return the number of the process in the lock file."""
+    """Return the process id in the lock file."""
     return _number(FailStop(files).call(path, files.read, path))
 
 

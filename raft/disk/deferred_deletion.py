@@ -49,7 +49,7 @@ class DeferredDeletion:
             disk.close(descriptor)
 
     def sync_name(self) -> bool:
-        """Make the last deletion of a name durable. Return False if it was.
+        """Make the last deletion of a name durable. Return False if it already was.
 
         Otherwise a loss of power could bring back a file with a part missing.
         """

@@ -45,7 +45,7 @@ class Place(NamedTuple):
     sequence: int  # of the segment
     offset: int  # everything before it was synced
     record_crc: int  # header_crc of the record that ends there; it depends on all records before
-    last_index: Index  # of the log at that time, for messages
+    last_index: Index  # of the log at that time, for error messages
 
 
 def encode_page(sequence: int, offset: int, record_crc: int, last_index: Index) -> bytes:

@@ -87,8 +87,8 @@ class FileFence:
     def _overwrite(self, data: bytes) -> None:
         """Write over the existing mark, which has its block on the disk already.
 
-        Only the mark of a node that has forgotten follows another. If the power fails meanwhile, the mark
-        cannot be read, and counts as such a mark, too.
+        Only a mark with `has_forgotten` replaces another. If the power fails meanwhile, the mark cannot be
+        read, which counts as `has_forgotten`, too.
         """
         disk, files, path = self._disk, self._files, self._directory / FENCE_NAME
         descriptor = disk.call(path, files.open, path)
@@ -99,7 +99,7 @@ class FileFence:
 
 
 def _parse(data: bytes) -> FenceMark:
-    """Return the reason as it was written, or an unreadable mark: the name of the file is enough."""
+    """Return the stored mark, or one that says it is unreadable: the file's existence fences the node."""
     unreadable = FenceMark(0, 0, 0, UNREADABLE, True)  # for all that anybody knows
     content = decode_fields(data)
     if content is None:

@@ -44,12 +44,12 @@ class Files(Protocol):
     """A POSIX file system. Calls raise OSError. Nothing is durable before its sync."""
 
     def make_directory(self, path: Path) -> None:
-        """Make a missing directory, for this user alone, and durably its missing parents."""
+        """Create the directory if it is missing, for this user only. Create missing parents durably."""
 
     def list_directory(self, path: Path) -> list[str]: ...
 
     def fsync_directory(self, path: Path) -> None:
-        """Make durable which names the directory holds."""
+        """Make the directory's entries durable."""
 
     def rename(self, source: Path, target: Path) -> None:
         """Rename atomically, and replace the target."""
@@ -98,7 +98,7 @@ class OsFiles:
     """The real file system. Has no state, so it may be shared."""
 
     __slots__ = ()
-    pwrite: Callable[[Descriptor, bytes, int], int] = staticmethod(os.pwrite)  # twice in a turn that writes
+    pwrite: Callable[[Descriptor, bytes, int], int] = staticmethod(os.pwrite)  # called twice per writing turn
 
     def make_directory(self, path: Path) -> None:
         for parent in reversed(path.parents):
@@ -210,8 +210,8 @@ def _advise_not_needed(descriptor: Descriptor, offset: int, length_bytes: int) -
 class FailStop:
     """Makes calls of `files`, and none after one has failed. Each part of the disk side has its own.
 
-    After a failed sync, the kernel may take pages for clean that never reached the disk. A second sync could
-    then succeed and prove nothing, so it is never tried.
+    After a failed sync, the kernel may treat pages as clean although they never reached the disk. A second
+    sync could then succeed and prove nothing, so it is never tried.
     """
 
     __slots__ = ("_failure", "files")
@@ -300,7 +300,7 @@ class FailStop:
 
 
 def failure_of(error: OSError, action: str, path: Path) -> StorageFailed:
-    """What is to be raised from a call's error that cannot be made up for."""
+    """Return the exception to raise for an unrecoverable error of a call."""
     if error.errno in NO_DESCRIPTOR:
         return TooManyOpenFiles(action, path, str(error))
     kind = FileTooLarge if error.errno == errno.EFBIG else StorageFailed
@@ -308,7 +308,7 @@ def failure_of(error: OSError, action: str, path: Path) -> StorageFailed:
 
 
 def names_in(disk: FailStop, directory: Path) -> list[str]:
-    """What a directory holds; nothing if it is gone."""
+    """Return the names in a directory; none if the directory is gone."""
 
     def list_directory() -> list[str]:
         try:

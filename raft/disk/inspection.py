@@ -100,7 +100,7 @@ class LogRecord(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """What one segment has, up to its last intact record."""
+    """A summary of one segment, up to its last intact record."""
 
     file: Path
     header: SegmentHeader
@@ -136,14 +136,14 @@ class Report:
     segments: list[Segment] = field(default_factory=list)
     snapshots: list[SnapshotFile] = field(default_factory=list)  # oldest first
     torn: Torn | None = None
-    has_clean_end: bool = False  # the log has the last record of a clean end, so no turn is missing
+    has_clean_end: bool = False  # the log has the record of a clean shutdown, so no turn is missing
     durable_end: Place | None = None  # the log was durable up to here
     recovered: Recovered | None = None  # what a start would read; None if it would refuse
     refusal: Exception | None = None  # the error that a start would raise
 
 
 class Inspection:
-    """Locks the directory of a node that does not run until close(), so that it does not start meanwhile."""
+    """Locks the directory of a stopped node until close(), so that the node cannot start meanwhile."""
 
     def __init__(self, path: Path, *, makes_do: bool = False) -> None:
         """`path` is a data directory, the log in it, or a copy of a log.
@@ -238,7 +238,7 @@ class Inspection:
     def read_what_comes(self, path: Path) -> tuple[bytes, StorageFailed | None]:
         """Return a whole file, and the error if the disk could not read parts of it.
 
-        Those parts become zeros. Where nothing was written, that is right; elsewhere a checksum tells.
+        Those parts become zeros. That is correct where nothing was written; elsewhere a checksum fails.
         """
         try:
             return self.read(path), None
@@ -343,13 +343,13 @@ class Inspection:
                 try:
                     first_index, entries = decode_entries(payload)
                 except CorruptEntries:
-                    break  # the refusal will tell
+                    break  # the report's refusal names this error
                 last_index = first_index + len(entries) - 1
         is_sealed = reader.seal is not None
         return Segment(path, reader.header, last_index, records, reader.end, len(data), is_sealed)
 
     def _has_clean_end(self) -> bool:
-        """Whether the log ends with the record of a clean end, which repeats the hard state."""
+        """True if the log ends with the record of a clean shutdown, which repeats the hard state."""
         state, record_type, is_repeated = b"", 0, False
         for _, _, record_type, payload in self.records():
             if record_type == RecordType.HARD_STATE:

@@ -40,12 +40,12 @@ def succeeds(old: HardState, new: HardState) -> bool:
 
 
 def encode_mark(index: Index, term: Term, *, replaces_log: bool) -> bytes:
-    """Encode the record that a snapshot is durable. With `replaces_log`, all earlier entries are void."""
+    """Encode the record that marks a snapshot durable. With `replaces_log`, all earlier entries are void."""
     return _MARK.pack(index, term, replaces_log)
 
 
 def decode_mark(payload: bytes) -> tuple[Index, Term, bool] | None:
-    """Return index and term of a snapshot, and whether it replaces the log; None if this is no mark."""
+    """Return index and term of a snapshot, and whether it replaces the log; None if this is not a mark."""
     return _MARK.unpack(payload) if len(payload) == _MARK.size else None
 
 

@@ -178,7 +178,7 @@ def zeros_between(start: int, stop: int, slice_bytes: int) -> Iterator[tuple[int
 
 log = logging.getLogger("assent.wal")
 
-# In one turn. A spare that was given up catches up in steps.
+# The most slices filled in one turn. A spare that was given up catches up in steps.
 MOST_SLICES = 8
 
 
@@ -209,8 +209,8 @@ class Preallocation:
         self._gave_up = False  # something was given up since the last check
         self._is_told = False  # the full disk is logged already
         self._yields_room = False  # a snapshot is on its way that frees room; see yield_room()
-        self._lent_bytes = 0  # the spare had them until it yielded its room
-        self.given_up = 0  # how often something was
+        self._lent_bytes = 0  # the size of the spare before it yielded its room
+        self.given_up = 0  # how often something was given up for lack of room
 
     def has_room(self, free_bytes: int) -> bool:
         """Whether there is room for a segment that is not indispensable."""
@@ -246,7 +246,7 @@ class Preallocation:
     def fill(self, goal_bytes: int) -> int:
         """Write at most a few slices: of the spare if it is behind, otherwise of an unfinished reserve.
 
-        Return up to which goal there is nothing to do; 0 while something is missing.
+        Return the largest goal that needs no more work; 0 while filling is paused or there is no reserve.
         """
         if self._is_paused or self.is_yielding:
             return 0

@@ -1,8 +1,8 @@
 """The records of the write-ahead log, as bytes.
 
-A record has its own checksums, its place, and the checksum of the record before it. It also tells how far the
-segment was synced when it was written. That tells damage from an unfinished write: everything that was synced
-was intact at that time.
+A record has its own checksums, its place, and the checksum of the record before it. It also records how far
+the segment was synced when it was written. That distinguishes damage from an unfinished write: everything
+that was synced was intact at that time.
 
 A record has a header of 32 bytes, the payload, and 1 to 32 bytes of padding up to a multiple of 32. So no
 header crosses the border of a 512-byte sector.
@@ -162,7 +162,7 @@ def read_payload(data: bytes, at: int, header: Header) -> bytes:
 
 
 def possible_places(data: bytes, start: int, sequence: int) -> list[int]:
-    """Return the offsets from `start` on where the bytes say that they are a record of that place."""
+    """Return the offsets from `start` on where the bytes claim to be a record header for that offset."""
     first = start + -start % ALIGNMENT
     whole = len(data) - len(data) % ALIGNMENT
     if first >= whole:

@@ -1,4 +1,4 @@
-"""What happens at a start: the log is read back and checked, and what a crash left unfinished is repaired.
+"""Recovery at a start: reads the log back, checks it, and repairs what a crash left unfinished.
 
 A refusal comes first, and changes nothing on the disk. Everything that was read is durable afterwards.
 """
@@ -97,8 +97,8 @@ class Recovery:
     def _cut(self, path: Path, reader: SegmentReader) -> None:
         """Replace an unfinished write at the end of the log with zeros, and keep a copy.
 
-        Nobody was told that it is durable. The file keeps its length, since its header vouches for that. If
-        the power fails now, the next start finds an unfinished write again.
+        The write was never acknowledged as durable. The file keeps its length, since its header vouches for
+        that. If the power fails now, the next start finds an unfinished write again.
         """
         disk, descriptor = self._disk, self.descriptor
         assert descriptor is not None, "the log is not open"

@@ -62,7 +62,7 @@ _SUFFIX = ".wal"
 
 
 class Identity(NamedTuple):
-    """Whose data this is. A node never reads another node's."""
+    """The owner of the data. A node never reads another node's data."""
 
     cluster_id: str
     node_id: str

@@ -301,8 +301,8 @@ class SnapshotReader:
 
 
 def _is_seal(behind: bytes, end: int) -> bool:
-    """True for what a backup ends with that a client of etcd has saved: zeros up to a whole block, and a
-    SHA-256. The checksums of the file itself say more, so that one is not looked at."""
+    """True for the trailer of a backup saved by an etcd client: zeros up to a whole block, and a SHA-256. The
+    file's own checksums are more precise, so the SHA-256 is not checked."""
     zeros = -end % _BLOCK_BYTES
     return len(behind) == zeros + _DIGEST_BYTES and not any(behind[:zeros])
 
@@ -398,7 +398,7 @@ class SnapshotDirectory:
         return self._readers[index].read(offset, size_bytes)
 
     def release(self, keep: frozenset[Index]) -> bool:
-        """Remove the oldest of all that are older than the newest, but for those; False if there is none."""
+        """Remove the oldest snapshot that is older than the newest and not in `keep`. False if none is."""
         newest = self.newest
         if newest is None:
             return False

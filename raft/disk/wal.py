@@ -89,7 +89,7 @@ class WriteAheadLog(BaseStorage):
         self._fill_at = 0  # from here on, more of the next segment is to be filled
         self._pending: list[bytes] = []  # encoded records from writer.durable to writer.end, not written yet
         self._state = HardState()  # the latest; its term and vote are in a record
-        self._commit_unwritten = False  # its commit index is not, and waits for the next record
+        self._commit_unwritten = False  # its commit index is not written, and waits for the next record
         self._last_index: Index = 0
         # Of each segment, in order: its sequence, and the index of the first entry written to it.
         self._segments: deque[tuple[int, Index]] = deque()
@@ -147,7 +147,7 @@ class WriteAheadLog(BaseStorage):
         self._write_on(reader.writer(), reader.header.filled_bytes)
         if self._capacity - reader.end < self._first_fill_bytes:
             self._preallocation.fill(self._first_fill_bytes)  # the segment is full soon, and no turn may wait
-        # The log on the disk ends where it was read to, even if the mark below begins a segment.
+        # The log on the disk ends where reading stopped, even if the mark below begins a segment.
         self._state, self._last_index = replay.state, replay.next_index - 1
         self._tend_durable_end()
         self._durable_end.note(self._sequence, reader.end, reader.last_crc, self._last_index)
@@ -233,7 +233,7 @@ class WriteAheadLog(BaseStorage):
                 raise DiskFull(self._directory / DRAFT_NAME, f"only {free_bytes} bytes are left")
 
     def commit_snapshot(self, *, replaces_log: bool) -> SnapshotMeta:
-        """Make durable first the log, then the snapshot file, then the mark of the snapshot in the log.
+        """Sync the log, then the snapshot file, then the snapshot's mark in the log.
 
         The log comes first because a snapshot must not have a later term than the log.
         """
@@ -303,7 +303,7 @@ class WriteAheadLog(BaseStorage):
         self._flush()
 
     def close(self) -> None:
-        """Make everything appended durable, and add a last record, which tells that nothing is missing."""
+        """Make everything appended durable, and add a last record, which shows that nothing is missing."""
         try:
             if self._writer is not None and not self._disk.failed:
                 if self._has_room_for_a_last_record(self._writer):
@@ -320,7 +320,7 @@ class WriteAheadLog(BaseStorage):
             self._deletion.close()
 
     def _has_room_for_a_last_record(self, writer: SegmentWriter) -> bool:
-        """A clean end does not need the last record, so it must not fail on a full disk."""
+        """A clean shutdown does not need the last record, so it must not fail on a full disk."""
         disk, payload = self._disk, encode_hard_state(self._state)
         if writer.end + record_bytes(len(payload)) + SEAL_BYTES <= self._capacity:
             return True

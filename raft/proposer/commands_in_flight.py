@@ -54,7 +54,7 @@ class Abandonment(NamedTuple):
     leader_id: NodeId | None = None  # with NOT_LEADER: the node that leads
 
     def error(self) -> RaftError:
-        """The same as an exception: a NotApplied or an OutcomeUnknown."""
+        """Returns this abandonment as an exception: a NotApplied or an OutcomeUnknown."""
         if self.reason is Reason.CONFLICT_WITH_LEADER:
             return ConflictWithLeader(self.reason)
         if self.may_be_applied or self.reason is Reason.OUTCOME_UNKNOWN:
@@ -94,7 +94,7 @@ class Command:
         self, body: bytes, deadline: float, callbacks: dict[Stage, Callable[[Command], None]] | None = None
     ) -> None:
         self.body = body
-        self.deadline = deadline  # of the clock of its replica
+        self.deadline = deadline  # by its replica's clock
         self.stage = Stage.SUBMITTED
         self.is_proposed = False  # True: it may be in a log
         # Position in the log and term of the leader. Set from QUEUED on, if `wants_notices`.
@@ -204,7 +204,7 @@ class Errand:
 
 
 def error_of(refusal: ChangeRefused) -> RaftError:
-    """The same as an exception."""
+    """Returns the refusal as an exception."""
     if refusal.reason in set(ConfigurationReason):
         return ConfigurationRefused(ConfigurationReason(refusal.reason), refusal.detail)
     return TransferRefused(TransferReason(refusal.reason), refusal.detail)

@@ -1,4 +1,4 @@
-"""What an operator may ask of a replica: change members or leader, take a snapshot, report the status.
+"""An operator's requests to a replica: change members or leader, take a snapshot, report the status.
 
 Makes the messages. Knows neither threads nor the loop that the messages go to.
 """

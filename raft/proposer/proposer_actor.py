@@ -1,7 +1,7 @@
 """The proposer actor: passes a program's commands and queries on, and reports what becomes of them.
 
-Owns all that are under way, and ends those whose deadline has passed. May know the messages and the clock.
-It trusts its program, so it does not check what comes from there.
+Owns all requests that are under way, and ends those whose deadline has passed. May know the messages and the
+clock. It trusts its program, so it does not check what comes from there.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ log = logging.getLogger("assent.proposer")
 
 # How often deadlines are checked while anything is under way.
 DEADLINE_CHECK_SECONDS = 0.02
-# A removed member stays connected for this long, so that it hears of its removal.
+# A removed member stays connected for this long, so that it learns of its removal.
 DISCONNECT_DELAY_SECONDS = 10.0
 
 Request = Command | Query | Errand
@@ -81,7 +81,7 @@ class ProposerActor(Actor):
         self._is_leader = False
         self._members: frozenset[NodeId] = frozenset()  # the others in the configuration in force
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
-        # Of the transfer that a leader begins before it stops; None before that.
+        # The ticket of the transfer that a leader begins before it stops; None before that.
         self._last_transfer_ticket: int | None = None
         self._has_successor = True  # False: nobody could take over, so it stops as the leader
         self._tickets = count(1)

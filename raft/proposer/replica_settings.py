@@ -25,7 +25,7 @@ class ReplicaSettings:
     # Limits for all commands and queries under way. Beyond them, new ones are abandoned as overloaded.
     max_open: int = 65_536
     max_open_bytes: int = 64 << 20
-    # Of one command. An entry that no frame can carry would block all later ones.
+    # The size limit of one command. An entry that no frame can carry would block all later ones.
     max_command_bytes: int = 4 << 20
     raft: RaftConfig = field(default_factory=RaftConfig)
 

@@ -1,7 +1,7 @@
 """Operators' requests to a leader: changes of membership and transfers of leadership.
 
-Keeps the tickets of requests that are under way, and answers them. Tells the other actors of the membership,
-and has election time the transfers. May know the core and the messages.
+Keeps the tickets of requests that are under way, and answers them. Reports the membership to the other
+actors, and asks the election actor to time the transfers. May know the core and the messages.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class AdminRequests:
         self._send_local = send_local
         self._changes: list[OpenChange] = []
         self._transfers: list[int] = []  # tickets that wait for the transfer that is under way
-        self._timed_target: NodeId | None = None  # target of the transfer that election times
+        self._timed_target: NodeId | None = None  # target of the transfer that is being timed
         self._is_fenced = False
 
     # -- messages from the gateway ---------------------------------------------------------------------
@@ -93,7 +93,7 @@ class AdminRequests:
     # -- transfers and the fence -----------------------------------------------------------------------
 
     def tell_transfer(self) -> None:
-        """Have election time a transfer that has begun. The core begins some by itself."""
+        """Ask the election actor to time a transfer that has begun. The core begins some by itself."""
         target = self._core.transfer_target
         if target is not None and target != self._timed_target:
             self._send_local("election", TransferBegun(self._core.term))

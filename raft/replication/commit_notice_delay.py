@@ -1,9 +1,9 @@
-"""How long a commit may wait: on a leader to be told to the peers, on a follower to be applied.
+"""How long a commit may wait: before a leader announces it to its peers, or a follower applies it.
 
 Also how long a round of reads waits before more peers are asked to confirm it.
 
-The next append tells a commit at no cost, and entries that are applied together cost much less than one by
-one. Meanwhile the processor is free for what a client waits for. May know the core, and the time as it is
+The next append announces a commit at no cost, and entries that are applied together cost much less than one
+by one. Meanwhile the processor is free for what a client waits for. May know the core, and the time as it is
 passed in.
 """
 
@@ -18,7 +18,7 @@ from raft.core.entries import Term
 from raft.core.messages import FollowerAttended
 from raft.core.ready import Role
 
-# To tell at once would wake two followers for each lone put, just when its client is to be answered.
+# Announcing it at once would wake two followers for each lone put, just when its client is to be answered.
 TELL_DELAY_SECONDS: Final = 0.002
 ASK_DELAY_SECONDS: Final = 0.002
 APPLY_DELAY_SECONDS: Final = 0.02
@@ -32,9 +32,9 @@ class CommitDelay:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self.is_attended = False  # somebody reads or watches here, as the applier has said
-        self._told: tuple[Term, bool] = 0, False  # what the leader of that term was told of this
-        self._apply_delay_entries = 0  # 0 also until the applier has said anything
+        self.is_attended = False  # the applier reported that somebody reads or watches here
+        self._told: tuple[Term, bool] = 0, False  # is_attended as last sent to that term's leader
+        self._apply_delay_entries = 0  # also 0 until the applier's first report
         self.due_at = inf  # when end() is to be called; inf while nothing waits
 
     def set_attended(self, is_attended: bool) -> None:
@@ -44,7 +44,7 @@ class CommitDelay:
         self._core.apply_delay_entries = self._apply_delay_entries if self._core.role is Role.FOLLOWER else 0
 
     def news_for_leader(self, *, is_new_connection: bool = False) -> FollowerAttended | None:
-        """Returns what the leader is to be told, if it does not know it yet."""
+        """Returns the message for the leader, or None if the leader is up to date."""
         core = self._core
         if core.role is not Role.FOLLOWER or core.leader_id is None:
             return None
@@ -53,7 +53,7 @@ class CommitDelay:
         return FollowerAttended(core.term, self.is_attended) if self.is_attended is not knows else None
 
     def begin_if_due(self, now: Callable[[], float]) -> None:
-        """To be called at the end of each turn: does a commit wait since this turn?
+        """Starts the delay if a commit began to wait in this turn. To be called at the end of each turn.
 
         The core applies without a delay after each change of role or leader. The delay begins anew here, once
         all is applied.
@@ -72,7 +72,7 @@ class CommitDelay:
         self.due_at = inf
 
     def end(self) -> None:
-        """Have the core tell all peers, or hand out all committed entries. Another role needs neither."""
+        """End the delay: a leader notifies all peers, and a follower hands out all committed entries."""
         self.due_at = inf
         self._core.apply_delay_entries = 0
         self._core.tell_all()

@@ -1,4 +1,4 @@
-"""Checks whether the disk has room enough, and tells the gateway when that changes.
+"""Checks whether the disk has enough room, and tells the gateway when that changes.
 
 `SpaceThreshold` decides, and is pure. `DiskSpace` asks the storage: once a second, or sooner if the log has
 grown by half of the free space since. The gateway decides which requests to refuse while space is low.
@@ -19,14 +19,14 @@ DEFAULT_RESERVE_BYTES = 64 * MEBIBYTE
 CHECK_SECONDS = 1.0
 MIN_GROWTH_BYTES = MEBIBYTE  # of the log, before a check comes sooner
 # The free space that the system reports may leave out a quota. So if a write finds no room where enough is
-# reported, space counts as low for this many checks. Those during a snapshot that is to free space do not
-# count.
+# reported, space counts as low for this many checks. Checks during a snapshot that is meant to free space do
+# not count.
 CHECKS_AFTER_FAILURE = 10
-CHECKS_UNTIL_ENOUGH = 3  # with just the room that is wanted
+CHECKS_UNTIL_ENOUGH = 3  # consecutive checks that find the wanted room, without the extra quarter
 
 
 class SpaceThreshold:
-    """Whether space is low, so that the store must stop growing. The log still has room for deletes then.
+    """Decides when space is low and the store must stop growing. The log then still has room for deletes.
 
     Space is low when less is free than the reserve and what the storage needs next. It is enough again with a
     quarter more, so that the answer does not change all the time on a disk that is just full. A small disk
@@ -37,8 +37,8 @@ class SpaceThreshold:
 
     def __init__(self, reserve_bytes: int) -> None:
         self._reserve_bytes = reserve_bytes
-        self._checks_left = 0  # for which space counts as low after a failure
-        self._checks_enough = 1  # one after the other, with the room that is wanted
+        self._checks_left = 0  # checks for which space still counts as low after a failure
+        self._checks_enough = 1  # consecutive checks that found the wanted room
         self.is_low = False
         self.wanted_bytes = 0  # this much should be free
 
@@ -102,7 +102,7 @@ class DiskSpace:
         self._send_local("gateway", SpaceChanged(threshold.is_low, space.free_bytes))
 
     def fields(self) -> dict[str, object]:
-        """What the node's status says of the disk."""
+        """Returns the disk's fields for the node's status."""
         threshold = self._threshold
         return {
             "space": "low" if threshold.is_low else "ok",

@@ -1,4 +1,4 @@
-"""When to take a snapshot early: while the write load is low, or because the disk runs full.
+"""When to take a snapshot early: while the write load is low, or because the disk is filling up.
 
 Pure: knows the core, how far the log has got, and the time as it is passed in.
 

@@ -1,7 +1,7 @@
 """Remembers when entries came into this node's log, by its own clock, until they are applied.
 
-An entry was proposed before it came, on any node. So a state machine that measures time learns how much has
-passed at least. Pure: time is passed in.
+On any node, an entry arrives after it was proposed. So a state machine that measures time gets a lower bound
+on the time that has passed. Pure: time is passed in.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 from raft.core.entries import Index
 from raft.state_machine import Moment
 
-# While this many are kept, new entries and the last ones before them count as one batch that comes now.
+# While this many moments are kept, new entries are merged with the last batch, which counts as arriving now.
 MAX_MOMENTS: Final = 1024
 
 
@@ -20,7 +20,7 @@ class ArrivalTimes:
     """Owned by one replication actor."""
 
     def __init__(self, last_index: Index, now_seconds: float) -> None:
-        """The entries that are in the log at the start came at an unknown time. They count as coming now."""
+        """The entries that are in the log at the start have no known arrival time. They count as new."""
         self._ends: deque[Moment] = deque([(last_index, now_seconds)])  # one for each batch that came
         self._told_index: Index = 0  # take() has returned the moments up to here
 

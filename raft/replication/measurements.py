@@ -1,4 +1,4 @@
-"""What a replication actor counts and measures, for operators. The times are passed in."""
+"""The counters and timings of a replication actor, for operators. The times are passed in."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ class Measurements:
         self.written_bytes = 0  # of entries, to the log
         self.refused_count = 0  # commands of clients that were not proposed
         self._leader_changes = 0
-        self._led_term: Term = 0  # the last one whose leader this node knew
-        # One append for each heartbeat is measured, which is enough to know the peers.
+        self._led_term: Term = 0  # the last term whose leader this node knew
+        # One append for each heartbeat is measured, which is enough to sample the round trips.
         self.is_append_due = False  # the next one that leaves is measured
-        # By peer, its last index and when it left, until the peer has answered it.
+        # By peer: the last index and the send time of the measured append, until it is answered.
         self.awaited: dict[NodeId, tuple[Index, float]] = {}
         self._round_trips: dict[NodeId, Histogram] = {}
 
@@ -39,7 +39,7 @@ class Measurements:
             self.awaited.clear()
 
     def note_appends(self, messages: Sequence[tuple[NodeId, object]], now: float) -> None:
-        """These messages leave, and an append is due."""
+        """Starts to time the appends among these outgoing messages. Called while `is_append_due`."""
         for peer, message in messages:
             if type(message) is AppendEntries and message.batch.entries:
                 self.is_append_due = False

@@ -1,7 +1,7 @@
 """Linearizable reads that wait until the leader has confirmed with a quorum that it still leads.
 
 The core finds the index that an answer must not be older than (dissertation 6.4). A read then goes to the
-applier, which answers it once that index is applied. To open a snapshot takes such an index, too. May know
+applier, which answers it once that index is applied. Opening a snapshot needs such an index, too. May know
 the core, the snapshot manager, the messages and the clock.
 """
 
@@ -66,7 +66,7 @@ class PendingReads:
         return sum(len(message.tickets) for _, message in self._pending.values())
 
     def confirm(self, context: int, read_index: Index) -> None:
-        """An answer that has all up to `read_index` is linearizable."""
+        """The read is confirmed: an answer that reflects all entries up to `read_index` is linearizable."""
         _, message = self._pending.pop(context, (0.0, None))
         if not self._pending:
             self.due_at = inf

@@ -1,7 +1,7 @@
 """The replication actor: drives the Raft core with messages, and carries out what the core wants.
 
 It owns the core and the storage; no other actor touches either. One turn steps all messages that arrived,
-sends the appends, and syncs once. Only then it sends the answers that promise durability (dissertation
+sends the appends, and syncs once. Only then does it send the answers that promise durability (dissertation
 10.2.1). May know the messages, the storage and the clock.
 """
 
@@ -64,11 +64,11 @@ log = logging.getLogger("assent.replication")
 
 _COMMAND = int(EntryKind.COMMAND)
 _FROM_LEADERS = frozenset({AppendEntries, Heartbeat, InstallSnapshot})
-_LEADER_IS_GONE = frozenset({Campaign, LeaderSilent})  # what election says when it hears no leader
+_LEADER_IS_GONE = frozenset({Campaign, LeaderSilent})  # sent by election when it hears no leader
 
 # A turn ends after this many rounds of ready(), so that the other actors get theirs. The next one goes on.
 MAX_READY_ROUNDS = 4
-# Every message of the leader restarts the election timeout. Election hears of it no more often than this.
+# Every message of the leader restarts the election timeout. Election is notified at most this often.
 LEADER_CONTACT_SECONDS = 0.01
 
 
@@ -85,7 +85,7 @@ class ReplicationActor(Actor):
         self._storage = storage = completed(storage)
         self._tickets = Tickets()
         self._measured = Measurements()
-        self._noticed: set[int] = set()  # those of _tickets whose owner wants to hear of each stage
+        self._noticed: set[int] = set()  # those of _tickets whose owner wants a notice at each stage
         self._admin_requests = AdminRequests(core, self.send_local)
         self._snapshot_manager = SnapshotManager(core, storage, self.send_local, self.hand_over)
         self._space = DiskSpace(storage, self.send_local, disk_reserve_bytes)
@@ -169,14 +169,14 @@ class ReplicationActor(Actor):
         self.set_deadline(self.now() if core.has_ready() else self._next_due())
 
     def _next_due(self) -> float:
-        """When the first of these has something to do. on_deadline() calls them in the same order."""
+        """Returns the earliest due time of these parts. on_deadline() calls them in the same order."""
         return min(
-            self._commit_delay.due_at,  # tells peers of a commit, or has it applied
+            self._commit_delay.due_at,  # announces a commit to peers, or applies it
             self._read_round_delay.due_at,  # asks more peers to confirm a round of reads
             self._reads.due_at,  # refuses reads that no quorum has confirmed
             self._snapshot_manager.due_at,  # goes on with a snapshot or a compaction, step by step
             self._snapshot_manager.exports.due_at(),  # goes on with snapshots that clients read
-            self._space.due_at(self._core.snapshots.log_bytes),  # looks how much room the disk has
+            self._space.due_at(self._core.snapshots.log_bytes),  # checks how much room the disk has
         )
 
     def on_deadline(self) -> None:
@@ -391,7 +391,7 @@ class ReplicationActor(Actor):
         if told:
             tickets, counts = [list(column) for column in zip(*told)]
             self.send_local("gateway", CommitNotice(tickets, counts))
-            # Of the last ticket more entries may follow. Then its owner hears of these, too.
+            # The last ticket may have more entries. Then its owner is notified of those, too.
             self._noticed.difference_update(tickets)
             if tickets[-1] == self._tickets.first():
                 self._noticed.add(tickets[-1])
@@ -408,8 +408,8 @@ class ReplicationActor(Actor):
             self._measured.note_leader(change.term)
             self._tell_attended()
         if change.role is not Role.LEADER:
-            # The next leader may keep these entries or overwrite them. Clients hear so now, and not at their
-            # deadline: one that asks again with the same session and sequence gets the true answer.
+            # The next leader may keep these entries or overwrite them. Clients are told now, and not at their
+            # deadline: a client that retries with the same session and sequence gets the true answer.
             self._abandon(self._tickets.drop_all(), Reason.OUTCOME_UNKNOWN)
         self._tell_role(change)
 

@@ -1,4 +1,4 @@
-"""Finds members that the leader has not heard for too long, for clients that watch the cluster.
+"""Finds members that the leader has not heard from for too long, for clients that watch the cluster.
 
 Pure: knows the peers' progress, and counts election timeouts instead of reading a clock. Raft itself does not
 use the result.
@@ -25,7 +25,7 @@ class SilentMembers:
     def __init__(self) -> None:
         self._term: Term = 0  # of this leadership
         self._timeouts = 0  # that have passed in this term
-        self.silent_timeouts: dict[NodeId, int] = {}  # by member: the last ones without a message from it
+        self.silent_timeouts: dict[NodeId, int] = {}  # by member: consecutive timeouts without a message
         self._told: list[NodeId] | None = None  # the members in the last report; None before the first one
         self._repeat_in = 0  # timeouts until the report is repeated
 

@@ -2,8 +2,8 @@
 
 A client opens a *stream*, on any node. It then reads a snapshot that has everything that was acknowledged
 before: the newest one, or one that is taken for it. The node keeps the snapshot while the client reads it.
-Streams, waiting reads, bytes a second and snapshots taken on request are all bounded. May know the core, the
-storage and the messages; time is passed in.
+Streams, waiting reads, bytes per second and snapshots taken on request are all bounded. May know the core,
+the storage and the messages; time is passed in.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from raft.storage import Storage
 MAX_STREAMS = 2
 MAX_WAITING_READS = 64  # of all streams; a distant client asks for up to 32 slices at a time
 STREAM_SLICE_BYTES = 256 << 10
-# Between two slices. It leaves nine tenths of the loop to the commands.
+# The pause between two slices. It leaves nine tenths of the loop to the commands.
 SLICE_PAUSE_SECONDS = 0.004
 # A client that waits for a snapshot is told after this long that it is still being taken.
 PENDING_ANSWER_SECONDS = 0.5
-# Between two snapshots that are taken on request, whichever client asks.
+# The pause between two snapshots that are taken on request, whichever client asks.
 REQUEST_PAUSE_SECONDS = 2.0
 IDLE_SECONDS = 30.0  # a stream that is not read for this long is closed
 
@@ -45,10 +45,10 @@ class _Stream:
     """What one client reads; owned by SnapshotExports."""
 
     heard_at: float  # when the client last asked for something
-    least_index: Index = 0  # the snapshot must have all up to here; 0: not known yet
+    least_index: Index = 0  # the snapshot must cover the log up to here; 0: not known yet
     meta: SnapshotMeta | None = None  # of the snapshot that is read; None until there is one
     ticket: int | None = None  # of the OpenSnapshot that waits for it
-    answer_at: float = 0.0  # when SnapshotPending answers that at the latest
+    answer_at: float = 0.0  # the latest time to answer that request with SnapshotPending
 
 
 class SnapshotExports:
@@ -154,7 +154,7 @@ class SnapshotExports:
                 self._send_local("gateway", SnapshotOpened(ticket, *stream.meta))
 
     def note_taken_on_request(self, now: float) -> None:
-        """The next one is not taken before REQUEST_PAUSE_SECONDS have passed."""
+        """No other snapshot is taken on request until REQUEST_PAUSE_SECONDS have passed."""
         self._next_request_at = now + REQUEST_PAUSE_SECONDS
 
     def refuse_waiting(self) -> None:

@@ -30,8 +30,8 @@ from raft.snapshot_actor_messages import (
 )
 from raft.storage import BaseStorage, DiskFull
 
-# Between two slices of a snapshot that is being taken, and between two steps of a compaction. With slices of
-# 64 KiB this makes about 10 MiB a second, and leaves three quarters of the loop to the commands.
+# The pause between two slices of a snapshot that is being taken, and between two steps of a compaction. With
+# slices of 64 KiB this makes about 10 MiB a second, and leaves three quarters of the loop to the commands.
 PAUSE_SECONDS = 0.004
 # The turns of a busy node are longer than this pause, and its log might outgrow the snapshot. So several
 # slices are taken in one turn while the log has grown by more than half of what is written of the snapshot:
@@ -41,7 +41,7 @@ MIN_SNAPSHOT_BYTES_PER_LOG_BYTE = 2
 SECONDS_PER_SLICE = 0.006
 MAX_SLICES_PER_TURN = 16
 MAX_TIME_SHARE = 0.25
-# To free the memory of this many entries takes about a millisecond.
+# Freeing this many entries takes about a millisecond.
 COMPACTION_STEP_ENTRIES = 8192
 # Slices of an installed snapshot for the applier. Two of them fit in a turn, which then reads the sockets.
 INSTALLED_SLICE_BYTES = 256 << 10
@@ -93,7 +93,7 @@ class SnapshotManager:
             self._begin()
 
     def set_least_index(self, stream: bytes, index: Index) -> None:
-        """A client waits for a snapshot that has all up to `index`."""
+        """A client waits for a snapshot that covers the log up to `index`."""
         self.exports.set_least_index(stream, index)
         self.take_if_due()
 
@@ -103,7 +103,7 @@ class SnapshotManager:
         self._send_local("applier", TakeSnapshot())
 
     def check_room(self, is_low: bool, free_bytes: int, spent_segments: int, now: float) -> None:
-        """To be called about once a second. Frees disk space while it is low, and retries what found none."""
+        """Call about once a second. Frees disk space while it is low, and retries work that had no room."""
         snapshots, low_space = self._core.snapshots, self._low_space
         self._waits_for_room = False
         snapshots.receiver.resume()
@@ -118,7 +118,7 @@ class SnapshotManager:
             self._begin()
 
     def on_time(self, now: float) -> None:
-        """Do the next step of each work that is under way, if it is due."""
+        """Do the next step of each task that is under way, if it is due."""
         if now < self.due_at:
             return
         self.due_at = inf
@@ -201,7 +201,7 @@ class SnapshotManager:
         self._storage.yield_room(False)
 
     def fence(self) -> None:
-        """The state is wrong since an unknown time. So keep the log from the last snapshot on."""
+        """The state has been wrong for an unknown time, so keep the log from the last snapshot on."""
         self._is_fenced = True
         self._compact_to = 0
         if self._is_taking:
