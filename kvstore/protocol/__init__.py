@@ -1,7 +1,7 @@
 """Bytes in, checked values out, and back. Begin with `frames.py`. docs/protocol.md describes the protocol.
 
-Uses no socket, clock or store. Other folders get the names of `kvstore.protocol_codes` and `frames.py` from
-here.
+Uses no socket, clock or store, with one exception: `endpoints.py` asks the system what a bind address leads
+to. Other folders import the names of `kvstore.protocol_codes`, `frames.py` and `unpacking.py` from here.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ class AddMember(NamedTuple):
 
 
 class AddSpare(NamedTuple):
-    """Adds a spare with the peer endpoint `address`, or makes a learner one.
+    """Adds a spare with the peer endpoint `address`, or turns a learner into a spare.
 
     A spare is a learner that will take the place of a voter which stays silent.
     """
@@ -69,7 +69,7 @@ class DemoteMember(NamedTuple):
 
 
 class RemoveMember(NamedTuple):
-    """`is_forced`: even if the remaining voters that are alive are no majority."""
+    """Removes a member. `is_forced`: even if the remaining voters that are alive are no majority."""
 
     name: str
     is_forced: bool
@@ -79,7 +79,7 @@ class ReplaceMember(NamedTuple):
     """`new` catches up as a learner. Then, in one step, it becomes a voter and `old` leaves.
 
     The address may be empty if `new` is a member already. If both names are the same, the member has lost its
-    disk, and a node of that name with a new one takes its place.
+    disk, and a node of that name with a new disk takes its place.
     """
 
     old: str
@@ -88,7 +88,7 @@ class ReplaceMember(NamedTuple):
 
 
 class SetMembers(NamedTuple):
-    """These become the voters, and all others leave. The address of a present member may be empty."""
+    """`members` become the voters, and all others leave. The address of an existing member may be empty."""
 
     members: tuple[tuple[str, str], ...]
     is_forced: bool
@@ -230,7 +230,7 @@ _CHECKS: Final[dict[str, Callable[[object], Any]]] = {
 
 def cluster_id_of(nonce: bytes) -> int:
     """The id of the cluster that is initialised with this nonce: 63 bits, and never 0."""
-    from hashlib import sha256  # loaded only when needed, because that takes long
+    from hashlib import sha256  # loaded only when needed, because the import is slow
 
     return int.from_bytes(sha256(b"assent cluster" + nonce).digest()[:8], "big") >> 1 or 1
 
@@ -244,7 +244,7 @@ class Member(NamedTuple):
     name: str
     role: str
     peer_endpoint: str  # empty if unknown
-    client_endpoint: str  # empty until the member was heard
+    client_endpoint: str  # empty until the member has been heard from
 
 
 class Membership(NamedTuple):
@@ -290,7 +290,7 @@ def decode_membership(result: list[Any]) -> Membership:
 
 # A configuration has each member's address as "tcp://host:port#0123456789abcdef": the peer endpoint and the
 # storage id, once that is known. Between the two, the address of a spare has this mark. Nodes of earlier
-# versions keep it, but cannot connect to the spare before it has taken a place.
+# versions keep it, but cannot connect to the spare until it has replaced a voter.
 _SPARE_MARK: Final = "#spare"
 
 
@@ -302,7 +302,7 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def split_storage(address: str) -> tuple[str, int]:
-    """The same, but the mark of a spare stays at the endpoint."""
+    """Like split_address(), but the endpoint keeps the mark of a spare."""
     place, mark, storage = address.rpartition("#")
     if mark and len(storage) == 16 and not set(storage) - set("0123456789abcdef"):
         return place, int(storage, 16)
@@ -323,7 +323,7 @@ def is_spare(address: str) -> bool:
 
 
 def unmarked(address: str) -> str:
-    """The address of a spare that is to be a voter."""
+    """Returns the address without the mark, for a spare that becomes a voter."""
     return join_address(*split_address(address))
 
 

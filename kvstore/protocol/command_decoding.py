@@ -74,7 +74,7 @@ UNGUARDED_BYTES: Final = 16_384
 _SMALL_READ_BYTES: Final = 128
 
 _unpack: Callable[[bytes], Any] = partial(msgpack.unpackb, **GUARD)
-_unpack_own: Callable[[bytes], Any] = msgpack.unpackb  # for bodies of the nodes themselves
+_unpack_own: Callable[[bytes], Any] = msgpack.unpackb  # for bodies that nodes create themselves
 _NOT_PLAIN: Final = frozenset({list, dict, msgpack.ExtType, msgpack.Timestamp})
 _PUT_TYPES: Final = [int, int, int, int, bytes, bytes, int, int]
 _PUT_FLAGS: Final = PREV_KV | IGNORE_VALUE | IGNORE_LEASE
@@ -115,7 +115,7 @@ RANGE_EMPTY: Final = error_result(protocol_codes.WATCH_RANGE_EMPTY, "watcher ran
 
 
 def decode_write(body: bytes) -> list[Any] | bytes:
-    """Returns a command, or the error result of a body that is none."""
+    """Returns the decoded command, or an error result if the body is not a valid command."""
     if len(body) > UNGUARDED_BYTES:
         items = _unpack_items(body)
         return items if isinstance(items, bytes) else _checked_write(items)
@@ -176,7 +176,7 @@ def _decode_internal(body: bytes) -> list[Any] | bytes:
 
 
 def decode_read(body: bytes) -> list[Any] | bytes:
-    """Returns a read, or the error result of a body that is none."""
+    """Returns the decoded read, or an error result if the body is not a valid read."""
     read = _unpack_items(body)
     if isinstance(read, bytes):
         return _decode_internal_read(body, read)
@@ -188,7 +188,7 @@ def decode_read(body: bytes) -> list[Any] | bytes:
 
 
 def _decode_internal_read(body: bytes, error: bytes) -> list[Any] | bytes:
-    """Decodes a read of the gateway itself; returns `error` if it is none."""
+    """Decodes one of the gateway's own reads. Returns `error` for any other body."""
     if body[:1] != INTERNAL_BYTE:
         return error
     try:
@@ -335,7 +335,7 @@ def _check_written_operation(operation: list[Any]) -> bytes | None:
         return _check_delete([0, 0, 0, *operation])
     if kind != RANGE:
         return UNKNOWN_OPERATION
-    # Nodes differ in how much of the past they have, but must all remember the same result.
+    # Nodes differ in how much history they keep, but must all remember the same result.
     error = _check_range_read(operation)
     return PAST_IN_WRITE if error is None and operation[4] else error
 

@@ -14,7 +14,7 @@ EXPECTED = "tcp://host:port (port 1 to 65535) or ipc://path"
 WILDCARDS = frozenset({"*", "0.0.0.0", "[::]"})
 
 _TCP = re.compile(r"tcp://(?P<host>\*|\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):(?P<port>[0-9]{1,5})")
-# The path of a Unix socket has 108 bytes in the kernel's structure, the closing zero among them.
+# The path of a Unix socket has 108 bytes in the kernel's structure, including the terminating zero.
 _MAX_IPC_PATH_BYTES = 107
 
 
@@ -57,15 +57,15 @@ def parse_endpoint(text: str) -> Endpoint:
 def reach(endpoint: Endpoint, *, is_asked_again: bool = False) -> str | None:
     """Returns why this bind address can be reached from other machines; None if it certainly cannot.
 
-    With `is_asked_again`, None also means a host name that has no address yet. Then the caller has to ask
-    again before it listens there.
+    With `is_asked_again`, None also means a host name that has no address yet. The caller must then ask again
+    before it listens there.
     """
     if endpoint.path:
         return None
     host = endpoint.host.strip("[]")
     if host == "*":
         return "* is every address of this machine"
-    if _is_interface(host):  # it is bound as one, even if there is a host of this name
+    if _is_interface(host):  # it is bound as an interface, even if a host has the same name
         return f"{host} is a network interface, whose addresses may change"
     return _reach_of_host(host, is_asked_again)
 
@@ -75,7 +75,7 @@ def _is_interface(host: str) -> bool:
 
     try:
         return any(host == name for _index, name in socket.if_nameindex())
-    except OSError:  # a process that may not ask for them binds none by its name
+    except OSError:  # a process that may not list interfaces cannot bind one by name
         return False
 
 

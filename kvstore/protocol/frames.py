@@ -63,7 +63,7 @@ FullEvent: TypeAlias = tuple[int, bytes, bytes, int, int, int, int, KeyValue | N
 
 
 def is_integer(value: object) -> bool:
-    """A protocol integer: exactly int (a bool is none), in 0..MAX_INTEGER."""
+    """True for a protocol integer: an int, not a bool, in 0..MAX_INTEGER."""
     return type(value) is int and 0 <= value <= MAX_INTEGER
 
 
@@ -142,7 +142,7 @@ def decode_request(payload: bytes) -> Request:
 
 
 def _is_internal(body: bytes) -> bool:
-    """A body may have a mark, if something follows it that may stand alone."""
+    """True if clients may not send this body: it is internal, with or without a mark, or only a mark."""
     if body[:2] == MARK:
         body = body[MARK_BYTES:] or INTERNAL_BYTE
     return body[:1] == INTERNAL_BYTE
@@ -338,7 +338,7 @@ def read_body(item: tuple[Any, ...]) -> bytes:
 
 
 def children_body(path: bytes, *, limit: int = 0, start_after: bytes = b"", revision: int = 0) -> bytes:
-    """Only children whose names come after `start_after` are answered."""
+    """The answer lists only children whose names come after `start_after`."""
     return _pack((CHILDREN, path, limit, start_after, revision))
 
 
@@ -350,7 +350,7 @@ def watch_history_body(
 
 
 def remembered_body(session_id: int, sequence: int, otherwise: bytes) -> bytes:
-    """A read of the gateway itself: the remembered result of this write, or `otherwise` if there is none."""
+    """The gateway's own read: asks for the remembered result of a write, or `otherwise` if there is none."""
     return INTERNAL_BYTE + _pack((REMEMBERED, session_id, sequence, otherwise))
 
 
@@ -365,7 +365,7 @@ def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
 
 
 def range_is_inverted(key: bytes, range_end: bytes) -> bool:
-    """True if the range ends at or before its begin. The ends "" (one key) and zero byte (no end) never
+    """True if the range ends at or before its start. The ends "" (one key) and zero byte (no end) never
     do."""
     return range_end != b"" and range_end != b"\x00" and range_end <= key
 

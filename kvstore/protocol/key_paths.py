@@ -13,7 +13,7 @@ AFTER: Final = b"0"  # the byte after the separator
 
 
 def normal_path(path: bytes) -> bytes:
-    """Returns "/a/b" for "a/b", "/a/b" and "/a/b/", and nothing for the root."""
+    """Returns "/a/b" for "a/b", "/a/b" and "/a/b/", and an empty path for the root."""
     names = path.strip(SEPARATOR)
     return SEPARATOR + names if names else b""
 
@@ -24,9 +24,9 @@ def below(path: bytes) -> tuple[bytes, bytes]:
 
 
 def tree_range(path: bytes) -> tuple[bytes, bytes]:
-    """The smallest range that has a path and all keys below it.
+    """The smallest range that contains a path and all keys below it.
 
-    It also has neighbours: for "/a" all keys between "/a" and "/a/", such as "/a-b".
+    It also contains neighbours: for "/a" all keys between "/a" and "/a/", such as "/a-b".
     """
     return path, path + AFTER
 

@@ -38,7 +38,7 @@ def revoke_body(session_id: int, sequence: int, acknowledged_below: int, lease: 
 
 
 def keepalive_body(leases: Sequence[int]) -> bytes:
-    """Has no session, because a repeated renewal should renew again."""
+    """A renewal has no session, because a repeated renewal should renew again."""
     return _pack((0, 0, 0, LEASE_KEEPALIVE, *leases))
 
 
@@ -52,7 +52,7 @@ def list_body() -> bytes:
 
 def tick_body(time_ms: int, seen_index: int, earlier: Sequence[tuple[int, int]] = ()) -> bytes:
     """`seen_index` is the last entry that was applied when the clock showed `time_ms`. `earlier` has such
-    pairs of earlier moments, in order."""
+    pairs for earlier moments, in order."""
     return INTERNAL_BYTE + _pack((LEASE_TICK, *chain.from_iterable(earlier), time_ms, seen_index))
 
 

@@ -1,15 +1,15 @@
 """The series that a node measures: their names, kinds and labels, each written once.
 
-METRICS answers a map of them by name. A value is a number, and that of a histogram a list: how many
-observations fell into each of its buckets, those above the last one, and the sum of all. A series with labels
-has a map of values by the first label, and so on for each further one.
+METRICS returns a map of them by name. A value is a number. A histogram's value is a list: the count of
+observations in each bucket, the count above the last bucket, and the sum of all observations. A series with
+labels has a map of values by the first label, and so on for each further one.
 """
 
 from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
-LEAST_BUCKET_SECONDS: Final = 0.0001  # up to here the first bucket counts, and each next one twice as far
+LEAST_BUCKET_SECONDS: Final = 0.0001  # upper bound of the first bucket; each further bound doubles
 BUCKETS: Final = 16
 BOUNDS_SECONDS: Final[tuple[float, ...]] = tuple(
     LEAST_BUCKET_SECONDS * 2**number for number in range(BUCKETS)
@@ -17,8 +17,8 @@ BOUNDS_SECONDS: Final[tuple[float, ...]] = tuple(
 
 
 class Series(NamedTuple):
-    """One row of the table. Prometheus gets the name with "assent_" before it, but for those of the process:
-    every program calls these the same."""
+    """One row of the table. For Prometheus the name gets the prefix "assent_", except for the process series,
+    whose names are the same in every program."""
 
     name: str
     kind: Literal["gauge", "counter", "histogram"]

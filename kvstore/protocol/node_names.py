@@ -1,7 +1,7 @@
-"""The one rule for the names of nodes: settings, requests and restored directories all ask it.
+"""The one rule for the names of nodes: settings, requests and restored directories all use it.
 
-A name stands in paths, log lines, lists such as `n1=tcp://…,n2=…` and terminals. So it has no character that
-means something there. Host names fit, also with their domain. Capitals make another name.
+A name appears in paths, log lines, lists such as `n1=tcp://…,n2=…` and terminals. So it has no character that
+means something there. Host names are valid, even with their domain. Names are case-sensitive.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-LONGEST_NAME: Final = 200  # the files of a node have room for no longer one
+LONGEST_NAME: Final = 200  # a longer name would not fit in a node's files
 EXPECTED: Final = f"1 to {LONGEST_NAME} of a-z, A-Z, 0-9, '-', '_' and '.', and no '.' at the beginning"
 
 _NAME: Final = re.compile(rf"[A-Za-z0-9_-][A-Za-z0-9._-]{{0,{LONGEST_NAME - 1}}}")

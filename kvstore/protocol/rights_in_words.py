@@ -1,6 +1,6 @@
-"""Says in words what a right allows and what a CHANGE_USER does, for logs and the command line.
+"""Describes in words what a right allows and what a CHANGE_USER does, for logs and the command line.
 
-Pure. No text has a password in it, not even the hash.
+Pure. No text contains a password, or even its hash.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _VERBS: Final = {READS: "read", WRITES: "only write", READS | WRITES: "write"}
 
 
 def right_text(right: Right) -> str:
-    """Says a right as `assent user grant` takes it, as far as it does."""
+    """Describes a right in the words that `assent user grant` accepts, where that is possible."""
     allows, scope, key, range_end = right
     if scope == NO_KEYS:
         return "admin" if allows & ADMINISTERS else "operate"
@@ -60,7 +60,7 @@ def right_text(right: Right) -> str:
 
 
 def change_fields(change: list[Any]) -> dict[str, object]:
-    """Says what a CHANGE_USER does: [action, name, argument, …], as commands.py has checked it."""
+    """Describes a CHANGE_USER, [action, name, argument, …], that `command_decoding.py` has checked."""
     action, name, *arguments = change
     fields: dict[str, object] = {"action": ACTION_NAMES[action]}
     if name:

@@ -82,7 +82,7 @@ class Opened(NamedTuple):
     log_index: int  # of the last log entry that the snapshot contains
     term: int  # of that entry
     size_bytes: int
-    checksum: int  # CRC-32 of all of it
+    checksum: int  # CRC-32 of the whole snapshot
     configuration: bytes  # the membership at that entry
 
 

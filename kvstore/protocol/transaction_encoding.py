@@ -1,6 +1,6 @@
 """Encodes transactions, and decodes them into checked trees of operations.
 
-Pure and deterministic, as `command_decoding.py`, which passes in its checks of single operations. Each list
+Pure and deterministic, like `command_decoding.py`, which passes in its checks of single operations. Each list
 in a transaction is one bin with flat msgpack arrays one after the other. So msgpack is never nested, however
 deep transactions are. All checks that need no store are made here: limits, types, and keys that are put
 twice. None depends on which branch will be carried out.
@@ -53,7 +53,7 @@ TOO_DEEP: Final = error_result(
 
 
 class Transaction(NamedTuple):
-    """`then` is carried out if all compares hold, and otherwise `otherwise`. A nested one is [TXN,
+    """`then` is carried out if all compares hold, `otherwise` if not. A nested transaction is [TXN,
     Transaction]."""
 
     compares: list[list[Any]]  # [target, result, key, range_end, operand]
@@ -107,7 +107,8 @@ class _Decoder:
         self._items_left = MAX_TXN_ITEMS
 
     def transaction(self, lists: Sequence[Any], limit: int, depth: int) -> Transaction:
-        """`limit` is for each list, as in etcd. Nested transactions have what the longest list leaves."""
+        """`limit` applies to each list, as in etcd. Nested transactions get `limit` minus the longest
+        list."""
         if depth > MAX_TXN_DEPTH:
             raise _Refused(TOO_DEEP)
         if len(lists) != 3 or not all(type(blob) is bytes for blob in lists):

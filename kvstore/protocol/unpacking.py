@@ -16,7 +16,7 @@ from kvstore.protocol_codes import MAX_REQUESTS_PER_FRAME
 
 
 class MalformedFrame(ValueError):
-    """The received bytes are no frame of this protocol. `reason` can be sent back to the sender."""
+    """The received bytes are not a frame of this protocol. `reason` can be sent back to the sender."""
 
     __slots__ = ("reason",)
 
@@ -40,7 +40,7 @@ def _refuse(*_: object) -> NoReturn:
 
 
 # Options for all unpacking of clients' bytes. An extension costs many times as much as another small item.
-# Only the bodies of a frame may be more than MOST_ITEMS; unpack_crowd() takes these.
+# Only the bodies of a frame may number more than MOST_ITEMS; unpack_crowd() handles that case.
 GUARD: Final[dict[str, Any]] = {
     "object_hook": _refuse,
     "ext_hook": _refuse,

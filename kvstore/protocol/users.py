@@ -1,4 +1,4 @@
-"""Users, their rights and their keys: how commands and answers have them, and the mark of a body.
+"""Users, their rights and their keys: their encoding in commands and answers, and the mark of a body.
 
 Knows msgpack and the numbers of the protocol. Encoders trust their caller. The end of this file checks what
 clients send, for `command_decoding.py`: errors depend on the bytes alone.
@@ -68,8 +68,8 @@ class Right(NamedTuple):
 
     allows: int
     scope: int  # NO_KEYS, TREE or KEY_RANGE
-    key: bytes  # of a tree its path, in normal form
-    range_end: bytes  # as in a read; of a tree it is empty
+    key: bytes  # for a tree: its path, in normal form
+    range_end: bytes  # as in a read; empty for a tree
 
 
 class UserKey(NamedTuple):
@@ -86,12 +86,12 @@ class User(NamedTuple):
     name: str
     number: int
     rights: tuple[Right, ...]
-    includes: tuple[str, ...]  # users whose rights it has, too
+    includes: tuple[str, ...]  # other users whose rights this user also has
     keys: tuple[UserKey, ...]
     password: bytes  # the salted hash; empty: none
 
     def __repr__(self) -> str:
-        """Without the hash: whoever knows it can pass for the user before a front for clients of etcd."""
+        """Omits the hash: anyone who knows it can impersonate the user at the front end for etcd clients."""
         shown = {**self._asdict(), "password": b"..." if self.password else b""}
         return f"User({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
 
@@ -104,23 +104,23 @@ def user_body(
     name: str,
     *arguments: int | bytes,
 ) -> bytes:
-    """The arguments are those of ARGUMENTS."""
+    """Encodes a CHANGE_USER. ARGUMENTS lists the arguments of each action."""
     header = (session_id, sequence, acknowledged_below, CHANGE_USER)
     return _pack((*header, action, name.encode(), *arguments))
 
 
 def users_body(name: str = "") -> bytes:
-    """Reads one user, or all without a `name`."""
+    """Reads one user, or all users if `name` is empty."""
     return _pack((USERS, name.encode()))
 
 
 def may_body(right: Right) -> bytes:
-    """A read of the gateway itself, to be marked: may the user do what this right allows?"""
+    """The gateway's own read, which still needs a mark: may the user do what this right allows?"""
     return INTERNAL_BYTE + _pack((MAY, *right))
 
 
 def mark_of(number: int) -> bytes:
-    """What to put before a body, so that it is judged by the rights of this user or key."""
+    """Returns the prefix for a body that is to be checked against the rights of this user or key."""
     return MARK + number.to_bytes(8, "big")
 
 
@@ -132,7 +132,7 @@ def split_mark(body: bytes) -> tuple[int, bytes]:
 
 
 def user_item(user: User) -> tuple[Any, ...]:
-    """Returns what an answer has of a user, to be packed with others."""
+    """Returns a user as an item of an answer, to be packed with other items."""
     return (
         user.name.encode(),
         user.number,
@@ -214,7 +214,7 @@ def change_error(change: list[Any]) -> bytes | None:
 
 
 def is_user_name(name: bytes) -> bool:
-    """Tells whether a user or a key may have this name. It stands in messages and on terminals."""
+    """Tells whether a user or a key may have this name. Names appear in messages and on terminals."""
     if not 0 < len(name) <= MAX_USER_NAME_BYTES or min(name) < _LEAST_TEXT or _DELETE_BYTE in name:
         return False
     try:

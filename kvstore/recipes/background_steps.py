@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Background:
-    """Owned by one recipe. It runs the steps at most once at a time."""
+    """Owned by one recipe. Only one run of the steps is active at a time."""
 
     def __init__(self, client: Any, make_steps: Callable[[], Steps[None]], name: str) -> None:
         self._client = client
@@ -43,7 +43,7 @@ class Background:
         pass
 
     def ensure(self) -> None:
-        """Begins the steps unless they are running. They end with a fork, and with their event loop."""
+        """Starts the steps unless they are running. They do not survive a fork, or their event loop."""
         if is_awaited(self._client):
             loop, task = asyncio._get_running_loop(), self._task
             if loop is not None and (task is None or task.done() or task.get_loop() is not loop):
@@ -55,7 +55,7 @@ class Background:
                     self._thread = thread
                     try:
                         thread.start()
-                    except BaseException:  # there can be no more threads
+                    except BaseException:  # no further thread can be started
                         self._thread = None
                         raise
 
@@ -66,7 +66,7 @@ class Background:
             self._thread = None
 
     def is_caller(self) -> bool:
-        """Whether the steps themselves call, through a function of the program."""
+        """True if the call comes from the background steps themselves, through a callback of the program."""
         if is_awaited(self._client):
             return self._task is not None and self._task is asyncio.current_task()
         return self._thread is threading.current_thread()
@@ -84,8 +84,8 @@ class Bell:
             event.set()
 
     def wait_until(self, is_met: Callable[[], bool], wait_seconds: Callable[[], float]) -> Steps[bool]:
-        """Waits until a condition is met, and looks again whenever the bell rings. Returns False if it was
-        not met in time."""
+        """Waits until a condition is met, and checks it again whenever the bell rings. Returns False if it
+        was not met in time."""
         event = self.make_event()
         self._events.add(event)
         try:
@@ -144,7 +144,7 @@ class Next(FaceStep):
 
 
 class CallBack(FaceStep):
-    """A step: calls a function of the program, and tells what it returns. What it raises is logged."""
+    """A step: calls a function of the program, and returns its result. Exceptions are logged."""
 
     __slots__ = ("arguments", "function", "name")
 

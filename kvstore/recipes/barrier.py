@@ -1,6 +1,6 @@
-"""A barrier: what others wait for while some clients are busy.
+"""A barrier: makes clients wait while other clients are busy.
 
-May know: parties, whose keys it has. The barrier is closed while there is a key below `<name>/`.
+May know: parties; it uses the same keys. The barrier is closed while there is a key below `<name>/`.
 """
 
 from __future__ import annotations

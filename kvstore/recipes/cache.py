@@ -4,7 +4,7 @@ May know: reads, watches and steps. It uses no keys of its own.
 
 The copy begins with a linearizable read, and continues with a watch from the next revision on. So it misses
 nothing, and never goes back. If the watch ends because its history was compacted, everything is read again,
-and only the differences are told.
+and only the differences are reported.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from kvstore.recipes.background_steps import Background, Bell, CallBack, Next
 from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, is_awaited, run
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
-ANSWER_SECONDS: Final = 1.0  # how long an answer to that may take, while changes wait
+ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an error
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     Reading never blocks. The cache holds all these keys and values in memory, however many there are.
 
     `on_change` is called with each Changed, one after the other, and first for what is there at the start.
-    What it raises is logged.
+    Exceptions that it raises are logged.
     """
 
     def __init__(
@@ -78,10 +78,10 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._copy: Items | None = None  # None until start()
         self._revision = 0
         self._is_outdated = False  # changes are missing, so everything has to be read again
-        self._fresh_at = float("-inf")  # at this time, it had all changes
-        self._asked: tuple[float, int] | None = None  # when the cluster had which revision
+        self._fresh_at = float("-inf")  # at this time, the copy had all changes
+        self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
         self._watch: Any = None
-        self._end: AssentError | None = None  # why it does not follow any more
+        self._end: AssentError | None = None  # why the cache no longer follows changes
         self._bell = Bell(client)
         self._following = Background(client, self._follow, "assent-cache")
 
@@ -92,11 +92,11 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         if self._copy is None:
             raise RuntimeError("this cache is empty until start() has read the keys")
         if self._end is None:
-            self._following.ensure()  # anew in a forked child, and in another event loop
+            self._following.ensure()  # restarts in a forked child, and in another event loop
         return self._copy
 
     def item(self, name: str | bytes) -> KeyValue | None:
-        """Returns what the store has of a name, with its revisions, or None if it does not exist."""
+        """Returns the record of a name, with its revisions, or None if the name does not exist."""
         return self._items.get(calls.to_bytes(name, "name"))
 
     def copy(self) -> dict[bytes, bytes]:
@@ -110,7 +110,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         return isinstance(name, str | bytes) and self.item(name) is not None
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._items.copy())  # which may change meanwhile
+        return iter(self._items.copy())  # a copy, because the items may change meanwhile
 
     def __len__(self) -> int:
         return len(self._items)
@@ -149,10 +149,10 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def wait_for(
         self, what: str | bytes | Callable[[Cache[Face]], Any], *, timeout_seconds: float = float("inf")
     ) -> Steps[Any]:
-        """Waits until a name exists, and returns its value. None: it did not in time.
+        """Waits until a name exists, and returns its value. Returns None on timeout.
 
-        `what` may also be a function. It is called with the cache after each change, until what it returns is
-        true. That is returned, or what it returned last.
+        `what` may also be a function. It is called with the cache after each change, until it returns a true
+        value. Its last result is returned, even on timeout.
         """
         check_seconds("timeout_seconds", timeout_seconds)
         look = partial(what, self) if callable(what) else partial(self.get, what)
@@ -168,8 +168,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     @both_faces
     def catch_up(self, *, timeout_seconds: float = float("inf")) -> Steps[bool]:
-        """Waits until all that was written before this call is in the cache. Returns False if it was not in
-        time."""
+        """Waits until all that was written before this call is in the cache. Returns False on timeout."""
         check_seconds("timeout_seconds", timeout_seconds)
         ends_at = monotonic() + timeout_seconds
         wanted = yield from self._ask_revision(None)
@@ -220,7 +219,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         return self
 
     def close(self) -> None:
-        """Follows the keys no more. What the cache has can still be read."""
+        """Stops following the keys. The contents of the cache can still be read."""
         self._stop(ClientClosed("the cache was closed"))
 
     def _stop(self, error: AssentError) -> None:
@@ -244,7 +243,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self.close()
 
     def _read(self) -> Steps[None]:
-        """Reads everything as of one revision, and tells what is different."""
+        """Reads everything as of one revision, and reports the differences."""
         items: Items = {}
         asked_at = monotonic()
         while True:
@@ -266,7 +265,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             yield from self._tell(name, items.get(name), former.get(name))
 
     def _follow(self) -> Steps[None]:
-        """What goes on in the background. An outage does not end it."""
+        """The background loop that follows changes. An outage does not end it."""
         is_told = False
         while self._end is None:
             try:
@@ -312,7 +311,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 check_at = monotonic() + CHECK_SECONDS
 
     def _apply(self, batch: WatchBatch) -> Steps[None]:
-        """Takes all events of a revision at once, so that no reader sees a part of them."""
+        """Applies all events of a revision at once, so that no reader sees only some of them."""
         assert self._copy is not None, "a cache follows what it has not read"
         events = [event for event in batch.events if event.mod_revision > self._revision]
         items = self._copy.copy() if len(events) > 1 else self._copy
@@ -338,15 +337,15 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         yield CallBack("on_change", self._on_change, Changed(name, value, previous))
 
     def _check(self, watch: Any) -> Steps[None]:
-        """Asks the cluster for its revision. If the cache has not come to the former answer since then, the
-        node of its watch lags, and the watch moves to another one."""
+        """Asks the cluster for its revision. If the cache has not yet reached the revision of the previous
+        check, the node that it watches is lagging, so the watch moves to another node."""
         if self._asked is not None:
             watch._leave_node()
         asked_at = monotonic()
         try:
             self._asked = asked_at, (yield from self._ask_revision(ANSWER_SECONDS))
         except AssentError:
-            return  # its age tells
+            return  # age_seconds() shows the failure
         self._note_freshness()
 
     def _note_freshness(self) -> None:

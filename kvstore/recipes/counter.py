@@ -20,7 +20,7 @@ from kvstore.recipes.recipe_base import (
 
 
 class Counter(Recipe[Face]):
-    """A whole number below the key `name`, which begins with 0. No change is lost."""
+    """An integer that is stored under the key `name` and starts at 0. No change is lost."""
 
     @both_faces
     def value(self) -> Steps[int]:

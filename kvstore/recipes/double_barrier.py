@@ -6,8 +6,8 @@ May know: the queue of the client's locks. The keys are:
 - `<name>/round`: exists while a round goes on. A member puts it when it sees `size` members. The last one
   that leaves deletes it. Nobody joins in between.
 
-All wait for this one key, so each of them wakes once when the round begins, and once when it ends. If the
-last member is killed, nobody deletes the key. So all that wait look again after the time of a lease.
+All clients wait for this one key, so each wakes once when the round begins, and once when it ends. If the
+last member is killed, nobody deletes the key. So waiting clients check again after one lease TTL.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class DoubleBarrier(Holding[Face]):
 
 
 def _end_round(name: bytes, timeout_seconds: float) -> Steps[KeyValue | None]:
-    """Ends the round if it has no members any more. Returns its key if it goes on."""
+    """Ends the round if it has no members any more. Returns the round's key if it continues."""
     key = name + b"/round"
     is_over = Compare.create_revision(name + b"/members/", "=", 0, prefix=True)
     ended: Any = yield Ask(Tree((is_over,), (Operation.delete(key),), (Operation.get(key),)), timeout_seconds)
@@ -104,7 +104,7 @@ def _end_round(name: bytes, timeout_seconds: float) -> Steps[KeyValue | None]:
 class _Member(Place):
     """A member's place. Its turn comes when the round begins."""
 
-    round = 0  # the revision at which it began
+    round = 0  # the revision at which the round began
 
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, *, size: int
@@ -134,7 +134,7 @@ class _Member(Place):
         return Change(key, revision + 1, self._answer_seconds(seconds), most_seconds, puts=True)
 
     def _join_next(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, bool]:
-        """Joins the next round. Returns False while the former one goes on."""
+        """Joins the next round. Returns False while the previous round continues."""
         put = Operation.put(self.key, self._value, lease=self._lease.id)
         is_free = Compare.is_absent(self._name + b"/round")
         tree = Tree((is_free,), (put, Operation.get(self.key)))
@@ -148,7 +148,7 @@ class _Member(Place):
         return joined.succeeded
 
     def _has_begun(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, bool]:
-        """Looks whether the round has begun, and begins it if there are enough members."""
+        """Checks whether the round has begun, and begins it if there are enough members."""
         key = self._name + b"/round"
         members = Operation.prefix(self._name + b"/members/", count_only=True)
         tree = Tree((), (Operation.get(self.key), Operation.get(key), members))

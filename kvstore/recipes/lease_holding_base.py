@@ -30,8 +30,8 @@ class Holding(Recipe[Face]):
     """Something to hold: `with recipe as held`, `held = recipe.acquire()`, or `@recipe` before a function.
 
     `held` is a Lock, or an AsyncLock for an AsyncClient. It has the fencing `token`, the event `lost`,
-    `remaining()`, `is_held()` and `release()`. The body of an `async with` is cancelled when it is lost. The
-    options are those of Client.lock().
+    `remaining()`, `is_held()` and `release()`. The body of an `async with` is cancelled when the lock is
+    lost. The options are those of Client.lock().
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class Holding(Recipe[Face]):
         self._entered: dict[Any, Any] = {}  # by thread or task, while it is in a `with` block
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
-        """The name below which the holder's key is, and what makes its place."""
+        """Returns the name below which the holder's key is stored, and the factory for its place."""
         return self._name, Place
 
     def _new(self) -> Any:
@@ -69,7 +69,8 @@ class Holding(Recipe[Face]):
     def acquire(self: Holding[AsyncClient]) -> Coroutine[Any, Any, AsyncLock]: ...
 
     def acquire(self) -> Any:
-        """Waits for its turn, and returns what is held until its release(). See Lock.acquire()."""
+        """Waits for the caller's turn, and returns a lock that is held until its release(). See
+        Lock.acquire()."""
         return self._new().acquire()
 
     def __enter__(self: Holding[Client]) -> Lock:
@@ -118,7 +119,7 @@ class Holding(Recipe[Face]):
 
 
 class Held(Recipe[Face], OfOneProcess):
-    """What a recipe hands out that is more than a lock, but is held like one."""
+    """The base of objects that a recipe returns and that are held like a lock, but do more."""
 
     def __init__(self, client: Face, name: bytes, held: Any) -> None:
         super().__init__(client, name)
@@ -132,16 +133,16 @@ class Held(Recipe[Face], OfOneProcess):
 
     @property
     def lost(self) -> Any:
-        """An event, set as soon as another client may have what is held."""
+        """An event, set as soon as another client may have taken over."""
         return self._held.lost
 
     def remaining(self) -> float:
-        """Returns the seconds for which it is certainly held."""
+        """Returns the seconds for which this object is certainly still held."""
         seconds: float = self._held.remaining()
         return seconds
 
     def is_held(self) -> Compare:
-        """Returns a compare for a transaction, which fails as soon as it may not be held any more."""
+        """Returns a compare for a transaction, which fails as soon as this object may be lost."""
         compare: Compare = self._held.is_held()
         return compare
 
@@ -149,8 +150,8 @@ class Held(Recipe[Face], OfOneProcess):
 def new_lock(
     client: Any, name: bytes, make_place: PlaceMaker, *, is_handed_on: bool = False, **options: Any
 ) -> Any:
-    """Returns a Lock or an AsyncLock, which is not acquired yet. One that `is_handed_on` belongs to whichever
-    thread or task enters it, not to the one that acquired it."""
+    """Returns a Lock or an AsyncLock, which is not acquired yet. With `is_handed_on`, the lock belongs to
+    whichever thread or task enters it, not to the one that acquired it."""
     if is_awaited(client):
         from kvstore.client.aio import locks as aio  # loads asyncio
 

@@ -1,10 +1,11 @@
 """Partitions that are shared among all members of a group, each with one owner at a time.
 
 May know: parties, steps and transactions. The keys are `<name>/members/<lease>` for a member, and
-`<name>/partitions/<number>` for a partition that somebody has. Both have the lease of the member.
+`<name>/partitions/<number>` for a partition that has an owner. Both have the lease of the member.
 
-Each member counts the members, and so knows how many partitions it may have. It gives up what is more, and
-takes what is free. So a new member gets a few partitions of each other one, and the rest stays where it is.
+Each member counts the members, and so knows how many partitions it may have. It gives up any surplus, and
+takes free partitions. So a new member gets a few partitions from each of the others, and the rest do not
+move.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _AT_ONCE: Final = 50  # partitions that are taken or given up in one transaction
 
 
 class Partitioner(Recipe[Face]):
-    """Shares the partitions 0 to `count - 1` among its members. All of them have to name the same count."""
+    """Shares the partitions 0 to `count - 1` among its members. All members must pass the same count."""
 
     def __init__(self, client: Face, name: str | bytes, count: int, *, ttl_seconds: float = 10.0) -> None:
         super().__init__(client, name)
@@ -70,8 +71,8 @@ class Share(Held[Face]):
     def partitions(self, *, wait_seconds: float = 0.0) -> Steps[dict[int, int]]:
         """Returns the numbers of this member's partitions, with a fencing token for each.
 
-        Call it between two pieces of work: it gives up partitions that others have to get. It waits for up to
-        `wait_seconds` until there is a change. Raises NotHeld if this client is no member any more.
+        Call it between two pieces of work: it gives up partitions that are due to other members. It waits for
+        up to `wait_seconds` until there is a change. Raises NotHeld if this client is no longer a member.
         """
         deadline = Deadline(self._client, wait_seconds)
         while True:
@@ -85,8 +86,8 @@ class Share(Held[Face]):
             yield change._replace(timeout_seconds=deadline.answer_seconds(), wait_seconds=seconds)
 
     def is_owner(self, partition: int) -> Compare:
-        """Returns a compare for a transaction, which fails as soon as another member may have it. Raises
-        NotHeld if this member does not have it now."""
+        """Returns a compare for a transaction, which fails as soon as another member may own the partition.
+        Raises NotHeld if this member does not have it now."""
         key = self._key_of(partition)
         if partition not in self._told:
             raise NotHeld(key)
@@ -94,7 +95,7 @@ class Share(Held[Face]):
 
     @both_faces
     def leave(self) -> Steps[None]:
-        """Gives up all partitions. Raises NotHeld if this client is no member any more."""
+        """Gives up all partitions. Raises NotHeld if this client is no longer a member."""
         yield Do(self._held.release)
 
     def _key_of(self, partition: int) -> bytes:
@@ -125,7 +126,7 @@ class Share(Held[Face]):
             return None
         free = [number for number in range(self._count) if number not in taken]
         if len(own) < most and free:
-            # Members that look at the same time begin at different ones.
+            # Members that look at the same time begin at different partitions.
             start = place * len(free) // len(members)
             chosen = [*free[start:], *free[:start]][: min(most - len(own), _AT_ONCE)]
             keys = [self._key_of(number) for number in chosen]
@@ -136,7 +137,7 @@ class Share(Held[Face]):
             return None
         self._own = own
         if len(own) < most:
-            return Change(self._name + b"/", seen.revision + 1, is_prefix=True)  # another one gives up some
+            return Change(self._name + b"/", seen.revision + 1, is_prefix=True)  # others will give some up
         return Change(self._name + b"/members/", seen.revision + 1, is_prefix=True, puts=True)
 
     def __enter__(self: Share[Client]) -> Share[Client]:

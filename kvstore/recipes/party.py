@@ -1,7 +1,8 @@
 """A party: its members see each other while they live.
 
 May know: the queue of the client's locks. A member's key is `<name>/<lease>`, with the lease in hexadecimal
-digits, and has what the member says of itself. A member that is killed leaves when its lease ends.
+digits, and its value is the member's description of itself. A member that is killed leaves when its lease
+ends.
 """
 
 from __future__ import annotations

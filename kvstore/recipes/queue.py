@@ -3,13 +3,13 @@
 May know: the queue of the client's locks, steps and transactions. The keys are:
 
 - `<name>/jobs/<priority>-<revision>-<number>-<chance>`: a job. The priority has three decimal digits. The
-  revision is one that the store had before the put, so a job is behind all that were put before it.
-- `<that key>/claim`: has the lease of the worker that does the job. It stands right behind the job. So the
+  revision is one that the store had before the put, so a job sorts after all jobs put before it.
+- `<that key>/claim`: has the lease of the worker that does the job. It sorts right after the job. So the
   first free job is found by reading the keys in order.
 - `<name>/takers/<lease>`: a worker that waits for a job. Only the first of them watches the jobs. So a new
   job wakes one worker.
 
-A job is deleted when it is done. If the claim ends before, the job is free again. So each job is done at
+A job is deleted when it is done. If the claim ends first, the job is free again. So each job is done at
 least once, and a job may be done twice.
 """
 
@@ -52,7 +52,7 @@ class QueueEmpty(NotApplied):
 class Queue(Recipe[Face]):
     """Jobs, each of which is done at least once: `with queue.take() as job: …`.
 
-    A worker that is killed gives its job back after `ttl_seconds`.
+    The job of a worker that is killed becomes free after `ttl_seconds`.
     """
 
     def __init__(self, client: Face, name: str | bytes, *, ttl_seconds: float = 10.0) -> None:
@@ -117,14 +117,14 @@ class Job(Held[Face]):
         super().__init__(client, job.key, held)
         self.key = job.key
         self.value = job.value
-        self.attempt = job.version - 1  # the first has number 1
+        self.attempt = job.version - 1  # the first attempt is number 1
         self._is_over = False  # done, or given back
 
     @both_faces
     def done(self) -> Steps[None]:
         """Deletes the job. Raises NotHeld, and leaves it to others, if the claim was lost.
 
-        After any other error, the job may be there still, and then another worker gets it.
+        After any other error, the job may still exist, and then another worker gets it.
         """
         try:
             yield from self._delete()
@@ -189,17 +189,17 @@ class Job(Held[Face]):
 
 
 class _Claim(Place):
-    """A worker's place among those that wait for a job, and then its claim of one."""
+    """A worker's place among those that wait for a job, and then its claim on a job."""
 
-    job: KeyValue  # once it has claimed one
+    job: KeyValue  # set once a job is claimed
 
     def __init__(self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float) -> None:
         super().__init__(name + b"/takers", value, lease, timeout_seconds)
         self._jobs = name + b"/jobs/"
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, None]:
-        """Claims the first free job. Only if there is none, or another worker was faster, it waits until it
-        is the first of those that wait."""
+        """Claims the first free job. If there is none, or another worker was faster, the worker first waits
+        until it is at the head of the line."""
         if (yield from self._claim_free(seconds_left)):
             return
         yield from super().wait_for_turn(seconds_left)

@@ -36,7 +36,7 @@ MOST_TURNS: Final = 1000
 class RateLimit(Recipe[Face]):
     """At most `limit` turns in any `seconds`: `with rate: …`, `rate.acquire()`, or `@rate` before a function.
 
-    The clocks of the clients have to agree. One that is ahead holds up the others by the difference.
+    The clocks of the clients have to agree. A clock that is ahead holds up the others by the difference.
     """
 
     def __init__(self, client: Face, name: str | bytes, limit: int, seconds: float = 1.0) -> None:
@@ -51,7 +51,8 @@ class RateLimit(Recipe[Face]):
 
     @both_faces
     def acquire(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
-        """Waits for its turn. Returns False at once if that would take longer than `wait_seconds`."""
+        """Waits for the caller's turn. Returns False at once if that would take longer than
+        `wait_seconds`."""
         check_seconds("wait_seconds", wait_seconds)
         return (yield from self._take_turn(wait_seconds))
 

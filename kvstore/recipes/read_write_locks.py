@@ -1,12 +1,13 @@
-"""Locks that several readers share, while a writer has them alone.
+"""Locks that several readers share, but that a writer holds alone.
 
 May know: the queue of the client's locks. A reader's key is `<name>/read/<lease>`, and a writer's
 `<name>/write/<lease>`, with the lease in hexadecimal digits. A writer waits for all keys below `<name>/` that
 were created before its own, and a reader only for those of writers. So nobody overtakes a writer that waits.
 
-A writer waits for the latest of these keys, then for the one before it. So the end of one wakes a single
+A writer waits for the latest of these keys, then for the one before it. So each deleted key wakes a single
 writer. A reader also begins with the latest one, which normally ends last. If that writer gives up while it
-waits, chance decides which writer the reader awaits next. So few readers wake each time that one gives up.
+waits, the reader picks the next writer to await at random. So only a few readers wake each time a writer
+gives up.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from kvstore.recipes.recipe_base import MOST_HOLDERS, Face, choose_holder
 
 
 class ReadLock(Holding[Face]):
-    """A lock that any number of readers hold together, but none together with a WriteLock of this name."""
+    """A lock that any number of readers can hold together, but never at the same time as a WriteLock of this
+    name."""
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
         return self._name + b"/read", partial(_Reader, rivals=self._name + b"/write")

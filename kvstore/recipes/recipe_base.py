@@ -1,7 +1,7 @@
 """What all recipes have in common: each is written once, and serves both clients.
 
 May know: the steps and the runners of the client. A method of a recipe is a generator under `@both_faces`. It
-yields what to ask or to wait for, and is sent what came of it. With a `Client` the method blocks and returns
+yields what to ask or to wait for, and is sent the outcome. With a `Client` the method blocks and returns
 the result. With an `AsyncClient` it returns a coroutine. Type checkers know which.
 """
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
-MOST_HOLDERS: Final = 100  # that a client reads at a time while it waits for the end of all
+MOST_HOLDERS: Final = 100  # holders that a client reads at a time while it waits for all of them to end
 
 Face = TypeVar("Face", bound="Client | AsyncClient", covariant=True)
 Result = TypeVar("Result")
@@ -51,17 +51,17 @@ class Recipe(Generic[Face]):
 
     def _check_block(self, *, is_async: bool) -> None:
         """Raises TypeError if a `with` has to be an `async with`, or the other way round. Otherwise the block
-        would begin without what it asks for."""
+        would run without having acquired anything."""
         if is_async != is_awaited(self._client):
             client, block = ("a Client that blocks", "with") if is_async else ("an AsyncClient", "async with")
             raise TypeError(f"this {type(self).__name__} has {client}: use `{block}`")
 
 
 class both_faces(Generic[Arguments, Result]):  # noqa: N801 - it is used as a decorator
-    """Makes a generator of steps a method that blocks with a Client, and is awaited with an AsyncClient.
+    """Turns a generator of steps into a method: blocking with a Client, awaited with an AsyncClient.
 
-    What several methods of a recipe need is a generator of its own, without this decorator. They delegate to
-    it with `yield from`.
+    Steps that several methods share go into a separate generator, without this decorator. The methods
+    delegate to that generator with `yield from`.
     """
 
     def __init__(self, steps: Callable[Concatenate[Any, Arguments], Steps[Result]]) -> None:
@@ -109,7 +109,7 @@ def commit(
 
 
 def read(key: bytes) -> Steps[Any]:
-    """Returns a key, or None if it does not exist."""
+    """Returns the record of a key, or None if the key does not exist."""
     return (yield from commit((), (Operation.get(key),))).results[0]
 
 
@@ -127,7 +127,7 @@ def numbers_of(seen: KeyValue | None) -> list[int]:
 def replace(key: bytes, seen: KeyValue | None, value: str) -> Steps[tuple[bool, KeyValue | None]]:
     """Puts a value if the key is still as it was seen.
 
-    Returns whether it did. If somebody has changed the key, what it is now comes with the answer.
+    Returns whether the put was done and, if somebody has changed the key, its current record.
     """
     unchanged = Compare.is_absent(key) if seen is None else Compare.is_unchanged(seen)
     put = Operation.put(key, value, ignore_lease=seen is not None)
@@ -140,7 +140,8 @@ def choose_holder(holders: list[KeyValue], chosen: bytes) -> bytes:
 
     `holders` begins with the latest, and `chosen` is what this function returned before. The latest holder is
     likely to stay longest, so the client begins with it, and the ends of the others do not wake it. If the
-    latest ends earlier, chance decides from then on. So no order of the ends wakes a client often.
+    latest ends earlier, the choice is random from then on. So a client wakes rarely, in whatever order the
+    holders end.
     """
     keys = [holder.key for holder in holders]
     if chosen in keys:
@@ -149,7 +150,7 @@ def choose_holder(holders: list[KeyValue], chosen: bytes) -> bytes:
 
 
 class Pause(FaceStep):
-    """A step: waits, and then tells the time, in seconds since 1970."""
+    """A step: waits, and then returns the time, in seconds since 1970."""
 
     __slots__ = ("seconds",)
 
@@ -172,14 +173,14 @@ class Pause(FaceStep):
 def pause_after(attempts: int) -> Pause:
     """Returns the pause after this many attempts to replace a value that others change, too.
 
-    A failed attempt is told the value, which is soon outdated. So the next attempt follows at once. Only if
-    that one fails, too, there is a pause.
+    A failed attempt returns the current value, which is soon outdated. So the next attempt follows at once.
+    There is a pause only if that one fails, too.
     """
     return Pause(0.0 if attempts % 2 else 3 * pause_seconds(attempts))
 
 
 class Do(FaceStep):
-    """A step: calls a method of a lock or of anything else that belongs to the same face."""
+    """A step: calls a method of a lock or another object of the client. With an AsyncClient, awaits it."""
 
     __slots__ = ("method",)
 

@@ -2,15 +2,15 @@
 
 May know: the queue of the client's locks, steps and caches. The keys are:
 
-- `<name>/<service>/<address>`: an instance, with the lease of its client and with what it says of itself. So
-  it goes when its client dies.
+- `<name>/<service>/<address>`: an instance, with the lease of its client and its description of itself. So
+  the key disappears when its client dies.
 - `<name>//<service>%2F<address>/<lease>`: an instance that waits, because a later one has its address. Here
   `%2F` stands for each slash of the first key, and `%25` for each percent sign.
 
-An instance that starts takes over the key of its address. So a program can start again before its former
+An instance that starts takes over the key of its address. So a program can start again before its previous
 lease has ended.
 
-Of those that wait, only the first watches the address. Each other one watches the place of the one before it.
+Only the first waiting instance watches the address. Each of the others watches the place just ahead of it.
 So the end of an instance wakes two others, however many wait.
 """
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
-CHECK_SECONDS: Final = 0.5  # from one question about its health to the next
+CHECK_SECONDS: Final = 0.5  # between two health checks of an instance
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to register, after an error
 
 
@@ -83,7 +83,7 @@ class Registry(Recipe[Face]):
     def find(
         self, service: str | bytes, *, on_change: Callable[[Changed], object] | None = None
     ) -> Instances[Face]:
-        """Returns a cache of the instances of a service, to be started as any Cache."""
+        """Returns a cache of the instances of a service, to be started like any other Cache."""
         return Instances(self._client, self._path(service), on_change=on_change)
 
     def _path(self, service: str | bytes) -> bytes:
@@ -106,7 +106,7 @@ class Instances(Cache[Face]):
     def choose(self, *failed: str | bytes) -> bytes | None:
         """Returns the address of any instance, or None if there is none.
 
-        It is none of those that `failed`, unless there is no other. Such an instance stays registered until
+        Avoids the addresses in `failed`, unless there is no other. A failed instance stays registered until
         its lease ends.
         """
         addresses = list(self)
@@ -141,30 +141,30 @@ class Registration(Recipe[Face], OfOneProcess):
         self._put = put
         self._ttl_seconds = ttl_seconds
         self._is_healthy = is_healthy
-        self._lease: Any = None  # the last one, which may be lost. None while it is not to be registered
+        self._lease: Any = None  # the latest lease, which may be lost. None while the instance is withdrawn
         self._place: _PlaceInLine | None = None  # while another instance has the address
-        self._watch: Any = None  # of the key whose change concerns it next
+        self._watch: Any = None  # on the key whose next change affects this instance
         self._is_outdated = False  # that key has changed, or nobody can tell
         self._is_over = False
-        self._withdrawn_at = float("inf")  # when deregister() withdraws it, even if the background is busy
-        self._is_busy = False  # the background registers or withdraws it
+        self._withdrawn_at = float("inf")  # when deregister() stops waiting for the background steps
+        self._is_busy = False  # the background steps are registering or withdrawing the instance
         self._keeping = Background(client, self._keep, "assent-registration")
         register(self)
 
     def _on_fork(self) -> None:
-        """The instance is that of the parent."""
+        """The registration belongs to the parent process."""
         self._lease = self._watch = None
         self._is_over, self._is_busy = True, False
 
     def _on_exit(self) -> None:
-        """A program that ends leaves. One with an AsyncClient has no event loop any more."""
+        """Deregisters at exit, except with an AsyncClient, whose event loop is gone by then."""
         if not self._is_over and not is_awaited(self._client):
             Registration.deregister(self)
 
     @property
     def is_registered(self) -> bool:
-        """Whether others can find it now: it is healthy, it has a lease, and no later instance has taken over
-        its address."""
+        """Whether others can find this instance now: it is healthy, it has a lease, and no later instance has
+        taken over its address."""
         return self._has_lease and not self.lost.is_set()
 
     @property
@@ -206,14 +206,14 @@ class Registration(Recipe[Face], OfOneProcess):
             self._is_over = True
             self._unwatch()
             if self._lease is not None:
-                self._lease.release()  # it ends by itself, with what it may have
+                self._lease.release()  # the lease expires by itself, with any key it has
             raise
         self._keeping.ensure()
 
     def _adapt(self) -> Steps[None]:
-        """Registers it if it is healthy, or else withdraws it."""
+        """Registers the instance if it is healthy, and otherwise withdraws it."""
         is_healthy = self._is_healthy is None or (yield CallBack("is_healthy", self._is_healthy))
-        if self._is_over:  # since then
+        if self._is_over:  # deregistered meanwhile
             return
         if not is_healthy:
             yield from self._withdraw()
@@ -221,11 +221,11 @@ class Registration(Recipe[Face], OfOneProcess):
             yield from self._register()
 
     def _has_news(self) -> bool:
-        """Whether it may have lost its key or its place, or may have the address now."""
+        """Whether the instance may have lost its key or its place, or may now get the address."""
         return self._lease is not None and (self._is_outdated or not self._has_lease)
 
     def _register(self) -> Steps[None]:
-        """Takes the address, or a place in line. Then it watches the key whose change concerns it next."""
+        """Takes the address, or a place in line. Then watches the key whose next change matters."""
         self._unwatch()
         self._is_outdated = False
         former = lease = self._lease
@@ -252,8 +252,8 @@ class Registration(Recipe[Face], OfOneProcess):
             yield from self._revoke(former)
 
     def _take(self, lease: Any, former: Any) -> Steps[Change]:
-        """Puts its key, or a place in line if another instance has the address. Only the first time does it
-        take the address from an instance that lives. Returns the change that concerns it next."""
+        """Puts the instance's key, or joins the line if another instance has the address. Only the first
+        registration takes the address from a live instance. Returns the next change to wait for."""
         own = [each.id for each in (former, lease) if each is not None]
         expected = 0
         while True:
@@ -267,7 +267,7 @@ class Registration(Recipe[Face], OfOneProcess):
                 self._place = None
                 self.token = result.revision
                 self.lost.clear()
-                if not self._has_lease:  # since then, in another thread
+                if not self._has_lease:  # lost meanwhile, in another thread
                     self.lost.set()
                 return Change(self._name, result.revision + 1, puts=True)
             found = result.results[0]
@@ -292,10 +292,10 @@ class Registration(Recipe[Face], OfOneProcess):
             watch.cancel()
 
     def _on_batch(self, batch: WatchBatch) -> None:
-        """The key has changed that the instance watches."""
+        """Handles a change of the key that the instance watches."""
         lease, event = self._lease, batch.events[-1]
         if event.mod_revision <= self.token:
-            return  # of a watch that has ended since
+            return  # from a watch that has since ended
         if lease is not None and event.lease == lease.id:
             self.token = event.mod_revision  # somebody has changed the value of this instance
             return
@@ -319,11 +319,11 @@ class Registration(Recipe[Face], OfOneProcess):
 
     def _revoke(self, lease: Any) -> Steps[None]:
         if lease is not None:
-            with suppress(AssentError):  # it ends by itself
+            with suppress(AssentError):  # the lease expires by itself
                 yield Do(lease.revoke)
 
     def _keep(self) -> Steps[None]:
-        """What goes on in the background."""
+        """The background loop that keeps the instance registered."""
         is_told = False
         try:
             while not self._is_over:
@@ -337,7 +337,7 @@ class Registration(Recipe[Face], OfOneProcess):
                     return
                 except AssentError as error:
                     if self._client._is_closed:
-                        return  # which ended the lease, and then the attempt to get another one
+                        return  # closing the client ended the lease, and the attempt to get a new one
                     if not is_told:
                         client_log().warning("event=registration_failed key=%r error=%r", self._name, error)
                     is_told, pause_seconds = True, AGAIN_SECONDS
@@ -345,7 +345,7 @@ class Registration(Recipe[Face], OfOneProcess):
                     self._is_busy = False
                     self._bell.ring()
                 yield from self._pause(pause_seconds, is_waiting=is_told)
-            if monotonic() >= self._withdrawn_at:  # and it may have been registered after that
+            if monotonic() >= self._withdrawn_at:  # the key may have been put after that withdrawal
                 yield from self._withdraw()
         except GeneratorExit:  # nobody carries out steps any more
             raise
@@ -355,7 +355,7 @@ class Registration(Recipe[Face], OfOneProcess):
             raise
 
     def _pause(self, seconds: float, *, is_waiting: bool) -> Steps[None]:
-        """Waits, but no longer than until something is to be done."""
+        """Waits for `seconds`, or until there is something to do."""
         ends_at = monotonic() + seconds
         yield from self._bell.wait_until(
             lambda: self._is_over or (self._has_news() and not is_waiting),
@@ -367,7 +367,7 @@ class _PlaceInLine(Place):
     """The place of an instance that waits for its address."""
 
     def find_ahead(self) -> Steps[Change | None]:
-        """Returns the end of the one right before it, or None if it is the first. Raises NotHeld."""
+        """Returns the change that ends the place just ahead, or None if this is the first. Raises NotHeld."""
         if not self.token:
             yield from self.join(lambda: 0.0)
         return self._who_is_ahead((yield Ask(self._look(), self._answer_seconds(0.0))))

@@ -3,9 +3,9 @@
 May know: the queue of the client's locks. A contender's key is `<name>/<lease>`, with the lease in
 hexadecimal digits. The `size` contenders whose keys have the lowest create_revision hold a slot.
 
-A holder puts its key once more when it has its slot. The contender after it waits for that, or for its end.
-Only the first one without a slot waits for the end of any other. So each end wakes two contenders, however
-many wait.
+A holder puts its key once more when it has its slot. The contender after it waits for that put, or for the
+key's deletion. Only the first contender without a slot waits for any key to be deleted. So each deletion
+wakes two contenders, however many wait.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ MOST_SLOTS = 10_000
 
 
 class Semaphore(Holding[Face]):
-    """`size` slots. Each holder has one, in the order of asking. All clients have to name the same size."""
+    """`size` slots. Each holder gets one, first come, first served. All clients must pass the same size."""
 
     def __init__(
         self,

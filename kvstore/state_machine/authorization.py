@@ -1,7 +1,7 @@
-"""Judges commands and reads: may this user do that? docs/protocol.md has the same table.
+"""Authorizes commands and reads: may this user do that? docs/protocol.md has the same table.
 
-May know: decoded operations, the rights of users, and who owns a lease. Of a session's commands the state
-machine itself checks that the session is the user's own.
+May know: decoded operations, the rights of users, and who owns a lease. The state machine itself checks that
+a command's session belongs to the user.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Judge:
 
     def __init__(self, leases: LeaseCommands) -> None:
         self._leases = leases
-        # Every operation of commands.py. A leader's own commands are missing: no user may send them.
+        # Every operation of command_decoding.py. A leader's own commands are missing: no user may send them.
         self.judges: dict[int, Callable[..., str]] = {
             PUT: self._put,
             DELETE: self._delete,
@@ -130,7 +130,7 @@ class Judge:
         return self._reading(rights, *below(normal_path(path)))
 
     def _transaction(self, rights: Rights, transaction: Transaction) -> str:
-        """All compares and both branches, at every depth: whichever is taken tells how the compares ended."""
+        """Checks all compares and both branches, at every depth: the branch taken reveals the compares."""
         for _, _, key, range_end, _ in transaction.compares:
             if what := self._reading(rights, key, range_end):
                 return what
@@ -142,9 +142,9 @@ class Judge:
     # -- leases ----------------------------------------------------------------------------------------
 
     def _lease(self, rights: Rights, lease: int) -> str:
-        """A lease that does not exist is anybody's: the answer says that there is none.
+        """Anybody may name a lease that does not exist: the answer then says that it was not found.
 
-        A client of etcd goes on with the lease that it was granted before it had to log in.
+        An etcd client may keep using a lease that it was granted before it had to log in.
         """
         leases = self._leases.leases
         if rights.operates or lease not in leases or rights.may_use(leases.owner_of(lease)):
@@ -152,7 +152,7 @@ class Judge:
         return f"use lease {lease} of another user"
 
     def _end_of_lease(self, rights: Rights, lease: int) -> str:
-        """Would delete keys of others, and end their locks."""
+        """Ending another user's lease would delete that user's keys and end its locks."""
         leases = self._leases.leases
         if rights.operates or lease not in leases or rights.owns(leases.owner_of(lease)):
             return MAY_ALL

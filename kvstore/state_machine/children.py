@@ -1,7 +1,7 @@
 """The children of a path. Keys below a child are skipped unread.
 
 May know: paths, the store, and how a result is encoded. Each step looks at a bounded number of keys, deleted
-ones included. The answer is still of one revision.
+ones included. The answer is still from a single revision.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAX_CHILDREN: Final = 32_768  # of one answer
 MAX_CHILDREN_BYTES: Final = 4 << 20  # of their names
 FEW_KEYS: Final = 8  # read after a leap; each read without a leap doubles the number, up to MANY_KEYS
 MANY_KEYS: Final = 512
-STEP_KEYS: Final = 1024  # looked at in one step, about
+STEP_KEYS: Final = 1024  # roughly how many keys one step looks at
 LEAP_KEYS: Final = 16  # a leap costs as much as a look at this many keys
 
 _pack: Final[Callable[[Any], bytes]] = msgpack.Packer().pack
@@ -81,7 +81,7 @@ class _Cursor:
             self._look(start)
 
     def _look(self, start: bytes) -> None:
-        store = self._store_of()  # it may be another one: a snapshot was restored
+        store = self._store_of()  # a restored snapshot may have replaced the store
         if self._revision < store.oldest_revision:
             raise _Compacted
         records, self._following = store.slice_as_of(start, self._end, self._revision, self._size)
@@ -118,10 +118,10 @@ def _children(
 ) -> Iterator[Child | None]:
     """Yields the children whose names come after `last`, in order of their names, and None after each step.
 
-    Keys have another order: "/a/b-c" comes before "/a/b/d". So the name "b-c" may be found before "b", if "b"
+    Keys sort differently: "/a/b-c" comes before "/a/b/d". So the name "b-c" may be found before "b", if "b"
     has keys below it only. Before a name is yielded, each shorter name that it begins with is looked for, if
-    the next character sorts before a slash. A key with an empty name in its path, as "/a//b", is nobody's
-    child.
+    the next character sorts before a slash. A key with an empty name in its path, as "/a//b", is not a child
+    of any path.
     """
     prefix, end = below(path)
     cursor, probe = (_Cursor(store_of, end, revision) for _ in range(2))

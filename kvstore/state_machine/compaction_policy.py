@@ -1,6 +1,6 @@
 """The compaction policy: which revisions the cluster may forget, and when that is worth a command.
 
-Pure: it sees what the store keeps, is told the time, and returns a command or none. Only the leader's policy
+Pure: it sees what the store keeps, is given the time, and returns a command or none. Only the leader's policy
 counts. A new leader has not seen how old the revisions are, so it keeps more for a while, and never less.
 """
 
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from kvstore import protocol
 
 WORTHWHILE: Final = 10  # a command has to forget at least a tenth of what is to be kept
-SAMPLES: Final = 64  # of the revision, in the time that is kept; so up to a 64th more is kept
+SAMPLES: Final = 64  # samples of the revision per retention period; so up to 1/64 more is kept
 REPEAT_SECONDS: Final = 2.0  # after this time a command that was not applied is proposed again
 RECENT_SECONDS: Final = 600.0
 
@@ -45,7 +45,7 @@ class Compactor:
         self._policy = policy
         self._span_seconds = RECENT_SECONDS if policy.recent_bytes else policy.seconds
         self._look = look
-        # (time, current revision), the oldest first. Only the first is older than the time that is kept.
+        # (time, current revision), the oldest first. Only the first is older than the retention period.
         self._samples: deque[tuple[float, int]] = deque()
         self._proposed_revision = 0  # in the last command
         self._repeat_at = 0.0  # when that command is proposed again, unless it was applied
@@ -81,7 +81,7 @@ class Compactor:
     def _by_size(self, kept: KeptHistory, bound: int) -> int:
         """Assumes that all revisions have the same size. Otherwise it takes more commands, or keeps less.
 
-        While the store still frees what was compacted, its size says nothing, and the next command waits.
+        While the store still frees what was compacted, its size is misleading, and the next command waits.
         """
         excess = kept.size_bytes - bound
         if not bound or kept.is_sweeping or excess * WORTHWHILE < bound:
@@ -91,7 +91,7 @@ class Compactor:
         return oldest - (oldest - kept.revision) * excess // kept.size_bytes
 
     def _by_time(self, kept: KeptHistory, now_seconds: float) -> int:
-        """The revision that was current this time ago becomes the oldest."""
+        """The revision that was current one retention period ago becomes the oldest."""
         if not self._samples:
             return 0
         sampled_at, revision = self._samples[0]

@@ -1,7 +1,7 @@
 """Frees the memory of a replaced state, step by step.
 
 May know: the parts of a store and of sessions. To free a million records at once, or a thousand values of a
-megabyte, takes a tenth of a second. Small steps between commands delay none.
+megabyte, takes a tenth of a second. Small steps between commands avoid that delay.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from kvstore.state_machine.sessions import Session, Sessions
 from kvstore.store.store import Store
 
 STEP_ITEMS: Final = 2048  # about half a millisecond
-ITEM_BYTES: Final = 16 << 10  # of values: to free this many takes as long as to free an item
+ITEM_BYTES: Final = 16 << 10  # freeing this many bytes of values takes as long as freeing one item
 
 
 class Disposal:

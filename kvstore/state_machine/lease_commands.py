@@ -33,8 +33,8 @@ from kvstore.store.store import Store
 # The keys of a lease are deleted in one revision, which nothing can interrupt. This is half of what a delete
 # may take, because the keys may be far apart, and each has to be looked up.
 MAX_LEASE_KEYS: Final = MAX_DELETE_KEYS // 2
-# Of the whole cluster. The start of a snapshot looks at all leases in one turn, and so does the leader when
-# some have ended. No quota counts them.
+# The most leases in the whole cluster. The start of a snapshot looks at all leases in one turn, and so does
+# the leader when some have ended. No quota counts them.
 MAX_LEASES: Final = 100_000
 
 NOT_FOUND: Final = error_result(protocol.LEASE_NOT_FOUND, "requested lease not found")

@@ -1,14 +1,15 @@
 """Expiry of leases: each node counts the time of the cluster, and the leader proposes which leases end.
 
-Pure: it sees the state, and is told the time of its node's monotonic clock. The leader's commands go
-through the log, and the state decides whether they still fit. So a node may be late, or lead no longer.
+Pure: it sees the state, and is given the time of its node's monotonic clock. The leader's commands go
+through the log, and the state decides whether they still fit. So a node may be late, or no longer be the
+leader.
 
 No lease ends early. A new leader counts from the last tick, and from the moment at which that tick was in its
-own log. The maker of the tick had read its clock before that. A leader is asked for commands only after it
-has applied all entries of earlier leaders, so no later tick exists.
+own log. The leader that proposed the tick had read its clock before that. A leader is asked for commands only
+after it has applied all entries of earlier leaders, so no later tick exists.
 
-Leases hardly end late, because a node also counts while there is no leader. It cannot count the time before
-its process started, or before it restored a snapshot with that tick. Leases live longer by that time.
+Leases end only slightly late, because a node also counts while there is no leader. It cannot count the time
+before its process started, or before it restored a snapshot with that tick. Leases live longer by that time.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from raft.core.entries import Index
 from raft.state_machine import Housekeeper, Moment
 
 TICK_SECONDS: Final = 0.5  # between two ticks
-# The applier asks each 0.25 s, or a little later or earlier: each second time is a tick.
+# The applier asks about every 0.25 s, and every second call yields a tick.
 _ALMOST_A_TICK_SECONDS: Final = TICK_SECONDS - 0.1
 LOOK_SECONDS: Final = 0.05  # the shortest time between two looks, however many leases end
 # Renewals that arrive within this time count as if all had arrived with the last one. So a lease may end this
@@ -32,23 +33,24 @@ LOOK_SECONDS: Final = 0.05  # the shortest time between two looks, however many 
 GRAIN_SECONDS: Final = 0.02
 MOST_ARRIVALS: Final = 64  # kept between two ticks; beyond that, the oldest count with the next
 REPEAT_SECONDS: Final = 1.0  # after this time an expiry that was not applied is proposed again
-MAX_LEASES: Final = 500  # that one command ends
-MAX_KEYS: Final = 10_000  # that one command deletes, about; a lease with more gets its own command
-MAX_COMMANDS: Final = 8  # expiries of one look
+MAX_LEASES: Final = 500  # the most leases that one command ends
+MAX_KEYS: Final = 10_000  # roughly the most keys per command; a lease with more gets its own command
+MAX_COMMANDS: Final = 8  # the most expiry commands per look
 
 
 class Lessor(Protocol):
     """The part of a state machine that LeaseExpiry reads."""
 
     applied_index: int
-    leases: Leases  # others come with a snapshot
+    leases: Leases  # a restored snapshot replaces them
 
     def key_count(self, lease: int) -> int:
         """Returns how many keys the lease has."""
 
 
 class Arrival(NamedTuple):
-    """Renewals that arrived together, the first at `began`. At `since` the log had all up to `last_index`."""
+    """Renewals that arrived together, the first at `began`. At `since` the log had all entries up to
+    `last_index`."""
 
     began: float
     since: float
@@ -73,7 +75,7 @@ class LeaseExpiry:
         self._leases: Leases | None = None  # those of the last call; a restored snapshot replaces them
         self._touched_index = 0  # of these leases, as of the last call
         self._tick_index = 0  # of the last tick that was noted
-        self._last_tick = Count(0, 0.0)  # what the state tells, and when that was in the log here
+        self._last_tick = Count(0, 0.0)  # the time in the state, and when it reached this log
         self._arrivals: deque[Arrival] = deque(maxlen=MOST_ARRIVALS)  # of renewals that no tick has seen
         self._count: Count | None = None  # while this node leads, from its first look on
         self._looked_at = self._ticked_at = -inf
@@ -104,7 +106,7 @@ class LeaseExpiry:
         self._arrivals.append(Arrival(began, since, last_index))
 
     def _note_tick(self, leases: Leases, arrivals: Sequence[Moment]) -> None:
-        """Notes a new tick, also one with the same time as the last: it may be about later renewals."""
+        """Notes a new tick, even with the same time as the last one: it may cover later renewals."""
         if leases is not self._leases or leases.tick_index != self._tick_index:
             self._leases, self._tick_index = leases, leases.tick_index
             since = next(at for last_index, at in arrivals if last_index >= leases.tick_index)
@@ -127,20 +129,20 @@ class LeaseExpiry:
             return -inf if leases else None
         if leases.next_end_ms == NEVER_MS or not leases:
             return None
-        # Two milliseconds: one as below, and one for what is rounded.
+        # Two milliseconds: one as in due_commands(), and one for rounding.
         end_at = self._count.at + (leases.next_end_ms + 2 - self._count.time_ms) / 1000
         return max(end_at, self._looked_at + LOOK_SECONDS)
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
-        """Returns expiries and a tick, if they are due. While there are no leases, nothing is."""
+        """Returns expiries and a tick, if they are due. Nothing is due while there are no leases."""
         leases, applied_index = self._lessor.leases, self._lessor.applied_index
-        self._note_tick(leases, [(applied_index, now_seconds)])  # if nobody told of it yet
+        self._note_tick(leases, [(applied_index, now_seconds)])  # in case it was not reported yet
         count = self._counting(leases, now_seconds)
         time_ms = count.time_at(now_seconds)
         self._looked_at = now_seconds
         if not leases:
             return []
-        # A millisecond less: that of the tick which set the end may have lacked almost as much.
+        # A millisecond less: the tick that set the end may have been rounded down by almost that much.
         commands = self._expiries(leases, time_ms - 1, now_seconds)
         if now_seconds - self._ticked_at >= _ALMOST_A_TICK_SECONDS:
             self._ticked_at = now_seconds
@@ -149,7 +151,7 @@ class LeaseExpiry:
         return commands
 
     def _counting(self, leases: Leases, now_seconds: float) -> Count:
-        """Returns the count of this leader, which goes on from the last tick of the leader before.
+        """Returns the count of this leader, which continues from the previous leader's last tick.
 
         If the state is ahead of it, the count begins anew from the state. That never happens while all
         leaders follow the rules at the top of this file.

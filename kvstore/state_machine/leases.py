@@ -3,7 +3,7 @@
 May know: lease ids, positions of the log, and the milliseconds in a command; nothing of clocks, keys or
 sessions. The time of the cluster is a number in the replicated state. The leader's ticks move it on.
 
-A grant or renewal takes away a lease's end, until a later tick sets it. A tick names moments, and what the
+A grant or renewal clears a lease's end time, until a later tick sets it. A tick names moments, and what the
 leader had in its log at each. The end is the first moment at which the leader had the renewal, plus the TTL.
 A tick that was proposed before the renewal arrived names earlier moments only, and sets no end.
 """
@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 import msgpack
 
-LEAST_TTL_SECONDS: Final = 2  # a request for less is granted this
+LEAST_TTL_SECONDS: Final = 2  # a shorter TTL is raised to this
 MILLISECONDS: Final = 1000  # of a second
 NEVER_MS: Final = 1 << 62
 
@@ -37,14 +37,14 @@ class Leases:
     """Owned by one state machine. The store knows the keys of each lease."""
 
     def __init__(self) -> None:
-        self.time_ms = 0  # of the cluster; never falls
+        self.time_ms = 0  # the time of the cluster; never decreases
         self._ttls: dict[int, int] = {}  # lease to seconds
         self._ends: dict[int, int] = {}  # lease to the time of its end; 0: it is in _renewed
         self._renewed: dict[int, int] = {}  # lease to the log position of its last renewal, until a tick
         self._owners: dict[int, int] = {}  # lease to the number of its user, if that is not 0
         self._checksum = 0  # sum of _lease_sum over all leases
-        # No part of the replicated state:
-        self._earliest_ms = NEVER_MS  # no lease ends before
+        # Not part of the replicated state:
+        self._earliest_ms = NEVER_MS  # no lease ends before this time
         self.next_end_ms = NEVER_MS  # the next end after the time of the last call of ended()
         self.tick_index = 0  # position of the last tick
         self.seen_index = 0  # the last entry that its leader had in the log
@@ -76,7 +76,7 @@ class Leases:
         return index
 
     def grant(self, lease: int, ttl_seconds: int, index: int, owner: int = 0) -> None:
-        """`owner` is the number of the user that it is granted to; 0: one that needs no rights."""
+        """`owner` is the number of the user that it is granted to; 0: a client that needs no rights."""
         assert lease not in self._ttls, f"lease {lease} is there already"
         self._give(lease, owner)
         self._ttls[lease] = ttl_seconds
@@ -85,7 +85,7 @@ class Leases:
         self._checksum += _lease_sum(lease, ttl_seconds, 0, index)
 
     def renew(self, lease: int, index: int) -> int:
-        """Starts the TTL anew. Returns it in seconds; 0 if the lease does not exist or has ended."""
+        """Restarts the TTL. Returns the TTL in seconds; 0 if the lease does not exist or has ended."""
         if not self.is_alive(lease):
             return 0
         ttl_seconds = self._ttls[lease]
@@ -107,7 +107,7 @@ class Leases:
         """Moves the time on to the last of `times_ms`, and gives an end to each lease renewed before.
 
         At `times_ms[i]` the leader had all entries up to `seen_indexes[i]` in its log. Both columns grow.
-        Times before the present time of the cluster count as that.
+        Times before the present time of the cluster count as the present time.
         """
         self.tick_index = self.touched_index = index
         self.seen_index = seen_index = seen_indexes[-1]
@@ -165,7 +165,7 @@ class Leases:
         return max(0, (ends_at_ms - self.time_ms) // MILLISECONDS) if ends_at_ms else ttl_seconds
 
     def ended(self, time_ms: int) -> list[int]:
-        """Returns the leases that have ended by then. Looks at them only if there may be any."""
+        """Returns the leases that have ended by then. Scans the leases only if any may have ended."""
         if time_ms < self._earliest_ms:
             return []
         found: list[int] = []

@@ -1,9 +1,9 @@
 """Long reads of a range, made in steps, so that the node does everything else in between.
 
 May know: the store, and how a result of RANGE is encoded. Each step looks at a bounded number of keys. The
-answer is still of one revision, because old versions do not change. Only a compaction can remove them. Then a
-read of the current revision begins again, and a read of a past one fails. Many reads may wait behind their
-first step, so that step either answers the read or keeps nothing in memory.
+answer is still from a single revision, because old versions do not change. Only a compaction can remove them.
+Then a read of the current revision begins again, and a read of a past one fails. Many reads may wait behind
+their first step, so that step either answers the read or keeps nothing in memory.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def compacted(oldest_revision: int) -> bytes:
 class PastCounts:
     """How many keys ranges had at past revisions. Such a number never changes.
 
-    Owned by one state machine. So a client that reads a range page by page has it counted once.
+    Owned by one state machine. So a range that a client reads page by page is counted only once.
     """
 
     __slots__ = ("_counts",)
@@ -93,7 +93,7 @@ class Page:
         return self._encode(revision, total, 0 < self.count < total)  # a read that only counts has no more
 
     def encode_selected(self, revision: int, total: int) -> bytes:
-        """Encodes a page of chosen records. The others count in `total`, but are not "more" of the answer."""
+        """Encodes a page of chosen records. The others count in `total`, but do not set the flag `more`."""
         return self._encode(revision, total, self.is_cut)
 
     def _encode(self, revision: int, total: int, more: bool) -> bytes:
@@ -164,7 +164,7 @@ def read_as_of(
 ) -> Generator[None, None, bytes | None]:
     """Returns the result; None if the revision was compacted meanwhile.
 
-    `told` is the revision that the result names, if not the current one: all parts of an answer name one.
+    `told` is the revision that the result names, if not the current one: all parts of an answer must agree.
     """
     _, key, range_end, limit, _, flags = read
     store = store_of()
@@ -185,7 +185,7 @@ def read_as_of(
         if start is None or page.has_all_of(total):
             break
         yield None
-        store = store_of()  # it may be another one: a snapshot was restored
+        store = store_of()  # a restored snapshot may have replaced the store
     if total is None:
         total = counted
         counts.keep(key, range_end, revision, total)

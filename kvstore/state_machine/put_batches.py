@@ -23,7 +23,7 @@ from kvstore.state_machine.users import Users
 from kvstore.store.store import Store
 
 FEW_PUTS: Final = 10  # fewer are applied faster one by one
-MOST_RUN_BYTES: Final = 65_536  # are unpacked in 20 ms, whatever extensions or arrays they hold
+MOST_RUN_BYTES: Final = 65_536  # this many bytes unpack in 20 ms, whatever extensions or arrays they hold
 _EIGHT_ITEMS: Final = b"\x98"  # the first byte of a put, and of no other command
 _NO_LEASE_NO_FLAG: Final = b"\x00\x00"  # the end of a plain put
 
@@ -50,7 +50,7 @@ class Puts(NamedTuple):
 def leading_puts(bodies: Sequence[bytes | None], mark_bytes: int = 0) -> list[bytes]:
     """Returns the first bodies that look like puts, up to MOST_RUN_BYTES; none if they are few.
 
-    This takes hardly any time if the first body is no plain put. Before each put there are `mark_bytes`.
+    This takes hardly any time if the first body is not a plain put. Each put follows a mark of `mark_bytes`.
     """
     first = bodies[0]
     if len(bodies) < FEW_PUTS or first is None:

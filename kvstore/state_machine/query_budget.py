@@ -13,9 +13,9 @@ from raft.state_machine import LongAnswer
 
 # All of these hold for one call of begin_query().
 MAX_QUERY_BYTES: Final = 64 << 20  # of results
-QUERY_KEYS: Final = 4096  # that are looked at once, about: reads beyond are made in steps
+QUERY_KEYS: Final = 4096  # roughly how many keys are looked at immediately; further reads run in steps
 SMALL_RANGE_KEYS: Final = 64  # a range up to this size is small
-SMALL_QUERY_KEYS: Final = 2048  # beside QUERY_KEYS, and for small ranges only
+SMALL_QUERY_KEYS: Final = 2048  # in addition to QUERY_KEYS, and for small ranges only
 QUERY_BYTES: Final = 4 << 20  # of results that are not small; small ranges may go on to twice as much
 SMALL_RESULT_BYTES: Final = 8192  # a result up to this size is given even beyond MAX_QUERY_BYTES
 
@@ -59,7 +59,8 @@ class QueryBudget:
 def in_steps(steps: Callable[[], LongAnswer], keys: int, batch: QueryBudget) -> bytes | LongAnswer:
     """Does the first step at once if the budget affords its keys: it may be the only step.
 
-    If it is not, a new iterator does it again later. So a long answer that waits keeps nothing in memory.
+    If more steps are needed, a new iterator repeats the first one later. So a long answer that waits keeps
+    nothing in memory.
     """
     if batch.affords(keys):
         answer = next(steps())

@@ -37,7 +37,7 @@ from kvstore.store.store import SLICE_KEYS, Store
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import LongAnswer
 
-TREE_BYTES: Final = 32  # of an encoded transaction: to decode this many costs as much as to look at a key
+TREE_BYTES: Final = 32  # of an encoded transaction: decoding this many bytes costs as much as a look at a key
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
@@ -75,9 +75,9 @@ class Reads:
             protocol.CHILDREN: self._children,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
-            MAY: lambda *_: _pack((OK, self.store.revision)),  # it was judged before
+            MAY: lambda *_: _pack((OK, self.store.revision)),  # it was authorized earlier
         }
-        # These have to know who asks.
+        # These reads need to know which user is asking.
         self._judged_answers: dict[int, Callable[[list[Any], QueryBudget, Rights], bytes | LongAnswer]] = {
             READ_TXN: self._transaction,
             protocol.REMEMBERED: self._remembered,
@@ -101,7 +101,7 @@ class Reads:
         return answers
 
     def _answer_judged(self, body: bytes, budget: QueryBudget) -> bytes | LongAnswer:
-        """Answers a read by the rights of the user in its mark."""
+        """Answers a read if the user named in its mark has the rights for it."""
         rights = self.users.rights_of_mark(body[:MARK_BYTES])
         if rights is None:
             return UNKNOWN
@@ -142,7 +142,7 @@ class Reads:
         return _pack((OK, current, total, more, records))
 
     def _refusal_as_of(self, revision: int) -> bytes | None:
-        """Returns the result of a read as of a revision that cannot be read, and None for any other."""
+        """Returns the error result if `revision` cannot be read, and None if it can."""
         if revision > self.store.revision:
             return error_result(protocol.FUTURE_REVISION, FUTURE, self.store.revision)
         if 0 < revision < self.store.oldest_revision:
@@ -183,7 +183,7 @@ class Reads:
         return admitted(self._later_transaction(read, rights), budget)
 
     def _decoded(self, read: list[Any], rights: Rights | None) -> Transaction | bytes:
-        """Decodes and judges a transaction. Returns the error result if it is wrong or refused."""
+        """Decodes and authorizes a transaction. Returns the error result if it is wrong or refused."""
         transaction = decode_read_transaction(read)
         if rights is None or isinstance(transaction, bytes):
             return transaction
@@ -206,8 +206,8 @@ class Reads:
     def _read_users(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
-        """Passwords are shown only to those who may change them. A name that no user has gives an empty list,
-        so that its reader learns the rest."""
+        """Passwords are shown only to those who may change them. An unknown name gives an empty list, so that
+        the caller still gets the rest of the answer."""
         users, name = self.users, read[1].decode()
         shows_passwords = rights is None or rights.administers
 
@@ -222,7 +222,7 @@ class Reads:
     def _remembered(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
-        """A large result has a step of its own. It is never refused as too much: the write was applied."""
+        """A large result has a step of its own. It is never refused as overloaded: the write was applied."""
         _, session_id, sequence, otherwise = read
         if rights is not None and session_id and not rights.may_use(self.sessions.owner_of(session_id)):
             return EXPIRED

@@ -1,7 +1,7 @@
 """Restores a snapshot: builds a new store, users, sessions and leases beside the current ones.
 
-May know: the parts of the state and the format of a snapshot; nothing of Raft. Each slice is
-built in at once, so its work is in proportion to its size. The end takes some ten milliseconds for a million
+May know: the parts of the state and the format of a snapshot; nothing of Raft. Each slice is added as it
+arrives, so its work is in proportion to its size. The last step takes on the order of 10 ms for a million
 revisions.
 """
 
@@ -100,7 +100,7 @@ class _GrowingStore:
     def __init__(self, users: Users, leases: Leases) -> None:
         self._users = users
         self._leases = leases
-        self.builder: StoreBuilder | None = None  # there from the first item on
+        self.builder: StoreBuilder | None = None  # set once the header has been read
 
     def begin(self, header: StateHeader) -> None:
         self._users.revision, self._users.must_log_in = header.users_revision, bool(header.must_log_in)

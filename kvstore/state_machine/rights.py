@@ -1,4 +1,4 @@
-"""What a user may do: whether the union of its rights covers a range of keys, and how a refusal says it.
+"""What a user may do: whether the union of its rights covers a range of keys, and how a refusal is worded.
 
 Pure: knows rights and ranges. A refusal may be remembered by a session. So its text must be the same on all
 nodes, and a change of any text here needs a new `fingerprint_version`.
@@ -27,9 +27,9 @@ from kvstore.protocol_codes import (
 UNKNOWN: Final = error_result(PERMISSION_DENIED, "this user or key was removed")
 
 Span = tuple[bytes, bytes]
-"""The keys from the first on, and before the second."""
+"""A range of keys: (start, end), where the end is excluded."""
 
-_NO_END: Final = b"\xff" * (MAX_BOUND_BYTES + 1)  # behind all keys, and behind all ends of ranges
+_NO_END: Final = b"\xff" * (MAX_BOUND_BYTES + 1)  # sorts after all keys and all ends of ranges
 _ALL_KEYS: Final = (b"\x00", b"\x00")
 _MOST_LETTERS: Final = 60  # of a key or name in a refusal
 _MOST_RIGHTS: Final = 6  # in a refusal
@@ -39,7 +39,7 @@ _VERBS: Final = {READS: "read", WRITES: "only write", READS | WRITES: "write"}
 
 
 def span_of(key: bytes, range_end: bytes) -> Span:
-    """Returns the keys of a range, in the form that a read or delete has it."""
+    """Returns the Span of a range that is given as in a read or delete."""
     if not range_end:
         return key, key + b"\x00"
     return key, _NO_END if range_end == b"\x00" else range_end
@@ -69,29 +69,29 @@ class KeySet:
                 self._ends.append(end)
 
     def has(self, key: bytes) -> bool:
-        """Does covers() for one key, in less time."""
+        """A faster covers() for a single key."""
         place = bisect_right(self._starts, key)
         return place > 0 and key < self._ends[place - 1]
 
     def covers(self, start: bytes, end: bytes) -> bool:
-        """Tells whether it has all keys from `start` on and before `end`. An empty range has none."""
+        """Tells whether the set has all keys in [start, end). An empty range is always covered."""
         place = bisect_right(self._starts, start)
         return (place > 0 and end <= self._ends[place - 1]) or start >= end
 
     def __le__(self, other: KeySet) -> bool:
-        """Tells whether the other one has all keys of this one, as with sets."""
+        """Tells whether this set is a subset of `other`."""
         return self is other or all(map(other.covers, self._starts, self._ends))
 
 
 class Rights:
-    """All that one user may do, with what it may do by other users' rights. Never changes."""
+    """All that one user may do, including the rights it inherits from other users. Never changes."""
 
     __slots__ = ("administers", "granted", "is_by_root", "name", "number", "operates", "reads", "writes")
 
     def __init__(self, name: str, number: int, rights: Iterable[Right], *, is_by_root: bool = False) -> None:
         """`number` is the user's, and `rights` are those of all users whose rights it has.
 
-        `is_by_root`: root acts for the user, in a session of its own, and perhaps with a lease of its own.
+        `is_by_root`: root acts for the user, in root's own session, and perhaps with root's own lease.
         """
         self.name = name
         self.number = number
@@ -138,7 +138,7 @@ class Rights:
 
 
 def what_is_asked(right: Right) -> str:
-    """Says what a right allows, for a refusal."""
+    """Describes what a right allows, for a refusal."""
     if right.allows & ADMINISTERS:
         return "administer"
     if right.allows & OPERATES:
@@ -148,7 +148,7 @@ def what_is_asked(right: Right) -> str:
 
 
 def keys_text(key: bytes, range_end: bytes) -> str:
-    """Says which keys a range has."""
+    """Describes the keys of a range."""
     if not range_end:
         return f'"{_shown(key)}"'
     if (key, range_end) == _ALL_KEYS:

@@ -24,15 +24,15 @@ from kvstore.protocol import MAX_UNACKNOWLEDGED
 from kvstore.state_machine.snapshot_format import SessionState
 
 MAX_SESSIONS: Final = 65_536
-MAX_REMEMBERED_BYTES: Final = 256 << 20  # of all sessions; then the least recently used one goes
-MAX_SESSION_BYTES: Final = 16 << 20  # of one session; then the older half of its results goes
+MAX_REMEMBERED_BYTES: Final = 256 << 20  # of all sessions; beyond it, the least recently used is closed
+MAX_SESSION_BYTES: Final = 16 << 20  # of one session; beyond it, the older half of its results is dropped
 RESULT_OVERHEAD_BYTES: Final = 128  # of one remembered result, beside its own bytes
-FEW_OF_A_FRAME: Final = 3  # commands of a session, one after another: then it is worth looking for such runs
+FEW_OF_A_FRAME: Final = 3  # from this many commands per session on average, looking for runs pays off
 
 _Changing: TypeAlias = tuple[int, list[tuple[int, bytes]]]
 """Floor and results of a session."""
 
-_READ: Final[_Changing] = (0, [])  # in the place of what nobody needs any more
+_READ: Final[_Changing] = (0, [])  # placeholder for a session that was already read
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
@@ -42,7 +42,7 @@ FOREIGN: Final = _pack((protocol.PERMISSION_DENIED, "another user has opened a s
 
 
 class Share:
-    """What the sessions of one user take. Owned by Sessions."""
+    """The sessions of one user, and the memory that they use. Owned by Sessions."""
 
     __slots__ = ("remembered_bytes", "session_ids")
 
@@ -59,9 +59,9 @@ class Session:
     def __init__(self, nonce: bytes, opened: bytes, owner: int = 0) -> None:
         self.nonce = nonce
         self.opened = opened  # the result of the opening, for a retry
-        self.owner = owner  # the number of the user that opened it; 0: it had no need of rights
+        self.owner = owner  # the number of the user that opened it; 0: the client needed no rights
         self.share: Share | None = None  # of its owner, if that is a user
-        self.floor = 1  # never falls; sequences below it are acknowledged or forgotten
+        self.floor = 1  # never decreases; sequences below it are acknowledged or forgotten
         self.results: dict[int, bytes] = {}  # at most MAX_UNACKNOWLEDGED, all within one such span
         self.remembered_bytes = 0  # of `results`, overhead included
 
@@ -79,7 +79,7 @@ class FrozenSessions:
         self._kept: dict[Session, _Changing] = {}
 
     def __iter__(self) -> Iterator[SessionState]:
-        """Once."""
+        """Yields the sessions. May be iterated only once."""
         for session_id, session in self._sessions:
             self.keep(session)
             floor, results = self._kept[session]
@@ -110,7 +110,7 @@ class Sessions:
         self._by_nonce: dict[bytes, int] = {}  # exactly the nonces of _sessions
         self._shares: dict[int, Share] = {}  # by user: exactly those that have a session
         self._remembered_bytes = 0  # sum over _sessions
-        self._readers: list[ref[FrozenSessions]] = []  # those that are still there
+        self._readers: list[ref[FrozenSessions]] = []  # the frozen views that still exist
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -202,7 +202,7 @@ class Sessions:
         while session.remembered_bytes > self._max_session_bytes and len(session.results) > 1:
             known = sorted(session.results)
             self._forget(session, known[len(known) // 2])
-        # The session in use is the last of either order, so it is never the one that goes here.
+        # The session in use is last in both orders, so it is never closed here.
         share = session.share
         while share is not None and self._is_too_much(share.remembered_bytes) and len(share.session_ids) > 1:
             self.close(next(iter(share.session_ids)))
@@ -280,7 +280,7 @@ class Sessions:
             session is None
             or first < session.floor
             or last - session.floor >= MAX_UNACKNOWLEDGED
-            or last - first != len(sequences) - 1  # first: else a gap costs as much as all that it leaves out
+            or last - first != len(sequences) - 1  # checked first: a gap would make the next range huge
             or [*sequences] != [*range(first, last + 1)]
             or not session.results.keys().isdisjoint(sequences)
             or session.remembered_bytes + size_bytes > self._max_session_bytes
@@ -303,7 +303,7 @@ class Sessions:
         if self._readers:
             self._keep(session)
         results, below = session.results, range(session.floor, floor)
-        if floor - session.floor <= len(results):  # as ever, while a client acknowledges what it gets
+        if floor - session.floor <= len(results):  # the usual case: the client acknowledges what it gets
             known = filter(results.__contains__, below)
         else:
             known = filter(below.__contains__, [*results])
@@ -350,7 +350,7 @@ class Sessions:
     def load(self, state: SessionState) -> None:
         """Adds a session of a snapshot. They come in the order of frozen().
 
-        Raises ValueError for a second session with the same id or nonce: to close both would end the node.
+        Raises ValueError for a second session with the same id or nonce: closing both would crash the node.
         """
         session_id, nonce, opened, floor, results, owner = state
         if session_id in self._sessions or nonce in self._by_nonce:

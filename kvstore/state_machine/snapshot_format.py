@@ -1,8 +1,8 @@
 """The format of a snapshot: header, users, leases by id, versions in key order, and sessions in order of use.
 
-May know: how store, users, leases and sessions give and take their contents; nothing of files, time or Raft.
-Writer and reader hold no more than one encoded batch at a time. The same state gives the same bytes on every
-node.
+May know: how store, users, leases and sessions export and import their contents; nothing of files, time or
+Raft. Writer and reader hold no more than one encoded batch at a time. The same state gives the same bytes on
+every node.
 
 A snapshot is a stream of msgpack items:
 
@@ -12,16 +12,16 @@ A snapshot is a stream of msgpack items:
 2. The leases by id, in arrays of up to 1024: `[id, ttl in seconds, end, renewed]`. `end` is the time at which
    the lease may end. If it is 0, `renewed` is the index of the entry that granted or renewed the lease.
 3. Versions of keys, in arrays of about 64 KiB: `[key, value, create_revision, mod_revision, version, lease]`,
-   by key and then by revision. Of each key there are the versions after the compact revision and the newest
-   one up to it. `version` 0 is a deletion.
+   by key and then by revision. Each key has its versions after the compact revision, and the newest one up to
+   that revision. `version` 0 is a deletion.
 4. An empty array.
 5. The sessions, the least recently used first: `[id, nonce, result of the opening, floor, [[sequence,
    result], …]]`.
 
-This is version 3, which a store writes that never had users. Otherwise it writes version 4, which programs
-that know no users refuse. Its header has three more items: `users_revision`, `must_log_in` and the number of
-users. The users follow in arrays of up to 128, each as USERS of the protocol answers it. Each lease and each
-session ends with the number of its user, 0 for none.
+This is version 3, which is written by a store that never had users. Any other store writes version 4, which
+programs that know no users refuse. Its header has three more items: `users_revision`, `must_log_in` and the
+number of users. The users follow in arrays of up to 128, each encoded as in the answer to a USERS read. Each
+lease and each session ends with the number of its user, 0 for none.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from kvstore.state_machine.leases import LeaseState
 FORMAT_VERSION: Final = 4
 WITHOUT_USERS: Final = 3  # this version is written as long as there never were users
 BATCH_BYTES: Final = 64 << 10  # of keys and values in one slice, or one record if that is larger
-MAX_IDLE_SLICES: Final = 16  # of the store in one step with nothing to save: a millisecond or two
+MAX_IDLE_SLICES: Final = 16  # the most store slices that one step reads without output: 1 to 2 ms
 _RECORD_OVERHEAD_BYTES: Final = 32
 _MAX_BUFFER_BYTES: Final = 64 << 20  # of one item, when read back
 BATCH_LEASES: Final = 1024  # in one slice
@@ -52,7 +52,7 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class CorruptState(Exception):
-    """The file is intact, but its content is no state of this state machine."""
+    """The file is intact, but its content is not a state of this state machine."""
 
 
 class UnknownState(CorruptState):
@@ -92,7 +92,7 @@ def encode_state(
     slices: Iterable[Sequence[KeyValue]],
     sessions: Iterable[SessionState],
 ) -> Iterator[bytes]:
-    """Yields the slices of a snapshot, and an empty one after much work without any.
+    """Yields the slices of a snapshot, and an empty slice after much work without output.
 
     `slices` have the versions in order. How many come at a time makes no difference to the snapshot.
     """
@@ -159,8 +159,8 @@ class StateReader:
         take_versions: Callable[[Sequence[KeyValue]], None],
         take_session: Callable[[SessionState], None],
     ) -> None:
-        """Users come first, each as user_item() has it, then the leases, and then the versions in key order,
-        all in batches. The sessions are the last."""
+        """Users come first, each in the form of user_item(), then the leases, and then the versions in key
+        order, all in batches. The sessions are the last."""
         self._unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=_MAX_BUFFER_BYTES)
         self._begin = begin
         self._take_users = take_users

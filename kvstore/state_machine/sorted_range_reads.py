@@ -22,9 +22,9 @@ from kvstore.store.store import Store
 
 MAX_SORTED_RECORDS: Final = 262_144  # held by one read that sorts, without a limit
 MAX_SORTED_LIMIT: Final = MAX_SORTED_RECORDS // 2  # with a limit up to here, a range may be of any size
-MAX_HELD_RECORDS: Final = 1 << 20  # by all reads of a node that sort
+MAX_HELD_RECORDS: Final = 1 << 20  # by all sorting reads of a node together
 STEP_RECORDS: Final = 2048  # sorted by one step: a few milliseconds
-STEP_BYTES: Final = 4 << 20  # of their values: to compare long ones takes long if they differ at their ends
+STEP_BYTES: Final = 4 << 20  # of their values: long values are slow to compare if they differ at the end
 
 TOO_MANY_TO_SORT: Final = error_result(
     TOO_LARGE,
@@ -40,7 +40,7 @@ _FIELDS: Final = (0, 4, 2, 3, 1)
 
 
 class Selection(NamedTuple):
-    """The six integers of the long form, as the protocol has them. A bound of 0 is none."""
+    """The six integers of the long form, in the protocol's order. A bound of 0 means no bound."""
 
     sort_target: int
     sort_order: int
@@ -94,7 +94,7 @@ def _parts(records: Iterable[KeyValue]) -> Iterator[tuple[list[KeyValue], bool]]
 class Sorter:
     """The sorted runs of records that one read holds. Owned by that read, which calls release() at its end.
 
-    Records with equal sort values are in order of their keys, in descending order, too.
+    Records with equal sort values are in ascending order of their keys, even in a descending sort.
     """
 
     __slots__ = ("_held", "_is_descending", "_limit", "_room", "_runs", "_value_of", "refusal")
@@ -202,7 +202,7 @@ def _choose(
     is_first = True
     left: bytes | None = key
     while left is not None:
-        store = store_of()  # it may be another one: a snapshot was restored
+        store = store_of()  # a restored snapshot may have replaced the store
         if revision < store.oldest_revision:
             return None
         if total is None and is_first:

@@ -1,6 +1,6 @@
 """The replicated state machine: applies the commands of the log to store, users, sessions and leases.
 
-May know: all parts of the state and the protocol; nothing of clocks, chance, sockets or Raft.
+May know: all parts of the state and the protocol; nothing of clocks, randomness, sockets or Raft.
 The same log gives the same results and the same state on every node. No body makes it raise, however broken:
 a command that cannot be carried out gets a result that says why.
 """
@@ -61,9 +61,9 @@ from raft.state_machine import BaseStateMachine, LongAnswer
 # Compacted versions that each call of apply(), query() or tidy() frees: a millisecond.
 SWEEP_VERSIONS: Final = 1024
 # A put takes 5 to 10 microseconds, and a microsecond for each kilobyte of its old and new value.
-UNASKED_PUTS: Final = 64  # applied before is_time_up() is called; fewer where many watch
+UNASKED_PUTS: Final = 64  # applied before is_time_up() is called; fewer if there are many watchers
 UNASKED_BYTES: Final = 256 << 10  # that they may touch: requests, results and overwritten values
-FEW_WATCHES: Final = 4  # of one key: to tell this many costs as much as a put
+FEW_WATCHES: Final = 4  # of one key: notifying this many costs as much as a put
 MAX_RESULTS_BYTES: Final = 4 << 20  # of one call of apply_some(), and one result more
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
@@ -83,7 +83,7 @@ TOO_MANY_TO_RAISE: Final = error_result(
 
 
 Note = tuple[int, int, list[Any], bytes]
-"""Position in the log, number of the key or user that wrote it (0: root), [op, argument, …], and result."""
+"""An audit record: log position, number of the writing key or user (0: root), [op, argument, …], result."""
 
 
 class StoreMachine(BaseStateMachine):
@@ -101,11 +101,11 @@ class StoreMachine(BaseStateMachine):
     ) -> None:
         self.watch_plane = watch_plane
         self.applied_index = 0  # every entry up to here was applied, once
-        self.other_commands = 0  # commands that were no puts; each may have made very many objects
+        self.other_commands = 0  # commands other than puts; each may have created very many objects
         self._store = Store()
         self._disposal: Disposal | None = None  # of the state that a restored snapshot has replaced
         self._sessions = sessions if sessions is not None else Sessions()
-        self.users = Users()  # others may ask them; a restored snapshot replaces them
+        self.users = Users()  # others may read them; a restored snapshot replaces them
         self.leases = Leases()  # LeaseExpiry reads them
         self._leases = LeaseCommands(self._store, self.leases)
         self._judge = Judge(self._leases)
@@ -120,7 +120,7 @@ class StoreMachine(BaseStateMachine):
         )
         self._result_bytes = 0  # of all results of one call of apply_some()
         self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
-        self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are none
+        self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are not
         self._commands: dict[int, Callable[[list[Any]], bytes]] = {
             PUT: self._put,
             protocol.DELETE: self._delete,
@@ -131,10 +131,10 @@ class StoreMachine(BaseStateMachine):
             **self._leases.writes,
             protocol.LEASE_REVOKE: partial(self._noted, self._leases.writes[protocol.LEASE_REVOKE]),
         }
-        # For an audit log: what operators and administrators did, and nobody took yet. None: there is no such
-        # log. No part of the replicated state.
+        # For an audit log: actions of operators and administrators that were not collected yet. None: there
+        # is no such log. Not part of the replicated state.
         self.notes: deque[Note] | None = None
-        self._mark = b""  # the last one
+        self._mark = b""  # of the last marked command
 
     @property
     def revision(self) -> int:
@@ -163,8 +163,8 @@ class StoreMachine(BaseStateMachine):
     ) -> list[bytes | None]:
         """Applies the first of these entries, until the time is up or the results have several megabytes.
 
-        is_time_up() is called after each command that is no put, after UNASKED_PUTS puts, and after
-        UNASKED_BYTES that they touched. The watchers are told before, because that takes time, too.
+        is_time_up() is called after each command other than a put, after UNASKED_PUTS puts, and after
+        UNASKED_BYTES that they touched. The watchers are notified first, because that takes time, too.
         """
         assert first_index == self.applied_index + 1, f"entry {first_index} after {self.applied_index}"
         if len(bodies) == 1:  # so it makes no difference whether the time is up
@@ -182,7 +182,7 @@ class StoreMachine(BaseStateMachine):
     ) -> list[bytes | None]:
         results: list[bytes | None] = []
         self._result_bytes, self._unasked_bytes = 0, UNASKED_BYTES
-        # The fixed cost of a put, counted in bytes. It is higher where many watch.
+        # The fixed cost of a put, counted in bytes. It is higher if there are many watchers.
         put_bytes = UNASKED_BYTES // UNASKED_PUTS * (1 + self.watch_plane.most_concerned // FEW_WATCHES)
         while len(results) < len(bodies):
             some = bodies[len(results) : len(results) + UNASKED_PUTS]
@@ -199,7 +199,7 @@ class StoreMachine(BaseStateMachine):
         return results
 
     def _apply_puts(self, first_index: int, bodies: Sequence[bytes | None], put_bytes: int) -> list[bytes]:
-        """Applies the first entries if they are a run of plain puts. Returns no results if they are none.
+        """Applies the first entries if they are a run of plain puts. Returns no results if they are not.
 
         Entries that only look like such a run are not unpacked as one again.
         """
@@ -237,7 +237,7 @@ class StoreMachine(BaseStateMachine):
         return results
 
     def _apply_one(self, index: int, body: bytes | None) -> bytes | None:
-        """Applies an entry. After a command that is no put, is_time_up() is due."""
+        """Applies an entry. After any command other than a put, is_time_up() is due."""
         if body is None:
             return None
         rights: Rights | None = None  # None: the command may do everything
@@ -288,11 +288,11 @@ class StoreMachine(BaseStateMachine):
         return result
 
     def _judged(self, rights: Rights, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
-        """Carries out a command if the user may do that. A retry is not judged: it gets its first result."""
+        """Carries out a command if the user may do that. A retry is not checked: it gets its first result."""
         return self._judge.refusal(rights, command[3:]) or execute(command)
 
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
-        """Carries out a command for operators. To revoke one's own lease is for everybody."""
+        """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
         owner = self._leases.owner
         is_own = command[3] == protocol.LEASE_REVOKE and self.leases.owner_of(command[4]) == owner
         result = execute(command)
@@ -302,7 +302,7 @@ class StoreMachine(BaseStateMachine):
         return result
 
     def _tell_watchers(self) -> None:
-        """Tells the watch plane of all new changes.
+        """Notifies the watch plane of all new changes.
 
         This is a part of apply(), so that no read sees a revision before history and streams know it.
         """
@@ -352,9 +352,9 @@ class StoreMachine(BaseStateMachine):
         return _pack((OK, store.revision))
 
     def _raise_revision(self, command: list[Any]) -> bytes:
-        """Goes on above `revision`, for a store that takes the place of another one. Forgets the past.
+        """Raises the revision to `revision`, for a store that replaces another one. Drops the history.
 
-        Watchers hear that they missed events, and find that the history is compacted.
+        Watchers learn that they missed events, and find that the history is compacted.
         """
         revision, store = command[4], self._store
         if revision > store.revision:
@@ -385,7 +385,7 @@ class StoreMachine(BaseStateMachine):
         return _pack((OK, self._store.revision)) if self._sessions.close(command[0]) else EXPIRED
 
     def key_count(self, lease: int) -> int:
-        """Returns how many keys a lease has. LeaseExpiry asks."""
+        """Returns how many keys a lease has. Used by LeaseExpiry."""
         return len(self._store.leased_keys(lease))
 
     def kept_history(self) -> KeptHistory:
@@ -440,7 +440,7 @@ class StoreMachine(BaseStateMachine):
         return StoreRestorer(self._sessions.empty(), self._take_over)
 
     def _take_over(self, state: State) -> None:
-        """Replaces the whole state. Watchers hear that they missed events, and ask for the history."""
+        """Replaces the whole state. Watchers learn that they missed events, and ask for the history."""
         self._disposal = Disposal(self._store, self._sessions)
         self._use(state.store)
         self.users = self._reads.users = state.users

@@ -78,7 +78,7 @@ _HOLDS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     protocol.GREATER: gt,
     protocol.LESS: lt,
 }
-# The place of what is compared in a record.
+# The position in a record of each compare target.
 _FIELDS: Final = {
     protocol.COMPARE_VERSION: 4,
     protocol.COMPARE_CREATE: 2,
@@ -92,8 +92,8 @@ class LeaseBook(Protocol):
     """Tells puts whether they may use a lease."""
 
     def why_unattachable(self, lease: int, key: bytes, others: int) -> bytes | None:
-        """The result of a put of `key` with `lease`, which is not 0, if it must not be done. `others` are the
-        keys that come to the lease together with this one."""
+        """Returns the result that refuses a put of `key` with `lease` (not 0), or None. `others` is how many
+        other keys the same transaction attaches to the lease."""
 
 
 class Refused(Exception):
@@ -164,9 +164,9 @@ class Writing:
         self._keys_left = MAX_TXN_KEYS
         self._bytes_left = MAX_CHANGE_REPLY_BYTES
         self._kept_bytes_left = MAX_TXN_KEPT_BYTES
-        self._attached: Counter[int] = Counter()  # by lease, how many keys come to it
+        self._attached: Counter[int] = Counter()  # by lease, how many keys get attached to it
         self._results: list[list[Any]] = []  # of all operations; each lacks the revision
-        # What it changes: by key, the records before it, None if there was none, and those after it.
+        # The changes, by key: the record before the transaction (None if there was none) and the one after.
         self.puts: dict[bytes, tuple[KeyValue | None, KeyValue]] = {}
         self.removed: dict[bytes, KeyValue] = {}
 
@@ -237,7 +237,7 @@ class Writing:
         previous = self._store.get(key)
         others = self._attached[lease] if lease else 0
         value, lease = resolved_put(self._leases, previous, key, value, lease, flags, others)
-        if flags & IGNORE_VALUE:  # its own came with the body, which has a bound
+        if flags & IGNORE_VALUE:  # other values come in the body, whose size is bounded
             self._kept_bytes_left -= len(value)
             if self._kept_bytes_left < 0:
                 raise Refused(TOO_MUCH_KEPT)
@@ -271,7 +271,7 @@ class Writing:
         return self._page(records[:limit] if limit else records, flags, total, 0 < limit < total)
 
     def _selected(self, operation: list[Any]) -> list[Any]:
-        """The long form: what is left out is counted, and is not more of the answer."""
+        """Reads the long form of RANGE. Records that are filtered out are counted, but do not set `more`."""
         _, key, range_end, limit, _, flags = operation[:6]
         selection = Selection(*operation[6:])
         seen = self._seen(key, range_end)
@@ -321,9 +321,9 @@ def read_in_steps(
 ) -> Iterator[bytes | None]:
     """Answers a transaction that only reads. Yields None after each step but the last, and then the result.
 
-    All of the answer is of one revision, however long it takes. If that is compacted meanwhile, the reading
-    begins again. It also does so after a first step that was not enough, because an answer that waits for its
-    second step must keep nothing.
+    The whole answer is from one revision, however long it takes. If that revision is compacted meanwhile, the
+    reading begins again. It also does so after a first step that was not enough, because an answer that waits
+    for its second step must keep nothing.
     """
     answer: bytes | None = None
     is_first = True

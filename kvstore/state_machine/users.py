@@ -47,9 +47,9 @@ TOO_MANY_BYTES: Final = error_result(
     TOO_MANY_USERS, f"all users together have at most {MAX_USER_BYTES >> 20} MiB of names, rights and keys"
 )
 
-ITEM_BYTES: Final = 32  # what a user, right or key counts beside its own bytes
-MAX_KNOWN: Final = 1 << 17  # users and their rights that are kept, to be asked again
-MAX_RIGHTS: Final = 8192  # of one user, with those of others: to join these takes some milliseconds
+ITEM_BYTES: Final = 32  # overhead counted for each user, right or key
+MAX_KNOWN: Final = 1 << 17  # the most users and rights that are cached
+MAX_RIGHTS: Final = 8192  # of one user, inherited ones included: merging them takes a few milliseconds
 _MASK_64: Final = (1 << 64) - 1
 _NO_KEYS: Final = KeySet([])
 
@@ -69,13 +69,13 @@ class Users:
 
     def __init__(self) -> None:
         self.revision = 0  # position in the log of the last change; 0: there never were users
-        self.must_log_in = False  # clients of etcd must
+        self.must_log_in = False  # whether etcd clients must log in
         self._users: dict[str, User] = {}  # by name, in the order in which they were added
         self._names: dict[int, str] = {}  # by number, of users and of their keys
         self._public_keys: dict[bytes, int] = {}  # exactly the keys of _users, with their numbers
         self._size_bytes = 0  # sum of _size_of over _users
         self._checksum = 0  # sum of _sum_of over _users
-        # By mark, answers of rights_of_mark() that still hold: a caller may save the call.
+        # Cached answers of rights_of_mark(), by mark. A caller may look here first, to skip the call.
         self.known: dict[bytes, Rights] = {}
         self._known_count = 0  # of `known`, with all their rights
 
@@ -85,7 +85,7 @@ class Users:
     # -- questions -------------------------------------------------------------------------------------
 
     def rights_of(self, number: int) -> Rights | None:
-        """Returns what a user may do. `number` is its own or that of one of its keys; None: there is none."""
+        """Returns what a user may do. `number` names the user or one of its keys; None: no such user."""
         return self.rights_of_mark(mark_of(number))
 
     def rights_of_mark(self, mark: bytes) -> Rights | None:
@@ -130,13 +130,13 @@ class Users:
         return dict(self._public_keys)
 
     def named(self, name: str) -> list[User]:
-        """Returns the user with this name, if there is one; without a `name` all users, in order of names."""
+        """Returns the user with this name, if there is one; with an empty `name`, all users by name."""
         if name:
             return [self._users[name]] if name in self._users else []
         return [self._users[each] for each in sorted(self._users)]
 
     def _all_rights(self, user: User) -> Iterator[Right]:
-        """Yields the rights of a user, and those that it has from others, through any number of them.
+        """Yields the rights of a user, and those that it inherits from others, directly or indirectly.
 
         A user with more than MAX_RIGHTS has only the first ones.
         """
@@ -193,7 +193,7 @@ class Users:
         return is_new
 
     def _heirs(self, name: str) -> set[str]:
-        """Returns the names of a user, and of those that have its rights, through any number of others."""
+        """Returns the names of a user and of all users that inherit its rights, directly or indirectly."""
         heirs, new = {name}, {name}
         while new:
             new = {user.name for user in self._users.values() if not new.isdisjoint(user.includes)} - heirs
@@ -270,7 +270,7 @@ class Users:
         return list(self._users.values())
 
     def load(self, items: Iterable[tuple[Any, ...]]) -> None:
-        """Adds users of a snapshot, each as user_item() has it. Raises ValueError for one that cannot be."""
+        """Adds users of a snapshot, each in the form of user_item(). Raises ValueError for an invalid one."""
         for item in items:
             user = decode_user(_with_lists(item))
             if user.name in self._users or not self._names.keys().isdisjoint(_numbers_of(user)):
@@ -300,7 +300,7 @@ class Users:
         return hashlib.sha256(_pack(state)).digest()
 
 
-# No attribute of Users: its methods would refer to it, and a replaced table would stay in memory.
+# Not an attribute of Users: bound methods would form a cycle, and a replaced table would stay in memory.
 _ACTIONS: Final[dict[int, Callable[..., User]]] = {
     GRANT: Users._grant,
     REVOKE: Users._revoke,

@@ -64,7 +64,7 @@ def history_page(store: Store, plane: WatchPlane, read: list[Any], max_scanned_v
 def history_in_steps(
     store_of: Callable[[], Store], plane: WatchPlane, read: list[Any], max_scanned_versions: int
 ) -> LongAnswer:
-    """Makes the same page, in one step, or in several if it begins with a long revision.
+    """Makes the page of history_page() in one step, or in several if it begins with a long revision.
 
     Many reads may wait behind their first step, so that step keeps nothing in memory.
     """

@@ -1,7 +1,7 @@
 """Builds a store from the versions in a snapshot, with the history that follows from them.
 
 May know: versions and revisions. Each version is put into its place at once, so the work of a batch is in
-proportion to the batch. Versions that no store could have left are refused.
+proportion to the batch. Versions that no store could have produced are refused.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ class StoreBuilder:
         first, blocks = self._first_change, self._blocks
         count = self._revision + 1 - first
         if self._change_count == count - 1 and first == self._compact_revision:
-            # Only a revision that the store was raised to changes nothing, and it is the compacted one.
+            # The only revision without a change is one that the store was raised to: the compacted one.
             block = blocks.setdefault(0, [None] * _BLOCK_CHANGES)
             if block[0] is None:
                 block[0] = (first, [])

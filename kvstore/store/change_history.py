@@ -24,11 +24,12 @@ from kvstore.store.versions import (
     full_events,
 )
 
-# One read looks at this many, in whole revisions: a few milliseconds. The first revision may have more.
+# One read looks at this many versions, in whole revisions: a few milliseconds. The first revision may have
+# more.
 MAX_SCANNED_VERSIONS: Final = 16_384
 STEP_VERSIONS: Final = 2048  # some milliseconds; a revision with more is a page of its own, made in steps
 EVENT_OVERHEAD_BYTES: Final = 160  # of one event, beside its key and value
-_SWEPT: Final[Change] = (0, [])  # stands in the place of a change that was swept
+_SWEPT: Final[Change] = (0, [])  # placeholder for a change that was swept
 _LEAST_CUT: Final = 4096  # swept places are removed when there are this many, and a quarter of all
 
 
@@ -70,7 +71,7 @@ class History:
         return self.changes[max(0, revision - self._first_revision + 1) :]
 
     def at(self, revision: int) -> Change:
-        """Returns the first change that a read from this revision on has."""
+        """Returns the first change that a read starting at this revision sees."""
         return self.changes[max(0, revision - self._first_revision)]
 
     def size_at(self, revision: int) -> int:

@@ -51,8 +51,8 @@ def records_sum(records: Sequence[KeyValue]) -> int:
 class LargeSums:
     """The content sums of the current records with large values, and of no others. Owned by one store.
 
-    The sum of a small value is computed again when the record goes, which reveals damaged memory. Damage to a
-    large value is found only when a snapshot reads it.
+    The sum of a small value is computed again when the record is replaced or deleted, which reveals damaged
+    memory. Damage to a large value is found only when a snapshot reads it.
     """
 
     def __init__(self) -> None:
@@ -71,7 +71,7 @@ class LargeSums:
         return content
 
     def remove(self, record: KeyValue) -> int:
-        """Returns the content sum of a record that was current, and keeps it no longer."""
+        """Returns the content sum of a record that was current, and forgets the kept sum."""
         kept = self.by_key.pop(record[0], None) if len(record[1]) > LARGE_VALUE_BYTES else None
         return content_sum(record) if kept is None else kept
 

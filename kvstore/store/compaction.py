@@ -1,7 +1,7 @@
 """Compaction: frees the memory of versions that the store has forgotten, step by step.
 
-May know: the history and the older versions of one store. The store says up to which revision, because it
-knows its frozen views. The caller says how much at a time.
+May know: the history and the older versions of one store. The store chooses the revision to sweep up to,
+because it knows its frozen views. The caller chooses how much to free at a time.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The store has a SortedList of its keys beside the dict of their records, because ranges need an order. With a
 million keys, a new key takes 5 µs there. `bisect.insort` on a list takes 132 µs, because it moves half of the
-list. To overwrite a key does not touch the SortedList.
+list. Overwriting a key does not touch the SortedList.
 
 May know: the layout of a SortedList in `sortedcontainers` 2.x. It has inner lists of about a thousand items,
 the last item of each, their number, and an index that is made on demand. The tests check the layout with the

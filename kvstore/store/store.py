@@ -38,7 +38,7 @@ from kvstore.store.versions import (
 
 _MASK_64: Final = (1 << 64) - 1
 _PLACE_BYTES: Final = 8  # of a change in the history
-SLICE_KEYS: Final = 2048  # that one step of a read looks at: a few milliseconds
+SLICE_KEYS: Final = 2048  # keys that one step of a read looks at: a few milliseconds
 _QUICK_CHANGES: Final = 1024  # up to this many changes are undone to count keys as of a revision
 
 _key_of: Final[Callable[[KeyValue], bytes]] = itemgetter(0)
@@ -60,7 +60,7 @@ class Store:
         self._versions = OlderVersions(self._records)
         self._older = self._versions.older
         self._changes = self.history.changes
-        self.taken_revision = FIRST_REVISION  # watchers need no change up to here any more
+        self.taken_revision = FIRST_REVISION  # watchers no longer need the changes up to here
         self.data_bytes = 0  # keys and values of the current records
         self._checksum = 0  # sum of record_sum over the current records
         self._large_sums = LargeSums()
@@ -200,7 +200,7 @@ class Store:
     def change_together(self, puts: Iterable[KeyValue], deletes: list[bytes]) -> None:
         """Does all puts and deletes of a transaction in one revision, or in none if there are none.
 
-        Of the records in `puts` only key, value and lease count. All keys of `deletes` exist, in order.
+        Only key, value and lease of the records in `puts` are used. All keys of `deletes` exist, in order.
         No key is put twice, or both put and deleted.
         """
         before, place = self.revision, len(self._changes)
@@ -326,7 +326,7 @@ class Store:
     def slice_before(
         self, start: bytes, range_end: bytes, revision: int, max_keys: int = SLICE_KEYS
     ) -> tuple[list[KeyValue], bytes | None]:
-        """As slice_as_of(), but backwards from the end of the range: returns the end of the next slice."""
+        """Like slice_as_of(), but backwards from the end of the range: returns the end of the next slice."""
         assert self.oldest_revision <= revision <= self.revision, f"{revision} is not kept"
         high = None if range_end == ALL_FROM_KEY else range_end
         names: list[bytes] = []
@@ -412,7 +412,7 @@ class Store:
         return reader
 
     def raised(self, revision: int) -> Store:
-        """Returns a store with the same records, at a later revision that changed nothing, without a past."""
+        """Returns a store with the same records, at a later revision that changed nothing, and no history."""
         leased = {lease: set(keys) for lease, keys in self._leased.items()}
         sums = self._checksum, self.data_bytes, self._large_sums.copy()
         records, keys = dict(self._records), SortedList(self._keys)

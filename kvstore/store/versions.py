@@ -1,8 +1,8 @@
-"""Versions of keys, the change that a revision made of them, and the table of older versions.
+"""Versions of keys, the change that each revision made, and the table of older versions.
 
 May know: keys, values and revisions. A version is a record or a tombstone. A tombstone says that its key was
-deleted at that revision: it has version 0, no value and no creation. A key that was never overwritten or
-deleted takes no memory here.
+deleted at that revision: it has version 0, no value and no create_revision. A key that was never overwritten
+or deleted takes no memory here.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from kvstore.protocol import EVENT_DELETE, EVENT_PUT, MAX_PREVIOUS_BYTES, Event,
 Change: TypeAlias = KeyValue | tuple[int, list[KeyValue]]
 """What one revision did: either the one version that it made, or (revision, its versions in key order).
 
-The length tells both apart. A change shares its versions with the store, so it costs one reference.
+The length tells the two forms apart. A change shares its versions with the store, so it costs one reference.
 """
 
 FIRST_REVISION: Final = 1  # of a store that nobody has written to
 ALL_FROM_KEY: Final = b"\x00"
 VERSION_OVERHEAD_BYTES: Final = 200  # of an older version, beside its key and value
-PRUNED_BYTES: Final = 32 << 10  # of values: to free this many takes as long as to free a version
+PRUNED_BYTES: Final = 32 << 10  # freeing this many bytes of values takes as long as freeing a version
 
 mod_revision: Final = itemgetter(3)
 

@@ -14,10 +14,10 @@ from kvstore.protocol_codes import KEY_RANGE, READS, TREE
 
 
 def may_subscribe(topic: bytes, may: Callable[[Right], bool]) -> bool:
-    """Tells whether a subscriber of this topic hears only of keys that the user may read.
+    """Tells whether a subscriber of this topic receives only keys that the user may read.
 
-    A subscriber has all topics that begin with the subscribed one. So a topic that begins as those of streams
-    do has to be a whole one. A part of it, even the empty topic, would have the streams of other users.
+    A subscriber receives all topics that begin with the subscribed one. So a topic that begins like a stream
+    topic must be complete. A mere prefix, even the empty topic, would match the streams of other users.
     """
     if topic == CLUSTER_TOPIC:
         return True

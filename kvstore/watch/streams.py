@@ -1,7 +1,7 @@
 """A stream of a watched range, and the events that it holds back to send them together.
 
 May know: ranges, revisions and encoded events, and a time that it is given. The fan-out of a stream costs a
-node time for each message, not for each event. So a stream with many subscribers makes a pause after each
+node time for each message, not for each event. So a stream with many subscribers pauses after each
 message, and sends the events of that pause together. A stream with few subscribers sends all events at once.
 """
 
@@ -14,10 +14,10 @@ from kvstore.store.change_history import range_filter
 # A message to one subscriber takes a node 4 to 12 microseconds, and the subscriber more. So one stream takes
 # a fiftieth of a core at most, unless its pause would exceed MOST_PAUSE_SECONDS.
 PAUSE_SECONDS_PER_SUBSCRIBER: Final = 0.000_6
-LEAST_PAUSE_SECONDS: Final = 0.01  # a stream whose pause would be shorter makes none
+LEAST_PAUSE_SECONDS: Final = 0.01  # a stream whose pause would be shorter does not pause
 MOST_PAUSE_SECONDS: Final = 0.2
-# A stream with pauses skips this many heartbeats in a row while it has events. The next one tells the
-# progress to watchers that ignore these events.
+# A stream with pauses skips this many heartbeats in a row while it has events. The next one reports progress
+# to watchers that ignore these events.
 MOST_SPARED_HEARTBEATS: Final = 3
 
 
@@ -56,7 +56,7 @@ class Stream:
         self.sequence = 0  # of the last message; grows by one with each, published or dropped
         self.sequence_before = 0  # at the last round of heartbeats
         self.spared_heartbeats = 0  # in a row
-        # How many there were since the stream began: the socket does not report each that ends. Each round of
+        # Subscriptions since the stream began: the socket does not report every unsubscription. Each round of
         # heartbeats lowers the count to the number of connections.
         self.subscriptions = 0
         self.pause_seconds = 0.0  # between two messages with events; depends on `subscriptions`

@@ -1,4 +1,4 @@
-"""Finds the streams and prefixes that a changed key concerns, without a look at each.
+"""Finds the streams and prefixes that a changed key concerns, without checking each one.
 
 May know: keys, ranges and streams; nothing of messages. The cost of one key is bounded by its length, and by
 the few streams that have to be asked. The keys of one revision are in order, so those with a common prefix

@@ -46,7 +46,7 @@ MAX_STREAMS: Final = 10_000
 MAX_PATH_PREFIXES: Final = 10_000
 MAX_PATH_EVENTS: Final = 4096  # of one revision; a subscriber's queue has no room for more at once
 MAX_PUBLISHED_EVENTS: Final = MAX_PUBLISHED_BYTES // 11  # the smallest event has 11 bytes
-# One revision encodes this many for all streams, in some ten milliseconds. Watchers of further streams ask
+# The most events encoded per revision, for all streams: roughly 10 ms. Watchers of further streams ask
 # for the history.
 MAX_SPREAD_EVENTS: Final = 16_384
 MAX_QUEUED_BYTES: Final = 64 << 20  # of messages, until announcements() takes them
@@ -91,7 +91,7 @@ class WatchPlane:
         self.most_concerned = 0
         self._queued: list[Frame] = []
         self._queued_bytes = 0
-        self.clock: Callable[[], float] | None = None  # None: due_at() is not heeded, so nothing is held back
+        self.clock: Callable[[], float] | None = None  # None: nobody calls due_at(), so nothing is held back
         self.connections: Callable[[], int] | None = None  # returns their number; None: not known
         self._holding: dict[Stream, None] = {}  # an ordered set: the streams that hold events back
         self._held_bytes = 0  # by all streams
@@ -103,7 +103,7 @@ class WatchPlane:
         self._term = 0  # in that message
         self._leader = ""  # in that message; empty: none
         self._members: dict[str, bool] | None = None  # name to whether it votes; None: not known yet
-        self._unhealthy: set[str] = set()  # members that the leader does not hear
+        self._unhealthy: set[str] = set()  # members that the leader does not hear from
         self._has_cluster_watchers = False
 
     def __len__(self) -> int:
@@ -112,7 +112,7 @@ class WatchPlane:
     # -- what was applied ------------------------------------------------------------------------------
 
     def feed(self, changes: list[Change], record_before: RecordBefore) -> None:
-        """Takes new changes of the store, and queues the messages that subscribers get of them."""
+        """Takes new changes of the store, and queues the messages about them for subscribers."""
         if not changes:
             return
         self.revision = change_revision(changes[-1])
@@ -242,7 +242,7 @@ class WatchPlane:
     def restart(self, revision: int) -> None:
         """A restored snapshot has replaced the store, and the changes up to `revision` were never fed.
 
-        So each stream begins a new epoch, and tells its watchers at once. They ask for what they missed.
+        So each stream begins a new epoch, and notifies its watchers at once. They ask for what they missed.
         """
         self.revision = revision
         self._unbeaten.clear()  # all streams get a heartbeat now
@@ -362,9 +362,9 @@ class WatchPlane:
     # -- heartbeats ------------------------------------------------------------------------------------
 
     def heartbeats(self, now_seconds: float) -> list[Frame]:
-        """Returns all messages that are due, every WATCH_HEARTBEAT_SECONDS with heartbeats.
+        """Returns all messages that are due, and adds heartbeats every WATCH_HEARTBEAT_SECONDS.
 
-        A heartbeat promises that all events up to its revision were sent. So it leaves after held events.
+        A heartbeat promises that all events up to its revision were sent. So it follows any held events.
         """
         if now_seconds < self._next_heartbeats:
             return self.announcements()
