@@ -1,4 +1,4 @@
-"""The API of etcd 3, served before a client of Assent: imports `kvstore.client` and nothing of a node.
+"""Serves the etcd 3 API. It reaches a cluster only through `kvstore.client`, and imports nothing of a node.
 
-Begin with `server.py` for how a call arrives, and with `method_table.py` for which calls there are.
+A "front" is one such server. See `server.py` for how a call arrives, and `method_table.py` for all calls.
 """

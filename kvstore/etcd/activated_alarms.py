@@ -1,7 +1,7 @@
-"""Alarms that clients of etcd have activated. Each is a key of the cluster, so all fronts know it.
+"""Alarms that etcd clients have activated. Each is stored as a key in the cluster, so all fronts see it.
 
-As with etcd, NOSPACE then refuses what would grow the store, and CORRUPT each change of it. The alarms of the
-cluster itself are not here: its nodes refuse writes themselves.
+As in etcd, NOSPACE then refuses writes that would grow the store, and CORRUPT refuses all changes. The
+cluster's own alarms are not handled here: its nodes refuse writes themselves.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from kvstore.etcd.messages import (
     TxnRequest,
 )
 
-PREFIX: Final = b"etcd/alarm/"  # then come the member's number in 16 hexadecimal digits, a slash and the type
+PREFIX: Final = b"etcd/alarm/"  # followed by the member's number in 16 hex digits, a slash and the type
 MOST_ALARMS: Final = 1000
-AGAIN_SECONDS: Final = 1.0  # after the cluster could not be asked
+AGAIN_SECONDS: Final = 1.0  # retry delay after a request to the cluster failed
 
 _CHANGES: Final = (
     PutRequest,
@@ -36,7 +36,7 @@ _CHANGES: Final = (
 )
 
 Alarm = tuple[int, AlarmType]
-"""The number of a member, and what is wrong there."""
+"""The number of a member, and the type of its alarm."""
 
 
 class Alarms:
@@ -69,7 +69,7 @@ class Alarms:
             await self._read()
 
     async def deactivate(self, alarm: Alarm) -> bool:
-        """Returns whether it was active."""
+        """Returns whether the alarm was active."""
         deleted = (await self._client.delete(_key_of(alarm))).deleted
         await self._read()
         return deleted > 0

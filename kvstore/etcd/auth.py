@@ -43,7 +43,7 @@ Result = TypeVar("Result")
 
 
 async def _unless(error: type[Exception], refusal: tuple[int, str], call: Awaitable[Result]) -> Result:
-    """Waits for a call. If it fails with this error, the client is refused as etcd does it."""
+    """Awaits a call. If it fails with `error`, raises `refusal` instead, as etcd would."""
     try:
         return await call
     except error:
@@ -65,7 +65,7 @@ async def status(
 async def enable(
     front: Front, request: messages.AuthEnableRequest, caller: Caller
 ) -> messages.AuthEnableResponse:
-    """Answers when no front serves clients any longer that have not logged in."""
+    """Answers only after all fronts have stopped serving clients that are not logged in."""
     root = await front.logins.learn(ROOT)
     if root is None:
         raise Refusal(*NO_ROOT)
@@ -103,7 +103,7 @@ async def authenticate(
 
 
 def _known(name: str) -> str:
-    """Returns the name of a user that may exist."""
+    """Returns the name unchanged. Raises Refusal if no user can have it."""
     if not name or name.startswith(ROLE):
         raise Refusal(*USER_NOT_FOUND)
     return name
@@ -164,7 +164,7 @@ async def user_delete(
 async def user_change_password(
     front: Front, request: messages.AuthUserChangePasswordRequest, caller: Caller
 ) -> messages.AuthUserChangePasswordResponse:
-    """Ends all tokens of the user."""
+    """Also invalidates all tokens of the user."""
     name = _known(request.name)
     password_hash = await front.passwords.run(hashed, request.password) if request.password else b""
     change = front.client_of(caller).users.set_password(name, password_hash)
@@ -204,7 +204,7 @@ async def user_revoke_role(
 
 
 def _permissions(right: Right) -> Iterator[Permission]:
-    """What a right allows, as etcd has it: a tree is a key and a range."""
+    """Yields a right as etcd permissions: a tree becomes a key and a range."""
     if right.scope == KEY_RANGE:
         spans = [(right.key, right.range_end)]
     elif right.scope == TREE:
@@ -229,7 +229,7 @@ async def role_add(
 async def role_get(
     front: Front, request: messages.AuthRoleGetRequest, caller: Caller
 ) -> messages.AuthRoleGetResponse:
-    """A user may also see what the roles allow that it has."""
+    """A user may also see the permissions of its own roles."""
     client = front.client_of(caller)
     if caller.user_name:
         user = await front.logins.learn(caller.user_name)
@@ -292,7 +292,7 @@ async def role_revoke_permission(
 
 
 def _method(name: str, gateway_name: str, answer: Answer, *, is_open: bool = False) -> Method:
-    """Finds the messages of a call by its name, which they begin with."""
+    """Builds a Method, deriving the names of its message classes from the name of the call."""
     message = name if name.startswith("Auth") else f"Auth{name}"
     return Method(
         f"/etcdserverpb.Auth/{name}",

@@ -1,4 +1,4 @@
-"""What a front counts of its calls, for `/metrics`. Knows no connection."""
+"""Counters of a front's calls, for `/metrics`. Knows nothing of connections."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kvstore.etcd.grpc_errors import CANCELLED
 
 
 class Outcome:
-    """How a call has ended, as a code of gRPC."""
+    """How a call ended, as a gRPC status code."""
 
     __slots__ = ("code",)
 
@@ -25,7 +25,7 @@ class CallCounters:
 
     def __init__(self) -> None:
         self.started: Counter[str] = Counter()  # calls, by the path of their method
-        self.handled: Counter[tuple[str, int]] = Counter()  # by path and code of gRPC
+        self.handled: Counter[tuple[str, int]] = Counter()  # by path and gRPC status code
         self.received_bytes = self.sent_bytes = 0
 
     @contextmanager

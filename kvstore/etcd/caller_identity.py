@@ -1,11 +1,11 @@
 """Finds the user that makes a call, and whether clients have to log in at all.
 
-A call is made for the user of its token, or for the one that the client's certificate names. What this user
-may do is for the cluster to judge: a front only finds out the user's number.
+A call runs as the user of its token, or as the user that the client's certificate names. The cluster decides
+what this user may do: a front only looks up the user's number.
 
-A front asks the cluster for a user, and believes the answer for FRESH_SECONDS. Within this time it heeds that
-clients have to log in from now on, or that a user has another password. A single node is asked only for those
-that read old data: it may have caught up no further than to where nobody had to log in.
+A front caches the cluster's answer about a user for FRESH_SECONDS. So it notices within this time that logins
+are now required, or that a password has changed. A single node is asked only for callers that accept stale
+data: that node may have caught up only to a point at which no login was required.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from kvstore.etcd.tokens import Token, is_genuine, sign
 log = logging.getLogger("assent.audit")
 
 ROOT: Final = "root"  # etcd's name for the user, and for the role, that may do everything
-ROLE: Final = "role:"  # begins the name of a user that is a role for clients of etcd
+ROLE: Final = "role:"  # name prefix of the users that etcd clients see as roles
 FRESH_SECONDS: Final = 1.0
-TOKEN_SECONDS: Final = 300.0  # that a token lasts after its last use, as with etcd
-MOST_USERS: Final = 1000  # that are remembered
+TOKEN_SECONDS: Final = 300.0  # how long a token stays valid after its last use, as in etcd
+MOST_USERS: Final = 1000  # in the cache
 MOST_TOKENS: Final = 10_000  # whose last use is remembered
 AUDIT_SECONDS: Final = 1.0
 NO_DEADLINE: Final = float("inf")
@@ -41,21 +41,21 @@ class Logins:
     """Owned by the front."""
 
     def __init__(self, client: AsyncClient, *, needs_login: bool | None) -> None:
-        """Whether clients have to log in; None: as the cluster says.
+        """`needs_login` says whether clients have to log in; None: the cluster's setting applies.
 
-        False is for a front that has the key of another user than root. All calls are made for that user.
+        False is for a front whose key belongs to a user other than root. All calls then run as that user.
         """
         self.must_log_in = needs_login is True
-        self.revision = -1  # of the cluster's users: those below are as of it
+        self.revision = -1  # the users revision at which the caches below are valid
         self._users: dict[str, User | None] = {}  # by name; None: there is no such user
-        self._genuine: dict[str, Token] = {}  # as of the same revision, by the text that clients send
+        self._genuine: dict[str, Token] = {}  # verified tokens, by the text that clients send
         self._known_at = float("-inf")  # when the cluster was asked last
         self._heard_at = float("-inf")  # when a single node was asked last
         self._asking: dict[tuple[str, Consistency], asyncio.Task[User | None]] = {}  # by the question
-        self._used_at: dict[Token, float] = {}  # those that were used least recently come first
+        self._used_at: dict[Token, float] = {}  # least recently used first
         self._acting: dict[int, AsyncClient] = {}  # by the number of the user
         self._following: asyncio.Task[None] | None = None
-        self._wrong_passwords = 0  # since the log told of them
+        self._wrong_passwords = 0  # since the last log line about them
         self._told_at = float("-inf")
         self._client = client
         self.needs_login = needs_login
@@ -69,9 +69,9 @@ class Logins:
     # -- calls -------------------------------------------------------------------------------------------
 
     def identify(self, caller: Caller, *, any_age: bool = False) -> bool:
-        """Gives the caller the number of its user. Returns False if the cluster has to be asked first.
+        """Sets the caller's user number. Returns False if the cluster has to be asked first.
 
-        With `any_age`, its token may have been made and used long ago. Raises Refusal.
+        With `any_age`, an expired token is accepted too. Raises Refusal.
         """
         known_at = max(self._known_at, self._heard_at) if caller.takes_old else self._known_at
         if self.needs_login is not False:
@@ -79,7 +79,7 @@ class Logins:
             if age_seconds > FRESH_SECONDS:
                 return False
             if age_seconds > FRESH_SECONDS / 2 and not self._asking:
-                self._begin_asking(caller)  # the answer is here before calls would have to wait for it
+                self._begin_asking(caller)  # refresh early, so that calls need not wait
         if not self.must_log_in:
             caller.user, caller.user_name = 0, ""
             return True
@@ -113,7 +113,7 @@ class Logins:
         self._genuine[text] = token
 
     def _is_in_use(self, token: Token) -> bool:
-        """Tells whether it was made, or used at this front, within TOKEN_SECONDS."""
+        """Returns whether the token was issued, or used at this front, within TOKEN_SECONDS."""
         now = monotonic()
         used_at = self._used_at.pop(token, float("-inf"))
         if abs(time() - token.made_at) > TOKEN_SECONDS and now - used_at > TOKEN_SECONDS:
@@ -124,11 +124,11 @@ class Logins:
         return True
 
     async def ask(self, caller: Caller) -> None:
-        """Asks for what identify() does not know, however long it takes."""
+        """Fetches from the cluster what identify() lacks, without a deadline."""
         await asyncio.shield(self._begin_asking(caller))
 
     def _begin_asking(self, caller: Caller) -> asyncio.Task[User | None]:
-        """Callers with the same question share the answer."""
+        """Starts a lookup of the caller's user. Callers that need the same lookup share it."""
         token = Token.parse(caller.token)
         name = (caller.certified_name if token is None else token.name) or ROOT
         consistency: Consistency = "local" if caller.takes_old else "linearizable"
@@ -187,7 +187,7 @@ class Logins:
     # -- tokens ------------------------------------------------------------------------------------------
 
     def token_for(self, user: User) -> str:
-        """The user has given the right password."""
+        """Issues a token for a user who has given the right password."""
         return str(sign(user.name, int(time()), user.password))
 
     def refuse_password(self, name: str) -> Refusal:
@@ -201,7 +201,7 @@ class Logins:
     # -- changes -----------------------------------------------------------------------------------------
 
     async def wait_for_change(self, revision: int) -> None:
-        """Returns when the cluster's users are no longer as of this revision."""
+        """Returns when the users revision differs from `revision`."""
         if self.needs_login is False:
             await asyncio.Event().wait()  # until this is cancelled: nothing changes for anybody
         while self.revision == revision:

@@ -1,10 +1,10 @@
 """The service Cluster: the members, by numbers, and where clients reach the front of each.
 
-Each node tells the address of its own front. So a list needs an answer of every node. While a node is silent,
-its last answer counts.
+Each node reports the address of its own front, so a member list needs an answer from every node. While a node
+is silent, its last answer is used.
 
-Assent adds a member by its name and peer endpoint, etcd by a URL alone. So the URL may have the name, as in
-`http://n4@10.0.0.4:7101`. Without it, the node there has to run, and has told the cluster that it waits.
+Assent adds a member by name and peer endpoint, etcd by a URL alone. So the URL may include the name, as in
+`http://n4@10.0.0.4:7101`. Otherwise the node must be running and have told the cluster that it is waiting.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from kvstore.etcd.messages import ResponseHeader
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.shared_client_and_header import LEARNERS, Front, client_endpoints, member_number
 
-# The time for a new voter to catch up. After that the client gets its answer, and the member its vote later.
+# How long to wait for a new voter to catch up. Then the client is answered, and the member is promoted later.
 VOTE_SECONDS: Final = 1.0
 
 _BAD_URLS: Final = INVALID_ARGUMENT, "etcdserver: given member URLs are invalid"
@@ -56,7 +56,7 @@ async def member_list(front: Front, request: MemberListRequest, caller: Caller) 
 
 
 async def member_add(front: Front, request: MemberAddRequest, caller: Caller) -> MemberAddResponse:
-    """Answers as soon as the node is a member. Its vote comes by itself."""
+    """Answers as soon as the node is a member. Unless it is a learner, it gets its vote automatically."""
     place = _place(request.peerURLs)
     cluster = front.client_of(caller).cluster
     members = (await cluster.members(timeout_seconds=caller.timeout_seconds)).members
@@ -74,7 +74,7 @@ async def member_add(front: Front, request: MemberAddRequest, caller: Caller) ->
 
 
 async def _waiting_at(front: Front, members: Iterable[assent.Member], place: _Place) -> str:
-    """Returns the name of the node that waits there to be added. Raises Refusal if no member knows of one."""
+    """Returns the name of the node waiting at `place` to be added. Raises Refusal if no member knows one."""
     await asyncio.gather(*(front.ask_node(member.name, member.client_endpoint) for member in members))
     for member in members:
         status = front.statuses.get(member.name)
@@ -118,7 +118,7 @@ async def member_promote(
 
 
 class _Place(NamedTuple):
-    """Where a member is, as the URL of a request says it."""
+    """A member's name and address, parsed from the URL in a request."""
 
     name: str  # may be empty
     address: str
@@ -141,7 +141,7 @@ def _place(urls: list[str]) -> _Place:
 
 
 def _header(front: Front) -> ResponseHeader:
-    """As with etcd, it has no revision."""
+    """Returns a header without a revision, as etcd does for these calls."""
     header = front.header()
     del header.revision
     return header
@@ -164,18 +164,18 @@ async def _changed(front: Front, change: Awaitable[Membership]) -> list[Member]:
     return await _described(front, membership.members)
 
 
-# ---------------------------------------------------------------- what the nodes say
+# ---------------------------------------------------------------- what the nodes report
 
 
 async def _members_as_known(front: Front, caller: Caller) -> list[assent.Member]:
-    """Returns the members that any node knows, so that there need be no leader."""
+    """Returns the members as any one node knows them, so no leader is needed."""
     status = await front.client.status(timeout_seconds=caller.timeout_seconds)
     clients = client_endpoints(status)
     return [assent.Member(name, role, "", clients[name]) for name, role in status.members.items()]
 
 
 async def _described(front: Front, members: Iterable[assent.Member]) -> list[Member]:
-    """Adds what the nodes say of themselves."""
+    """Returns the members as etcd messages, completed with the status that each node reports."""
     found = list(members)
     await asyncio.gather(*(front.ask_node(member.name, member.client_endpoint) for member in found))
     return sorted((_description(front, member) for member in found), key=lambda member: member.ID)
@@ -188,7 +188,7 @@ def _description(front: Front, member: assent.Member) -> Member:
     return Member(
         ID=member_number(member.name),
         name=member.name,
-        # Clients take no other scheme, not even when they give back what they got.
+        # Clients accept no other scheme, even when they only send back a URL that they received.
         peerURLs=[peer_endpoint.replace("tcp://", "http://", 1)] if peer_endpoint else [],
         clientURLs=[url] if url else [],
         isLearner=member.role in LEARNERS,

@@ -1,4 +1,4 @@
-"""What the server knows of a connection, whatever is spoken on it."""
+"""The server's view of a connection, whatever its protocol."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import asyncio
 from abc import abstractmethod
 from typing import Any, Final
 
-SILENCE_SECONDS: Final = 60.0  # that a client may pause within a request
+SILENCE_SECONDS: Final = 60.0  # how long a client may pause within a request
 
 
 class Connection(asyncio.Protocol):
-    """Is among the `others` for as long as it is open."""
+    """A connection, which is in the set `others` while it is open."""
 
     transport: asyncio.Transport
     certified_name: str = ""  # the common name in the client's certificate, if clients need one
@@ -29,10 +29,10 @@ class Connection(asyncio.Protocol):
 
     @abstractmethod
     def stop(self) -> None:
-        """Takes no further request. Ends streams now, and the connection when the rest is answered."""
+        """Accepts no more requests. Ends streams now, and the connection once other calls are answered."""
 
 
 def _common_name(certificate: dict[str, Any] | None) -> str:
-    """`certificate` is what the module `ssl` makes of one that an authority has signed."""
+    """Returns the common name in a verified certificate, as parsed by the `ssl` module."""
     subject = (certificate or {}).get("subject", ())
     return next((value for part in subject for name, value in part if name == "commonName"), "")

@@ -1,6 +1,6 @@
-"""Writes the answers that are asked for most as protobuf, without an object for each of their messages.
+"""Encodes the most frequent responses directly as protobuf, without creating message objects.
 
-The bytes are those that `protobuf.encode()` makes of the same messages.
+The bytes are the same as `protobuf.encode()` produces for these messages.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kvstore.etcd.protobuf import encode, varint
 
 RECENT_BATCHES: Final = 16
 PART_BYTES: Final = 256 << 10  # a long list is encoded in parts of about this size
-MAX_SHARED_BYTES: Final = 64 << 10  # nodes publish no more at once; larger batches come for each watch anew
+MAX_SHARED_BYTES: Final = 64 << 10  # nodes publish no more at once; larger batches arrive once per watch
 
 # Each tag is the number of a field and its wire type.
 _HEADER: Final = b"\x0a"
@@ -24,7 +24,7 @@ SECOND: Final = b"\x12"  # a record in the second field of a message: `prev_kv` 
 
 
 class HeaderWriter:
-    """Headers that differ in their revision alone."""
+    """Encodes headers that differ only in their revision."""
 
     def __init__(self, cluster_id: int, member_id: int, raft_term: int) -> None:
         self._before = encode(ResponseHeader(cluster_id=cluster_id, member_id=member_id)) + _REVISION
@@ -33,7 +33,7 @@ class HeaderWriter:
         self._last = (-1, b"")  # many answers in a row have the same revision
 
     def header(self, revision: int) -> bytes:
-        """The first field of a response."""
+        """Returns the header, encoded as the first field of a response."""
         last_revision, header = self._last
         if revision != last_revision:
             number = varint(revision)
@@ -43,7 +43,7 @@ class HeaderWriter:
 
 
 def records(tag: bytes, items: Iterable[KeyValue]) -> bytes:
-    """Each record as a field with this tag."""
+    """Encodes each record as a field with this tag."""
     parts: list[bytes] = []
     for record in starmap(_record, items):
         parts += (tag + varint(len(record)), record)
@@ -79,26 +79,26 @@ def _record(
 
 
 def response_of_one(header: bytes, item: KeyValue) -> bytes:
-    """A RangeResponse with all that there is: this record."""
+    """Encodes a RangeResponse whose whole result is this one record."""
     record = _record(*item)
     return b"%b\x12%b%b\x20\x01" % (header, varint(len(record)), record)
 
 
 def range_response(header: bytes, kvs: list[bytes], *, more: bool, count: int) -> list[bytes]:
-    """A RangeResponse, in parts. `kvs` has its records."""
+    """Encodes a RangeResponse in parts. `kvs` holds its encoded records."""
     return [header, *kvs, (b"\x18\x01" if more else b"") + (b"\x20" + varint(count) if count else b"")]
 
 
 class EventWriter:
-    """Encodes a batch once for all watches that share its stream. They get the same object one after the
-    other."""
+    """Encodes a batch once for all watches that share its stream. These watches receive the same batch
+    object in turn."""
 
     def __init__(self) -> None:
-        # The batches are kept, too, so that no other one gets the id of one that is here.
+        # The batches are kept too, so that their id() cannot be reused while they are cached.
         self._recent: dict[int, tuple[WatchBatch, list[bytes]]] = {}
 
     def events(self, batch: WatchBatch) -> list[bytes]:
-        """Each event as a field of a WatchResponse."""
+        """Encodes each event as a field of a WatchResponse."""
         known = self._recent.get(id(batch))
         if known is not None:
             return known[1]

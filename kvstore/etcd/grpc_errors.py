@@ -1,6 +1,6 @@
-"""Refusals: each error of the client as the code of gRPC and the text that etcd has for it.
+"""Refusals: maps each client error to the gRPC status code and the text that etcd uses for it.
 
-Programs compare these texts, so they are etcd's to the letter.
+Programs compare these texts, so they match etcd's exactly.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Final
 from kvstore import client
 from kvstore.etcd.protobuf import Malformed
 
-# Codes of gRPC, as far as etcd uses them.
+# The gRPC status codes that etcd uses.
 OK: Final = 0
 CANCELLED: Final = 1
 UNKNOWN: Final = 2
@@ -29,7 +29,7 @@ UNAUTHENTICATED: Final = 16
 
 
 class Refusal(Exception):
-    """A call ends with this `code` of gRPC and this `text`."""
+    """Ends a call with this gRPC status `code` and this `text`."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -76,7 +76,7 @@ _BY_ERROR: Final[dict[type[BaseException], tuple[int, str]]] = {
 
 
 def refusal_of(error: BaseException) -> Refusal:
-    """Returns what the caller is told of any exception that a method raised. Of several, the first counts."""
+    """Returns the refusal for any exception that a method raised. For a group, uses its first exception."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, Refusal):

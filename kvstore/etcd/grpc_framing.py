@@ -18,39 +18,39 @@ from kvstore.etcd.method import Method
 from kvstore.etcd.protobuf import Malformed
 from kvstore.etcd.protobuf_fields import Message
 
-MOST_REQUEST_BYTES: Final = 2 << 20  # of one message, as etcd has it, also after it was unpacked
-IDENTITY: Final = "identity"  # the encoding of messages that nobody compressed
+MOST_REQUEST_BYTES: Final = 2 << 20  # per message, as in etcd; also applies after decompression
+IDENTITY: Final = "identity"  # the encoding of uncompressed messages
 
 HEADERS: Final[Headers] = ((":status", "200"), ("content-type", "application/grpc"))
 TRAILERS: Final[Headers] = (("grpc-status", "0"), ("grpc-message", ""))
 
 NO_MESSAGE: Final = Refusal(UNKNOWN, "EOF")
-_HEAD: Final = struct.Struct(">BI")  # is it compressed, and how long is it
+_HEAD: Final = struct.Struct(">BI")  # compressed flag and length
 _HEAD_BYTES: Final = _HEAD.size
 _TIMEOUT: Final = re.compile(r"(\d{1,8})([HMSmun])")
 _SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
-_GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS  # as zlib wants it to be said
+_GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS  # the `wbits` value that selects gzip
 _NOT_PLAIN: Final = re.compile(rb"[^ -$&-~]")
 
 
 def frame(message: Message | bytes) -> bytes:
-    """A message, perhaps encoded already, as it stands in the data of a stream."""
+    """Frames a message, which may be encoded already, for the data of a stream."""
     data = message if type(message) is bytes else protobuf.encode(message)  # type: ignore[arg-type]
     return _HEAD.pack(0, len(data)) + data
 
 
 def frame_of_parts(parts: list[bytes]) -> list[bytes]:
-    """The same for a long message that is encoded in several parts. Nobody has to copy them together."""
+    """Like frame(), for a long message that is encoded in several parts. Avoids joining them."""
     return [frame_head(sum(map(len, parts))), *parts]
 
 
 def frame_head(size: int) -> bytes:
-    """What stands before a message of this size."""
+    """Returns the prefix for a message of this size."""
     return _HEAD.pack(0, size)
 
 
 def only_message(kind: type[Message], data: bytes, encoding: str = IDENTITY) -> Any:
-    """Returns the message of a request that has one. Raises Refusal."""
+    """Decodes the single message of a unary request. Raises Refusal."""
     if not data:
         raise NO_MESSAGE
     if len(data) < _HEAD_BYTES or len(data) < (end := _end(data)):
@@ -61,7 +61,7 @@ def only_message(kind: type[Message], data: bytes, encoding: str = IDENTITY) -> 
 
 
 def check_part(first: bytes, size: int) -> None:
-    """Refuses a message that is too large before all of it has come. `size` is what has."""
+    """Refuses an oversized message before all of it has arrived. `size` is the bytes received so far."""
     end = _end(first) if len(first) >= _HEAD_BYTES else _HEAD_BYTES + MOST_REQUEST_BYTES
     if size > end:
         raise Refusal(INTERNAL, "more than one message")
@@ -94,14 +94,14 @@ def _plain(is_compressed: int, data: bytes, encoding: str) -> bytes:
 
 
 class Unframer:
-    """Cuts what comes on a stream into messages."""
+    """Splits the data of a stream into messages."""
 
     def __init__(self, encoding: str = IDENTITY) -> None:
         self._encoding = encoding
         self._data = b""
 
     def messages(self, data: bytes) -> Iterator[bytes]:
-        """Yields the messages that are whole now. Raises Refusal."""
+        """Yields the messages that `data` completes. Raises Refusal."""
         data = self._data + data
         start = 0
         while len(data) >= start + _HEAD_BYTES and len(data) >= (end := _end(data, start)):
@@ -111,7 +111,7 @@ class Unframer:
 
     @property
     def unfinished_bytes(self) -> int:
-        """How much it has of a message whose rest is on its way."""
+        """The number of buffered bytes of an incomplete message."""
         return len(self._data)
 
     def check_end(self) -> None:
@@ -129,7 +129,7 @@ def _end(data: bytes, start: int = 0) -> int:
 
 
 def method_at(methods: Mapping[str, Method], path: str) -> Method:
-    """Raises Refusal if there is none."""
+    """Returns the method at this path. Raises Refusal if there is none."""
     method = methods.get(path)
     if method is None:
         service, _, name = path.removeprefix("/").rpartition("/")
@@ -150,7 +150,7 @@ def timeout_seconds(text: str | None) -> float | None:
 
 
 def check_encoding(encoding: str | None) -> str:
-    """Returns how the client's messages are encoded that say they are compressed. Raises Refusal."""
+    """Returns the encoding of the client's compressed messages. Raises Refusal if it is unsupported."""
     if encoding not in (None, IDENTITY, "gzip"):
         wrong = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
         raise Refusal(UNIMPLEMENTED, wrong)

@@ -1,6 +1,6 @@
-"""The health service of gRPC itself, which probes of Kubernetes and load balancers ask.
+"""gRPC's standard health service, which Kubernetes probes and load balancers call.
 
-As with etcd, it tells that this program serves, and not how the cluster is: for that there is `/health`.
+As in etcd, it reports that this program is serving, not the health of the cluster: for that, use `/health`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class ServingStatus(IntEnum):
 
 
 class HealthCheckRequest(Message):
-    service: str = field(1, STRING)  # the empty one stands for all
+    service: str = field(1, STRING)  # empty means all services
 
 
 class HealthCheckResponse(Message):

@@ -1,6 +1,6 @@
 """One connection of HTTP/1.1: turns what the library h11 reads into exchanges for the JSON gateway.
 
-The requests of a connection are answered one after the other, as HTTP/1.1 wants it.
+The requests of a connection are answered in order, as HTTP/1.1 requires.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvstore.etcd.connection_info import SILENCE_SECONDS, Connection
 from kvstore.etcd.grpc_errors import STOPPED, Refusal
 from kvstore.etcd.json_gateway import Exchange, Gateway, Headers, last_line
 
-MOST_HEADER_BYTES: Final = 1 << 20  # of one request, as Go has it
+MOST_HEADER_BYTES: Final = 1 << 20  # per request, as in Go
 MOST_UNREAD_BYTES: Final = 1 << 18  # of a request's body, before the client has to wait
 
 
@@ -57,7 +57,7 @@ class Http1Protocol(Connection):
         self._unread_bytes = 0
         self._output: list[bytes] = []
         self._is_stopping = False
-        self._exchange: Http1Exchange | None = None  # that is being answered
+        self._exchange: Http1Exchange | None = None  # the one being answered
 
     # -- called by the transport -------------------------------------------------------------------------
 
@@ -73,12 +73,12 @@ class Http1Protocol(Connection):
             self.transport.pause_reading()
 
     def eof_received(self) -> bool:
-        """A client that has gone looks the same as one that only sends nothing more."""
+        """A client that has disconnected looks the same as one that has only closed its sending side."""
         self._state.receive_data(b"")
         self._news.set()
         if self._exchange is not None and self._exchange.is_stream:
             self._serving.cancel()
-        # True keeps the connection open for the response, where TLS does not end both sides.
+        # True keeps the connection open for the response. TLS does not allow that: it closes both sides.
         return self.transport.get_extra_info("sslcontext") is None
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -117,7 +117,7 @@ class Http1Protocol(Connection):
         return event
 
     def _read_timeout_seconds(self) -> float | None:
-        """How long the client may pause: between requests, for as long as it is there.
+        """Returns how long the client may pause. Between requests, there is no limit.
 
         The gateway has a rule of its own for the body that it reads.
         """
@@ -125,7 +125,7 @@ class Http1Protocol(Connection):
         return None if is_between or self._exchange is not None else SILENCE_SECONDS
 
     def emit(self, event: h11.Event) -> None:
-        """Sends an event. The header leaves together with the first part of the body."""
+        """Sends an event. The headers are written together with the first part of the body."""
         self._output.append(self._state.send(event) or b"")
         if not isinstance(event, h11.Response):
             self.transport.write(b"".join(self._output))
@@ -133,7 +133,7 @@ class Http1Protocol(Connection):
 
     async def room(self) -> None:
         if self.transport.is_closing():
-            await asyncio.sleep(0)  # Its task is cancelled, but hears of that only when it waits.
+            await asyncio.sleep(0)  # The task is cancelled, but notices that only at an await.
         await self._room.wait()
 
     # -- the task ----------------------------------------------------------------------------------------
@@ -159,7 +159,7 @@ class Http1Protocol(Connection):
 
     def _refuse(self, error: h11.RemoteProtocolError) -> None:
         if self._state.our_state not in (h11.IDLE, h11.SEND_RESPONSE):
-            return  # the response has begun, so only the end of the connection can tell
+            return  # the response has begun, so only closing the connection can signal the error
         headers = [("Content-Type", "text/plain; charset=utf-8"), ("Connection", "close")]
         self.emit(h11.Response(status_code=error.error_status_hint, headers=headers))
         self.emit(h11.Data(data=f"{error.error_status_hint} {error}".encode()))

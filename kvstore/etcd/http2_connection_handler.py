@@ -1,7 +1,7 @@
 """One client that speaks HTTP/2: its connection, and the calls that are under way on it.
 
-Calls of gRPC go to the methods of `method_table.py`, other requests to the JSON gateway. What is answered in
-one iteration of the event loop leaves in one write.
+gRPC calls go to the methods of `method_table.py`, other requests to the JSON gateway. All answers from one
+iteration of the event loop are sent in one write.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ from kvstore.etcd.shared_client_and_header import Front
 
 log = logging.getLogger("assent.etcd")
 
-MOST_UNREAD_BYTES: Final = 64 << 20  # of all answers that a client has not read, before the next call begins
-# Of all requests that wait for their rest or for their turn. Clients send the parts of large ones in turns.
+MOST_UNREAD_BYTES: Final = 64 << 20  # no new call begins while a client has more than this left to read
+# Limit for all requests that are incomplete or wait for their turn. Clients interleave parts of large ones.
 MOST_HELD_BYTES: Final = 256 << 20
-# Of answers that are under way to one client. How large they will be is judged by the last ones.
+# Limit for the answers in progress for one client. Their size is estimated from recent answers.
 MOST_EXPECTED_BYTES: Final = 32 << 20
-FIRST_EXPECTED_BYTES: Final = 1 << 19  # of an answer, before there was any
+FIRST_EXPECTED_BYTES: Final = 1 << 19  # the estimated size of an answer, until there has been one
 LEAST_EXPECTED_BYTES: Final = 1 << 13
 MOST_WAITING_BYTES: Final = 1 << 20  # of one stream, before its method has to wait for the client
 AROUND_ANSWER: Final = envelope(grpc.HEADERS, grpc.TRAILERS)
 
-# The method, the encoding of the client's messages, and for how many seconds it waits.
+# The method, the encoding of the client's messages, and the client's timeout in seconds.
 _Opening = tuple[Method, str, float | None]
 
 
@@ -66,14 +66,14 @@ class Http2Protocol(Connection):
         self._gateway = gateway
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
-        # Of the last call of gRPC. Requests that are alike have the same object, so it is read only once.
+        # Headers of the last gRPC call. Identical requests share one object, so it is parsed only once.
         self._last_headers: Mapping[str, str] = {}
-        self._last_opening: _Opening  # what these headers say
-        self._requests: dict[int, _Unary | _Stream] = {}  # that still arrive, by stream
-        self._work: dict[int, asyncio.Future[Any]] = {}  # what is done for each stream, but for single calls
+        self._last_opening: _Opening  # parsed from these headers
+        self._requests: dict[int, _Unary | _Stream] = {}  # still arriving, by stream
+        self._work: dict[int, asyncio.Future[Any]] = {}  # each stream's task, unless one Call answers it
         self._held: dict[int, tuple[_Unary, bytes]] = {}  # whole requests that wait for their turn, by stream
-        self._held_bytes = 0  # of these, and what is kept of `_requests`
-        self._answering = 0  # calls that have begun, but for those that may wait for days
+        self._held_bytes = 0  # size of `_held`, plus the buffered parts of `_requests`
+        self._answering = 0  # calls in progress, except those that may wait for days
         self._expected_bytes = FIRST_EXPECTED_BYTES  # of the next answer
         self._is_full = False  # the socket takes no more
         self._is_flush_due = False
@@ -196,14 +196,14 @@ class Http2Protocol(Connection):
             self._refuse_call(stream_id, request.method, refusal)
 
     def _remove(self, stream_id: int) -> _Unary | _Stream | None:
-        """Takes a request from those that still arrive."""
+        """Removes a request from those that are still arriving, and returns it."""
         request = self._requests.pop(stream_id, None)
         if request is not None:
             self._held_bytes -= request.kept_bytes
         return request
 
     def _give_up(self, stream_id: int) -> None:
-        """Ends what is done for a stream that is gone."""
+        """Cancels the work for a stream that is gone."""
         request = self._remove(stream_id)
         if (work := self._work.pop(stream_id, None)) is not None:
             work.cancel()  # it counts its end itself
@@ -218,17 +218,17 @@ class Http2Protocol(Connection):
             self._give_up(stream_id)
 
     def _look_for_silence(self) -> None:
-        """Refuses each call of one message of which a part has come, and then nothing for SILENCE_SECONDS.
+        """Refuses each partly received unary call for which nothing has arrived for SILENCE_SECONDS.
 
-        Cuts the connection if nothing at all has come for so long, and no call can come any more: the client
-        has sent half of a frame or header block, or does not read the last words of the server.
+        Aborts the connection if nothing at all has arrived for that long and no further call can arrive: the
+        client has sent half of a frame or header block, or does not read the server's final bytes.
         """
         now = self._loop.time()
         long_ago = now - SILENCE_SECONDS
         if self._heard_at <= long_ago and (self._http2.is_unfinished or self.transport.is_closing()):
             self.transport.abort()
             return
-        oldest_at = self._heard_at if self._heard_at > long_ago else now  # of what may become silent next
+        oldest_at = self._heard_at if self._heard_at > long_ago else now  # the next timeout counts from here
         for stream_id, request in list(self._requests.items()):
             if type(request) is not _Unary:
                 continue
@@ -243,7 +243,7 @@ class Http2Protocol(Connection):
     # -- turns -------------------------------------------------------------------------------------------
 
     def _has_room(self) -> bool:
-        """Whether the client may get one more answer. Many large ones at once would take all memory."""
+        """Returns whether another answer may begin. Many large answers at once would exhaust memory."""
         return (
             self._answering * self._expected_bytes < MOST_EXPECTED_BYTES
             and self._http2.waiting_bytes() <= MOST_UNREAD_BYTES
@@ -267,7 +267,7 @@ class Http2Protocol(Connection):
     # -- responses ---------------------------------------------------------------------------------------
 
     def _begin_answer(self, stream_id: int, call: _Unary, data: bytes) -> None:
-        """Needs no task where a method returns the one call that its answer comes from."""
+        """Starts answering a unary call. No task is needed if the method returns a single Call."""
         self._answering += not call.method.may_wait_long
         try:
             call.request = grpc.only_message(call.method.request, data, call.encoding)
@@ -294,13 +294,13 @@ class Http2Protocol(Connection):
             self._answer(stream_id, call, None if error else task.result(), error)
             return
         if not task.cancelled():
-            task.exception()  # asyncio logs one that nobody asks for
+            task.exception()  # asyncio logs exceptions that are never retrieved
         self._answering -= not call.method.may_wait_long
         self._traffic.handled[call.method.path, CANCELLED] += 1
         self._flush_soon()  # others may have their turn
 
     def _answer(self, stream_id: int, call: _Unary, message: Any, error: BaseException | None) -> None:
-        """Sends nothing if the client has given the call up."""
+        """Sends the answer or the refusal, unless the client has cancelled the call."""
         method, code = call.method, OK
         if isinstance(message, LongAnswer):
             self._work[stream_id] = sending = self._loop.create_task(self._send_long(stream_id, message))
@@ -322,7 +322,7 @@ class Http2Protocol(Connection):
         if not self._is_flush_due:
             if self._http2.has_streams:
                 self._flush_soon()
-            else:  # a lone call has nobody to wait for
+            else:  # no other answer could share the write
                 self._flush()
 
     def _may_repeat(self, stream_id: int, call: _Unary) -> bool:
@@ -345,7 +345,7 @@ class Http2Protocol(Connection):
         self._expect(size_bytes)
 
     def _expect(self, size_bytes: int) -> None:
-        """Learns from the size of an answer."""
+        """Updates the estimated answer size with the size of this answer."""
         expected_bytes = self._expected_bytes + (size_bytes - self._expected_bytes) // 8
         self._expected_bytes = max(expected_bytes, LEAST_EXPECTED_BYTES)
 
@@ -367,7 +367,7 @@ class Http2Protocol(Connection):
     def _on_long_end(self, stream_id: int, method: Method, sending: asyncio.Future[None]) -> None:
         """Resets the stream if the rest could not be read: the client has a part of the message.
 
-        The code is the one that clients of gRPC take for "try again"."""
+        gRPC clients treat the error code as "try again"."""
         code = OK
         if self._work.pop(stream_id, None) is None or sending.cancelled():
             code = CANCELLED
@@ -421,7 +421,7 @@ class Http2Protocol(Connection):
         self._refuse(stream_id, refusal)
 
     def _refuse(self, stream_id: int, refusal: Refusal) -> None:
-        """Ends a call of which nothing was sent yet."""
+        """Refuses a call for which nothing has been sent yet."""
         headers = grpc.HEADERS + grpc.trailers_of(refusal)
         self._http2.send_headers(stream_id, headers, end_stream=True)
 
@@ -438,7 +438,7 @@ class Http2Protocol(Connection):
     async def send(self, stream_id: int, data: bytes) -> None:
         """Waits while the client reads slowly."""
         if not self._http2.has_stream(stream_id):
-            await asyncio.sleep(0)  # Its work was cancelled, but hears of that only when it waits.
+            await asyncio.sleep(0)  # The task was cancelled, but notices that only at an await.
             return
         self._http2.send_data(stream_id, data)
         self._flush_soon()
@@ -446,9 +446,9 @@ class Http2Protocol(Connection):
             await self._slow.setdefault(stream_id, asyncio.Event()).wait()
 
     def keep(self, stream_id: int, size: int) -> None:
-        """Counts how much is kept of a request until more of it comes. Raises Refusal if it is too much."""
+        """Records the buffered size of an incomplete request. Raises Refusal if the total is too large."""
         request = self._requests.get(stream_id)
-        if request is None:  # It is gone, and its method has not heard of that yet.
+        if request is None:  # It is gone, and its method has not noticed yet.
             return
         grown_bytes = size - request.kept_bytes
         request.kept_bytes = size
@@ -480,7 +480,7 @@ class Http2Protocol(Connection):
             self.transport.close()
 
     def _hang_up(self) -> None:
-        """Ends the connection after a fault of the client, which may read nothing any more."""
+        """Closes the connection after a protocol error by the client, which may have stopped reading."""
         self._give_all_up()
         if not self.transport.is_closing():
             data = self._http2.take()
@@ -496,7 +496,7 @@ class Http2Protocol(Connection):
 
 
 class _Unary:
-    """A call of one message."""
+    """A call with a single request message."""
 
     __slots__ = ("caller", "encoding", "heard_at", "is_repeated", "kept_bytes", "method", "parts", "request")
 
@@ -505,19 +505,19 @@ class _Unary:
         self.caller = caller
         self.encoding = encoding
         self.request: Any = None  # the message, once all of it has come
-        self.is_repeated = False  # the cluster had too much to do
+        self.is_repeated = False  # retried because the cluster was overloaded
         self.parts: list[bytes] = []
         self.kept_bytes = 0  # the size of these parts
         self.heard_at = heard_at  # when the last part came, by the clock of the loop
 
 
 class _Stream:
-    """A call of any number of messages: what the client sends, until it is read."""
+    """A streaming call. Buffers what the client sends until it is read."""
 
     def __init__(self, connection: Http2Protocol, stream_id: int) -> None:
         self.stream_id = stream_id
-        self.has_begun = False  # the response
-        self.kept_bytes = 0  # by whoever reads it, until the rest of a message comes
+        self.has_begun = False  # the response has begun
+        self.kept_bytes = 0  # buffered by the reader until the rest of a message arrives
         self.exchange: Exchange | None = None  # if it is a request for the JSON gateway
         self._connection = connection
         self._parts: deque[bytes] = deque()
@@ -531,7 +531,7 @@ class _Stream:
         self._news.set()
 
     async def receive(self, kept_bytes: int) -> bytes:
-        """Returns the next part, and nothing at the end. The client may then send as much again.
+        """Returns the next part, or b"" at the end. The client may then send as many bytes again.
 
         The caller keeps `kept_bytes` of earlier parts. Raises Refusal, as `keep` does.
         """

@@ -96,7 +96,7 @@ def long_block(stream_id: int, block: bytes, *, end_stream: bool) -> bytes:
 
 
 def check_setting(setting: int, value: int) -> None:
-    """Refuses values out of range (§6.5.2). Unknown settings have none."""
+    """Refuses values that are out of range (§6.5.2). Unknown settings may have any value."""
     if setting == INITIAL_WINDOW_SIZE and value > MAX_WINDOW_BYTES:
         raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE out of range")
     if setting == MAX_FRAME_SIZE and not SMALLEST_FRAME_LIMIT <= value <= LARGEST_FRAME_LIMIT:
@@ -106,7 +106,7 @@ def check_setting(setting: int, value: int) -> None:
 
 
 def without_padding(payload: bytes, flags: int) -> bytes:
-    """What a padded frame carries (§6.1)."""
+    """Returns the payload of a frame without its padding (§6.1)."""
     if not flags & PADDED:
         return payload
     if not payload or payload[0] >= len(payload):

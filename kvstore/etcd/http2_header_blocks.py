@@ -1,7 +1,7 @@
-"""Header blocks of HTTP/2 as bytes, and the fields in them (HPACK, RFC 7541). Knows no meaning of a field.
+"""Encodes and decodes HTTP/2 header blocks (HPACK, RFC 7541). Knows nothing of what a field means.
 
-The tables are the `hpack` package's. Reading is written here: for most calls it takes longer than all else
-that HTTP/2 asks of a server, and needs a tenth of the package's time.
+The tables come from the `hpack` package. Decoding is implemented here, because for most calls it takes longer
+than all the other HTTP/2 work of a server. This decoder needs a tenth of the package's time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _FIRST_DYNAMIC = len(_STATIC)
 
 @functools.lru_cache(maxsize=256)
 def encode_headers(headers: Headers) -> bytes:
-    """The block of these headers. It does not depend on earlier blocks, and no later one depends on it.
+    """Encodes headers as a block that does not depend on earlier blocks, and on which no later one depends.
 
     The first block of a connection has to begin with NO_TABLE.
     """
@@ -41,18 +41,18 @@ def encode_headers(headers: Headers) -> bytes:
     return encoder.encode(headers, huffman=False)[len(NO_TABLE) :]
 
 
-# The headers of a request, and how much data they promise, if they do.
+# The headers of a request, and its content-length, if it has one.
 KnownRequest = tuple[Mapping[str, str], int | None]
 
 
 class BlockReader:
-    """Reads all header blocks of one connection in order, whatever becomes of their streams."""
+    """Decodes all header blocks of one connection in order, whatever happens to their streams."""
 
     def __init__(self) -> None:
         self._table: list[Field] = []  # the dynamic table, its newest entry last
         self._table_bytes = 0
         self._most_bytes = TABLE_BYTES
-        # By blocks that mean the same while the table does.
+        # Decoded requests by their block; valid while the dynamic table is unchanged.
         self._known: dict[bytes, KnownRequest] = {}
         self._is_repeatable = False  # the last block left the table as it was
 
@@ -61,14 +61,14 @@ class BlockReader:
         return self._known.get(block)
 
     def remember(self, block: bytes, request: KnownRequest) -> None:
-        """Takes what the last block came to."""
+        """Caches the request that the last block decoded to."""
         if self._is_repeatable and len(block) <= MAX_KNOWN_BYTES:
             if len(self._known) >= MAX_KNOWN:
                 self._known.clear()
             self._known[block] = request
 
     def read(self, block: bytes) -> list[Field]:
-        """The fields in their order. A block that cannot be read ends the connection: no later one can."""
+        """Returns the fields in order. A bad block ends the connection: no later block could be decoded."""
         try:
             return self._read(block)
         except (IndexError, HPACKError):
@@ -137,7 +137,7 @@ class BlockReader:
 
 
 def _integer(block: bytes, position: int, mask: int) -> tuple[int, int]:
-    """A number that begins in the lower bits of a byte (§5.1), and where it ends."""
+    """Decodes an integer that begins in the low bits of a byte (§5.1). Returns it and its end position."""
     number = block[position] & mask
     position += 1
     if number < mask:
@@ -163,9 +163,9 @@ def _string(block: bytes, position: int) -> tuple[str, int]:
 
 
 class _HuffmanSteps(dict[int, tuple[int, str, int]]):
-    """What a byte of packed text adds, by the state before it (in the upper bits) and the byte.
+    """The decoding step for a byte of Huffman-coded text, by the previous state (upper bits) and the byte.
 
-    Holds the steps that were needed: at most 65 536, for all connections.
+    Steps are computed on demand: at most 65 536, shared by all connections.
     """
 
     def __missing__(self, key: int) -> tuple[int, str, int]:
@@ -184,7 +184,7 @@ _steps = _HuffmanSteps()
 
 
 def _unpacked(packed: bytes) -> str:
-    """Text in the Huffman code (§5.2)."""
+    """Decodes Huffman-coded text (§5.2)."""
     state, pieces, is_complete = 0, [], 1
     for byte in packed:
         state, piece, is_complete = _steps[state | byte]

@@ -11,10 +11,10 @@ from kvstore.etcd.http2_frames import ErrorCode, StreamFault
 Field = tuple[str, str]  # name and value
 Headers = tuple[Field, ...]
 
-FIELD_BYTES = 32  # what a field counts beside its text (§6.5.2)
+FIELD_BYTES = 32  # the overhead that is counted for each field (§6.5.2)
 MAX_HEADER_LIST_BYTES = 1 << 16
 PSEUDO_HEADERS = frozenset({":method", ":scheme", ":authority", ":path"})
-# They belong to one connection of HTTP/1.1 (§8.2.2).
+# The connection-specific headers of HTTP/1.1 (§8.2.2).
 OF_ONE_CONNECTION = frozenset(
     {"connection", "proxy-connection", "keep-alive", "transfer-encoding", "upgrade"}
 )
@@ -23,7 +23,7 @@ _VALUE = re.compile(r"(?:[^\0\r\n\t ](?:[^\0\r\n]*[^\0\r\n\t ])?)?")
 
 
 def request_headers(fields: list[Field]) -> Mapping[str, str]:
-    """The headers of a request by name, the values of a repeated one joined. Refuses a malformed request."""
+    """Returns the headers by name, with the values of repeated ones joined. Refuses a malformed request."""
     headers = dict(fields)
     if len(headers) != len(fields):
         headers = _joined(fields)
@@ -48,7 +48,7 @@ def check_trailers(fields: list[Field]) -> None:
 
 
 def content_length(headers: Mapping[str, str]) -> int | None:
-    """How much data the request promises (§8.1.1), if it does."""
+    """Returns the declared size of the request's data (§8.1.1), or None if there is none."""
     text = headers.get("content-length")
     if text is None:
         return None
@@ -58,7 +58,7 @@ def content_length(headers: Mapping[str, str]) -> int | None:
 
 
 def _joined(fields: list[Field]) -> dict[str, str]:
-    """Fields of the same name as one; of a pseudo-header there may be no second (§8.3)."""
+    """Joins fields of the same name. A pseudo-header must not be repeated (§8.3)."""
     if sum(len(name) + len(value) + FIELD_BYTES for name, value in fields) > MAX_HEADER_LIST_BYTES:
         raise StreamFault(ErrorCode.ENHANCE_YOUR_CALM)
     values: dict[str, list[str]] = {}
@@ -81,5 +81,5 @@ def _are_names(names: tuple[str, ...]) -> bool:
 def _are_values(values: Collection[str]) -> bool:
     text = "|".join(values)
     if text.isprintable() and "| " not in text and " |" not in text and text[-1:] != " ":
-        return True  # no other character is refused: this is quicker than to look at each
+        return True  # fast path, which saves checking each value
     return all(_VALUE.fullmatch(value) for value in values)

@@ -50,21 +50,21 @@ class Stream:
         self.stream_id = stream_id
         self.has_ended = has_ended  # the request is whole
         self.missing = missing  # bytes that the request's content-length still promises
-        self.receivable = STREAM_WINDOW_BYTES  # bytes that the client may send until it hears of more room
+        self.receivable = STREAM_WINDOW_BYTES  # bytes that the client may send until the next window update
         self.unread = 0  # bytes that the application has not consumed
-        self.returnable = 0  # bytes that it has consumed, of which the client has not heard
+        self.returnable = 0  # consumed bytes that no window update has announced yet
         self.sendable = sendable  # bytes that the client has room for; may be negative
-        # What waits for room: (is it a header block, the bytes, do they end the stream). The first is data.
+        # Items that wait for room: (is a header block, bytes, ends the stream). The first is always data.
         self.queue: deque[tuple[bool, bytes | memoryview, bool]] | None = None
         self.waiting = 0  # bytes of data in the queue
 
 
 class Envelope(NamedTuple):
-    """What many responses have around their data, encoded only once. Made by envelope()."""
+    """Headers and trailers that many responses share, encoded only once. Made by envelope()."""
 
     headers: Headers
     trailers: Headers
-    # The blocks of both, each after the head of its frame, which lacks the number of the stream.
+    # Their header blocks, each after its frame header, from which the stream id is left out.
     first_head: bytes
     first: bytes
     last_head: bytes
@@ -89,8 +89,8 @@ class Responder:
 
     def __init__(self) -> None:
         self._streams: dict[int, Stream] = {}
-        # Streams that ended here before the client had sent all, the oldest first: the rest is ignored. If it
-        # becomes too long, its oldest entries are removed, and whatever is up to them is ignored.
+        # Streams that the server ended before the client had sent everything, oldest first. Their remaining
+        # frames are ignored. On overflow the oldest are dropped, and all stream ids up to theirs are ignored.
         self._abandoned: dict[int, None] = {}
         self._abandoned_until = 0
         self._receivable = CONNECTION_WINDOW_BYTES
@@ -99,14 +99,14 @@ class Responder:
         self._first_sendable = DEFAULT_WINDOW_BYTES  # of the client's next stream
         self._largest_frame = SMALLEST_FRAME_LIMIT
         self._waiting = 0  # bytes of data in all queues
-        self._ready: dict[int, Stream] = {}  # all streams with a queue, but those whose own window is closed
+        self._ready: dict[int, Stream] = {}  # all streams with a queue, unless their own window is closed
         self._output: list[bytes | memoryview] = []
         self._output_bytes = 0  # of data and its frames
-        self._unread_replies = 0  # in the output: to pings and settings
+        self._unread_replies = 0  # replies to pings and settings that are in the output
         self._has_sent_block = False
 
     def send_headers(self, stream_id: int, headers: Headers, *, end_stream: bool = False) -> None:
-        """Headers of the response, `:status` first, or trailers. Equal tuples are encoded only once."""
+        """Sends response headers (`:status` first) or trailers. Equal tuples are encoded only once."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -116,7 +116,7 @@ class Responder:
             self._write_block(stream, encode_headers(headers), end_stream)
 
     def send_data(self, stream_id: int, data: bytes, *, end_stream: bool = False) -> None:
-        """Data of any size. What the client has no room for waits here: see `waiting_bytes`."""
+        """Sends data of any size. Data that the client has no room for is queued: see `waiting_bytes`."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -134,7 +134,7 @@ class Responder:
             self._ready[stream_id] = stream
 
     def respond(self, stream_id: int, around: Envelope, data: bytes) -> None:
-        """A whole response in one call, which is quicker than three."""
+        """Sends a whole response in one call, which is faster than three calls."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -161,16 +161,16 @@ class Responder:
         return stream_id in self._streams
 
     def waiting_bytes(self, stream_id: int = 0) -> int:
-        """How much data waits here, of one stream or of all. It falls when `take` is called."""
+        """Returns how much data is queued, for one stream or for all. Calling `take` reduces it."""
         if not stream_id:
             return self._waiting
         stream = self._streams.get(stream_id)
         return stream.waiting if stream else 0
 
     def consumed(self, stream_id: int, size: int) -> None:
-        """The application has read or stored this much of a request that goes on: the client may send more.
+        """Records that the application consumed `size` bytes of an open request, so the client may send more.
 
-        What is left when the stream ends is returned then.
+        Bytes that are unconsumed when the stream ends are credited then.
         """
         stream = self._streams.get(stream_id)
         if stream is None:
@@ -189,7 +189,7 @@ class Responder:
             self._abandon(stream_id, code)
 
     def take(self) -> bytes:
-        """What is to be written now. Nothing, if all is written or waits for the client."""
+        """Returns the bytes to write now. Empty if everything is written or waits for the client."""
         if self._ready:
             self._write_waiting()
         data = b"".join(self._output)
@@ -209,7 +209,7 @@ class Responder:
         )
 
     def _send_nothing(self, stream: Stream, end_stream: bool) -> None:
-        """An empty frame needs no room (§6.9.1), and has a use only at the end."""
+        """Sends empty data, which needs no room (§6.9.1) and is useful only to end the stream."""
         if not end_stream:
             return
         if stream.queue:
@@ -279,7 +279,7 @@ class Responder:
             raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "window too large")
 
     def _change_windows(self, size: int) -> None:
-        """The windows of open streams change with that of new ones, and may become negative (§6.9.2)."""
+        """Sets the initial window size. Open streams' windows shift too, and may go negative (§6.9.2)."""
         change = size - self._first_sendable
         self._first_sendable = size
         try:

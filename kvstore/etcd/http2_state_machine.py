@@ -15,7 +15,7 @@ It has neither socket nor clock, and serves gRPC and plain requests alike. Its u
 
 What is sent on a stream that has ended or was reset is ignored: a call may learn of the reset late.
 
-The answers to a client that does not read wait here, and it may ask MAX_STREAMS times at once. So a watch
+Answers to a client that does not read are queued here, and it may have MAX_STREAMS calls open. So a watch
 pauses while `waiting_bytes` of its stream is high, and no call is begun while that of all streams is.
 """
 
@@ -53,9 +53,9 @@ from kvstore.etcd.http2_request_rules import (
 from kvstore.etcd.http2_responses import CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Responder, Stream
 
 MAX_STREAMS = 4096
-# Frames that bring no request and yet make work, such as pings: this many at once, and this many each second.
+# Limit for frames that cause work but carry no request, such as pings: this many at once, and per second.
 MAX_IDLE_FRAMES = 20_000
-RESET_COST = 4  # of such frames. A client may cancel all of its calls at once.
+RESET_COST = 4  # a reset counts as this many such frames. A client may cancel all of its calls at once.
 MAX_UNREAD_REPLIES = 10_000  # to pings and settings, if the client does not read
 
 OUR_SETTINGS = {
@@ -64,7 +64,7 @@ OUR_SETTINGS = {
     frames.MAX_HEADER_LIST_SIZE: MAX_HEADER_LIST_BYTES,
 }
 NOT_IMPLEMENTED: Headers = ((":status", "501"),)
-LAST_CALL = b"lastcall"  # the ping between the two announcements of `close`
+LAST_CALL = b"lastcall"  # payload of the ping between the two GOAWAY frames of `close`
 
 
 @dataclass(slots=True)
@@ -83,7 +83,7 @@ class DataReceived:
 
 @dataclass(slots=True)
 class StreamReset:
-    """The stream is gone, by the client's wish or for a fault of the client. Nothing can be sent on it."""
+    """The stream was reset, by the client or because of its protocol error. Nothing can be sent on it."""
 
     stream_id: int
     code: int
@@ -118,7 +118,7 @@ class Http2Connection(Responder):
 
     @property
     def is_over(self) -> bool:
-        """Whether the socket is to be closed, because all is said."""
+        """Whether the socket should be closed, because nothing is left to send."""
         return not self._output and (self.has_failed or not (self._takes_streams or self._streams))
 
     @property
@@ -127,13 +127,13 @@ class Http2Connection(Responder):
         return bool(self._input) or self._handlers is not _ANY
 
     def close(self) -> None:
-        """Lets the client finish its calls, and begin no others. Then the connection is over.
+        """Lets the client finish its calls, but begin no new ones. Then the connection is over.
 
-        A client that never answers does not end it. The caller sets the deadline.
+        If the client never answers, the connection stays open: the caller must enforce a deadline.
         """
         if not self._is_closing:
             self._is_closing = True
-            # Streams that are on their way still count. The answer to the ping shows that none is (§6.8).
+            # Streams in flight are still accepted. The reply to the ping shows that none are left (§6.8).
             self._output += (
                 _goaway(MAX_WINDOW_BYTES, ErrorCode.NO_ERROR),
                 frames.frame(frames.PING, 0, 0, LAST_CALL),
@@ -142,7 +142,7 @@ class Http2Connection(Responder):
     # -- from the client --------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now_seconds: float) -> list[Event]:
-        """Takes any piece of what the client sent. The time, of any steady clock, is for MAX_IDLE_FRAMES."""
+        """Processes any piece of the client's bytes. `now_seconds` is monotonic time for MAX_IDLE_FRAMES."""
         if self.has_failed:
             return []
         self._now_seconds = now_seconds
@@ -209,7 +209,7 @@ class Http2Connection(Responder):
         self._events.append(DataReceived(stream_id, payload, stream.has_ended))
 
     def _refuse_data(self, stream_id: int, flags: int, size: int) -> None:
-        """Data that no call will see; it counts for the connection's window all the same (§5.1, closed)."""
+        """Discards data that no call will see; it still uses up the connection's window (§5.1, closed)."""
         self._return_room(size)
         self._on_idle_frame()
         stream = self._streams.get(stream_id)
@@ -367,7 +367,7 @@ class Http2Connection(Responder):
             self._output.append(_goaway(self._last_stream_id, ErrorCode.NO_ERROR))
 
     def _on_goaway(self, stream_id: int, flags: int, payload: bytes) -> None:
-        """The client takes no stream of ours, and there are none. Its own go on (§6.8)."""
+        """GOAWAY only forbids streams of the server, which opens none. The client's streams go on (§6.8)."""
         self._on_idle_frame()
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY of a stream")
@@ -387,7 +387,7 @@ class Http2Connection(Responder):
     def _on_disorder(self, stream_id: int, flags: int, payload: bytes) -> None:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "CONTINUATION in the wrong place, or missing")
 
-    # -- what a client may do to excess -------------------------------------------------------------------
+    # -- limits against floods of frames ----------------------------------------------------------------
 
     def _on_idle_frame(self, cost: int = 1) -> None:
         self._idle_frames += cost
@@ -406,7 +406,7 @@ class Http2Connection(Responder):
         self._output.append(frame)
 
     def _drop(self, stream_id: int, code: ErrorCode) -> None:
-        """Resets a stream for a fault of the client."""
+        """Resets a stream because of a protocol error by the client."""
         if stream_id > self._last_stream_id:
             raise ConnectionFault(code, "a fault on a stream that is not open")
         self._on_idle_frame(RESET_COST)

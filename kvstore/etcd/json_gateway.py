@@ -1,7 +1,7 @@
 """The JSON gateway: the same calls for clients that have HTTP and JSON, but no gRPC.
 
 Knows neither sockets nor versions of HTTP: a request and its response are an `Exchange`. Paths, codes and
-bodies are those of etcd 3.5. Of a body that should have one message, only the first value is read.
+bodies are those of etcd 3.5. If a body should hold one message, only its first JSON value is read.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ class Exchange(ABC):
     verb: str
     path: str
     headers: Mapping[str, str]  # names in lower case
-    certified_name: str  # as of a Caller
-    is_stream = False  # the call ends when the client goes, and may never end by itself
+    certified_name: str  # as in Caller
+    is_stream = False  # the call ends when the client disconnects, and may never end by itself
 
     @abstractmethod
     async def receive(self, kept_bytes: int) -> bytes:
-        """Returns the next part of the body, and nothing at its end.
+        """Returns the next part of the body, or b"" at its end.
 
         The caller keeps `kept_bytes` of earlier parts. Raises Refusal if a client has too many such requests.
         """
@@ -108,7 +108,7 @@ class Gateway:
                 outcome.code = await (self._converse if method.converse else self._call)(exchange, method)
 
     async def _call(self, exchange: Exchange, method: Method) -> int:
-        """Returns the code of gRPC for the outcome."""
+        """Answers a unary call. Returns the gRPC status code of the outcome."""
         exchange.is_stream = method.may_wait_long
         try:
             request = await _Messages(exchange, method.request).only()
@@ -146,7 +146,7 @@ class Gateway:
             return await self._front.answer_when_possible(method, request, caller)
 
     async def _converse(self, exchange: Exchange, method: Method) -> int:
-        """Answers with one line for each message. Returns the same."""
+        """Answers a streaming call with one line for each message. Returns the gRPC status code."""
         has_begun = False
 
         async def send(message: Any) -> None:
@@ -190,7 +190,7 @@ class Gateway:
             await exchange.respond(status, answer, _TEXT)
 
     async def _illness(self) -> str:
-        """Returns why the cluster serves no linearizable read; nothing if it does."""
+        """Returns why the cluster cannot serve a linearizable read, or an empty string if it can."""
         try:
             await self._front.client.get("health", timeout_seconds=HEALTH_SECONDS)
         except Exception as error:
@@ -207,14 +207,14 @@ class _Messages:
         self._body = b""
 
     async def only(self) -> Any:
-        """Returns the message of a call that takes one. An empty body has one without fields."""
+        """Returns the message of a unary call. An empty body is a message with no fields set."""
         while await self._read_on(is_whole=False):
             pass
         text = self._body.decode("utf-8", "replace")
         return from_json(self._kind, first_value(text)[0] if text.strip() else {})
 
     async def each(self) -> AsyncGenerator[Any]:
-        """In the requests of a stream, what is malformed has the code UNKNOWN, as with etcd."""
+        """Yields the messages of a stream. A malformed one is refused with the code UNKNOWN, as in etcd."""
         is_open = True
         while is_open:
             is_open = await self._read_on(is_whole=not self._body.strip())
@@ -260,21 +260,21 @@ async def _refuse(exchange: Exchange, refusal: Refusal) -> None:
 
 
 def last_line(refusal: Refusal) -> bytes:
-    """Ends a response of several lines that had begun well."""
+    """Returns the error line that ends a response which has already begun."""
     status = _status(refusal)
     told = {"grpc_code": refusal.code, "http_code": status, "message": refusal.text}
     return _dump({"error": {**told, "http_status": status.phrase}}) + b"\n"
 
 
 async def _taken(parts: list[bytes]) -> AsyncGenerator[bytes]:
-    """Empties the list, so that a long one is not in memory twice."""
+    """Yields the parts while emptying the list, so that a long answer is not in memory twice."""
     parts.reverse()
     while parts:
         yield parts.pop()
 
 
 async def _pieces(kind: type[Message], parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """The text of a message that comes in parts, each of which is a message, too.
+    """Yields the JSON text of a message that arrives in parts, each of which is itself a message.
 
     A list may go on in the next part.
     """
@@ -292,7 +292,7 @@ async def _pieces(kind: type[Message], parts: AsyncIterator[bytes]) -> AsyncIter
 
 
 def _json_of(method: Method, message: Any) -> Any:
-    """`message` may be encoded as protobuf."""
+    """Converts a response to its JSON form. `message` may be encoded as protobuf."""
     return to_json(decode(method.response, message) if isinstance(message, bytes) else message)
 
 

@@ -1,4 +1,4 @@
-"""Messages as JSON, exactly as the gateway of etcd 3.5 has it, with the texts of its errors.
+"""Maps messages to and from JSON exactly as the gateway of etcd 3.5 does, including its error texts.
 
 Whole numbers of 64 bits are strings and bytes are Base64, since JavaScript has neither. Fields that are zero
 are left out. Names are written as in `messages.py`, and read in camel case too; unknown names are ignored.
@@ -35,7 +35,7 @@ _M = TypeVar("_M", bound=Message)
 
 
 def to_json(message: Message) -> dict[str, Any]:
-    """What `json.dumps` makes the gateway's text of."""
+    """Returns the dict that `json.dumps` turns into the gateway's text."""
     found = {}
     values = message.__dict__
     for name, convert, is_choice in _WRITERS.get(type(message)) or _prepare_writers(type(message)):
@@ -106,7 +106,7 @@ _SPACE: Final = re.compile(r"[ \t\r\n]*")
 _MAY_GO_ON: Final = re.compile(
     r"(?:t(?:ru?)?|f(?:a(?:ls?)?)?|n(?:ul?)?|-|\.|[eE][-+]?|u[0-9a-fA-F]{0,4}(?:\\u?[0-9a-fA-F]{0,3})?)?\Z"
 )
-# What Go says where Python's decoder complains.
+# Go's wording for each error of Python's decoder.
 _EXPECTED: Final = {
     "Expecting value": "looking for beginning of value",
     "Expecting property name": "looking for beginning of object key string",
@@ -161,12 +161,12 @@ def _complaint(error: json.JSONDecodeError) -> Malformed:
 
 
 def _quoted(character: str) -> str:
-    """Go complains of bytes, and shows each as the character with its number."""
+    """Quotes a character as Go's errors do: its first byte, shown as the character with that code."""
     return "'\\''" if character == "'" else repr(chr(character.encode("utf-8", "replace")[0]))
 
 
 def from_json(kind: type[_M], value: Any) -> _M:
-    """Makes a message of a value that `first_value` or `json.loads` returned. Raises `Malformed`."""
+    """Builds a message from a value that `first_value` or `json.loads` returned. Raises `Malformed`."""
     return _message(kind, value, 0)
 
 
@@ -221,7 +221,7 @@ _BYTE: Final = 0, 2**8, "uint8"
 
 
 def _reader(owner: type[Message], kind: Kind) -> _Reader:
-    """`null` reads as zero: in a list it has not left the field out."""
+    """Returns the reader for a kind. `null` reads as zero, since in a list it does not omit the field."""
     if isinstance(kind, type):
         if issubclass(kind, IntEnum):
             return lambda value, _: _enum(owner, kind, value)
@@ -258,7 +258,7 @@ def _text(value: Any, _: int) -> str:
 
 
 def _unquoted(value: Any) -> Any:
-    """A number may be a string, whose content is JSON again."""
+    """Unwraps a number that is given as a string, whose content is parsed as JSON."""
     if not isinstance(value, str):
         return value
     try:

@@ -45,9 +45,9 @@ from kvstore.etcd.shared_client_and_header import (
 )
 from kvstore.protocol_codes import MAX_INTEGER
 
-ATTEMPTS: Final = 3  # to read the present in pages, if compactions overtake them
+ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
 
-# By the numbers of etcd's SortTarget: what the client calls it, and what it is of a record.
+# Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
 _SORTED_BY: Final[tuple[calls.SortTarget, ...]] = ("key", "version", "create", "mod", "value")
 _SORT_KEYS: Final = ("key", "version", "create_revision", "mod_revision", "value")
 _PLAIN_FIELDS: Final = {"key", "range_end", "serializable"}
@@ -75,8 +75,8 @@ def range_keys(
 async def _range_of_many(
     front: Front, request: RangeRequest, caller: Caller
 ) -> bytes | list[bytes] | LongAnswer:
-    """Begins again if a page cannot be read as of the revision of the first: that was compacted, or the node
-    lags behind."""
+    """Reads a range. Starts over if a page cannot be read at the revision of the first page, because that was
+    compacted or the node lags behind."""
     attempts = 1 if request.revision > 0 else ATTEMPTS
     while True:
         attempts -= 1
@@ -93,9 +93,9 @@ async def _range_of_many(
 async def _read_by_key(
     front: Front, request: RangeRequest, caller: Caller
 ) -> bytes | list[bytes] | LongAnswer:
-    """Holds a long answer as the bytes that are sent, page by page, and one page of it as records.
+    """Reads a range page by page. Keeps the answer as encoded bytes, and only one page as records.
 
-    What is longer than LONG_ANSWER_BYTES is only counted, and read again while it is sent: a message of gRPC
+    Anything beyond LONG_ANSWER_BYTES is only counted, and read again while it is sent: a gRPC message
     begins with its size.
     """
     kvs: list[bytes] = []
@@ -131,7 +131,7 @@ async def _read_again(
 
 
 def _taken(items: list[Item]) -> Iterator[Item]:
-    """Empties the list, so that a long one is not in memory twice."""
+    """Yields the items while emptying the list, so that a long list is not in memory twice."""
     items.reverse()
     while items:
         yield items.pop()
@@ -155,9 +155,9 @@ def _range_response(front: Front, found: RangeResult) -> bytes:
 async def _pages(
     front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool = False
 ) -> AsyncIterator[tuple[RangeResult, RangeRequest | None]]:
-    """Yields what a node answers, and then what it has cut off, each with the request for the rest.
+    """Yields each page of a range, together with the request for the rest.
 
-    All pages have count and revision of the first. `has_begun`: the client has a part of the answer."""
+    All pages carry the first page's count and revision. `has_begun`: part of the answer is already sent."""
     first = _next_page(front, request, caller, has_begun=True) if has_begun else None
     page: RangeResult = await (first or front.ask(_first_page(request), caller))
     revision, count = page.revision, page.count
@@ -172,8 +172,8 @@ async def _pages(
 
 
 async def _next_page(front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool) -> RangeResult:
-    """Asks again while the cluster has too much to do. If it is too late to begin anew, also while the node
-    lags behind."""
+    """Reads a page, retrying while the cluster is overloaded. If it is too late to start over, also retries
+    while the node lags behind."""
     passing = (client.Overloaded, client.FutureRevision) if has_begun else (client.Overloaded,)
     until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
     while True:
@@ -214,7 +214,7 @@ def _consistency(request: RangeRequest) -> calls.Consistency:
 
 
 def _range_options(request: RangeRequest) -> dict[str, Any]:
-    """What a Range has beside its span. Most have nothing."""
+    """Returns the options of a Range other than its keys. Most requests have none."""
     options: dict[str, Any] = {}
     if request.__dict__.keys() <= _PLAIN_FIELDS:
         return options
@@ -238,7 +238,7 @@ def _range_options(request: RangeRequest) -> dict[str, Any]:
 
 
 async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
-    """A node sorts what fits into one answer. More than that is sorted here."""
+    """Reads a sorted range. The node sorts what fits into one answer; larger results are sorted here."""
     try:
         found: RangeResult = await front.ask(_first_page(request), caller)
         if not found.more or 0 < request.limit <= len(found.items):
@@ -288,7 +288,7 @@ def _put_response(front: Front, done: PutResult) -> bytes:
 async def delete_range(
     front: Front, request: messages.DeleteRangeRequest, caller: Caller
 ) -> messages.DeleteRangeResponse:
-    """A range that is too large for one command goes in pieces, each in a revision of its own."""
+    """A range that is too large for one command is deleted in pieces, each in a revision of its own."""
     span = calls.key_range(request.key, request.range_end)
     try:
         done: DeleteResult = await front.ask(calls.delete_call(*span, request.prev_kv), caller)
@@ -335,7 +335,7 @@ async def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> mes
 
 
 def _is_serializable(request: messages.TxnRequest) -> bool:
-    """Whether all operations are reads that may be old."""
+    """Returns whether all operations are reads that accept stale data."""
     operations = [*request.success, *request.failure]
     return bool(operations) and all(
         each.request_range is not None and each.request_range.serializable for each in operations
@@ -398,8 +398,8 @@ def _has_changes(result: object) -> bool:
 def _responses(
     results: Iterable[object], before: ResponseHeader, after: ResponseHeader
 ) -> Iterable[ResponseOp]:
-    """The answers inside a transaction. As with etcd, their headers have the revision alone, or nothing: the
-    new one from the first change on."""
+    """Yields the responses inside a transaction. As in etcd, their headers hold only the revision, or
+    nothing. From the first change on, it is the new revision."""
     header = before
     for result in results:
         former = header

@@ -1,6 +1,6 @@
 """The service Lease. A lease is known by its id, and only its owner's requests renew it.
 
-Answers repeat the id that the request has. Only that to a grant has the one that was granted.
+Responses repeat the id from the request. Only the response to a grant has the id that was granted.
 """
 
 from __future__ import annotations
@@ -80,8 +80,8 @@ async def keep_alive(
 ) -> None:
     """Answers in the order of the requests. Asks for the next renewal before the last one is answered.
 
-    A client may renew with a token that is too old for other calls. etcd asks for none here, so some clients
-    do not log in again for a renewal, and would lose their leases.
+    A client may renew with an expired token. etcd requires no token here, so some clients do not log in again
+    for a renewal, and would lose their leases.
     """
     await front.identify(caller, any_age=True)
     open_renewals: asyncio.Queue[tuple[int, asyncio.Future[LeasesRenewed]] | None]
@@ -138,7 +138,7 @@ METHODS: Final = (
         LeaseKeepAliveRequest,
         LeaseKeepAliveResponse,
         converse=keep_alive,
-        is_open=True,  # it asks for a login itself
+        is_open=True,  # keep_alive() checks the login itself
     ),
     _REVOKE,
     _TIME_TO_LIVE,

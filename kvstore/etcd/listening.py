@@ -8,8 +8,8 @@ from typing import Final
 
 from actors.host_lookup import bound_address
 
-# Connections inherit these. So a client whose machine has vanished is noticed after two minutes, though it
-# only watches. Not every system has them.
+# Keepalive options, which connections inherit. They detect a vanished client machine after two minutes, even
+# if the client only watches. Not every system has them.
 _VANISHED: Final = {
     getattr(socket, name): value
     for name, value in {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}.items()
@@ -18,7 +18,7 @@ _VANISHED: Final = {
 
 
 class AddressUnusable(Exception):
-    """Nobody can connect there. The text says why, and what to do."""
+    """The server cannot listen at the address. The text says why, and what to do."""
 
 
 def bind(host: str, port: int, processes: int = 1) -> list[socket.socket]:
@@ -30,14 +30,14 @@ def bind(host: str, port: int, processes: int = 1) -> list[socket.socket]:
     try:
         family, *_, address = _resolve(host, port)
         for _ in range(processes):
-            # asyncio lets small answers leave at once only if the socket names its protocol.
+            # asyncio sets TCP_NODELAY only if the socket names its protocol.
             listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
             sockets.append(listener)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             if family == socket.AF_INET6:
                 listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)  # [::] means all addresses
-            # The first one without this option, so that it fails if any other program has the port.
+            # The first socket binds without this option, so that it fails if another program has the port.
             if len(sockets) > 1:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             for option, seconds in _VANISHED.items():

@@ -36,7 +36,7 @@ from kvstore.etcd.messages import (
 from kvstore.etcd.method import Answer, Caller, Method
 from kvstore.etcd.shared_client_and_header import Front, lease_number, record
 
-TTL_SECONDS: Final = 60  # of the lease of a contender that names none
+TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
 LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended
 
 TIMED_OUT: Final = DEADLINE_EXCEEDED, "context deadline exceeded"
@@ -48,7 +48,7 @@ LEADER_MISSING: Final = UNKNOWN, '"leader" field must be provided'
 
 
 def _with_unknown_code(answer: Answer) -> Answer:
-    """In etcd, these services are clients of the others: the text of an error remains, but not its code."""
+    """Keeps an error's text but not its code, as in etcd, where these services are clients of the others."""
 
     @wraps(answer)
     async def answer_or_refuse(front: Front, request: Any, caller: Caller) -> Any:
@@ -67,7 +67,7 @@ def _with_unknown_code(answer: Answer) -> Answer:
 
 
 class _LeaseOfClient:
-    """A lease that the contender itself keeps alive. Nobody here knows how long it lasts."""
+    """A lease that the contender itself keeps alive. The front does not know how long it lasts."""
 
     def __init__(self, number: int) -> None:
         self.id = number
@@ -78,7 +78,7 @@ class _LeaseOfClient:
 
 @asynccontextmanager
 async def _lease_of(front: Front, number: int, caller: Caller) -> AsyncIterator[KeptLease]:
-    """The contender's lease. One without gets a lease that is renewed while it waits, and then once more."""
+    """Yields the contender's lease, or grants one that is renewed while it waits and once afterwards."""
     if number:
         yield _LeaseOfClient(lease_number(number))
         return
@@ -109,7 +109,7 @@ async def _wait_for_turn(front: Front, place: Place, caller: Caller, lost: tuple
 
 
 def _leave(leaving: Awaitable[Any]) -> None:
-    """Does not wait for it, since a cancelled call has to end. If it fails, the lease ends by itself."""
+    """Runs a cleanup in the background, as a cancelled call has to end. If it fails, the lease expires."""
     asyncio.ensure_future(leaving).add_done_callback(lambda left: left.cancelled() or left.exception())
 
 
@@ -171,7 +171,7 @@ def _named(leader: LeaderKey | None) -> LeaderKey:
 
 @_with_unknown_code
 async def resign(front: Front, request: ResignRequest, caller: Caller) -> ResignResponse:
-    """Changes nothing if that contender leads no more."""
+    """Changes nothing if the contender is no longer the leader."""
     leader = _named(request.leader)
     done: TxnResult = await front.ask(_deletion(leader.key, leader.rev), caller)
     return ResignResponse(header=front.header(done.revision))
@@ -192,7 +192,7 @@ async def observe(
     send: Callable[[LeaderResponse], Awaitable[None]],
     caller: Caller,
 ) -> None:
-    """Sends the leader, now and after each change. Of changes that follow quickly, the last is certain."""
+    """Sends the leader, now and after each change. Rapid changes may be skipped, but never the last one."""
     request = await anext(requests)
     client = front.client_of(caller)
     told: KeyValue | None = None

@@ -1,4 +1,4 @@
-"""The service Maintenance: how the node beside this front is, and what keeps a store in order.
+"""The service Maintenance: the status of the node beside this front, and the upkeep of the store.
 
 Assent compacts, defragments and clears alarms by itself. So some calls have little to do here.
 """
@@ -40,9 +40,9 @@ from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNKN
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.shared_client_and_header import LEARNERS, VERSION, Front, member_number
 
-NODE_SECONDS: Final = 1.0  # that the own node may take, before another one is believed
+NODE_SECONDS: Final = 1.0  # how long to wait for the front's own node before another node's status is used
 PART_BYTES: Final = 32 << 10  # of a snapshot
-# Clients tell by its size whether a snapshot ends with a checksum: 32 bytes after a multiple of this.
+# Clients detect a snapshot's trailing checksum by the size: a multiple of this, plus 32 bytes.
 BLOCK_BYTES: Final = 512
 
 NOT_COMPACTED: Final = -1  # in place of a revision
@@ -69,7 +69,7 @@ async def status(front: Front, request: StatusRequest, caller: Caller) -> Status
 
 
 async def own_status(front: Front, caller: Caller) -> NodeStatus:
-    """Returns the status of the node beside this front. While that is silent, returns any other's."""
+    """Returns the status of the node beside this front, or of any other node if that one is silent."""
     node = await front.client.status(timeout_seconds=caller.timeout_seconds)
     if node.node != front.node and (endpoint := node.peers.get(front.node)):
         with suppress(assent.AssentError):
@@ -81,7 +81,7 @@ async def own_status(front: Front, caller: Caller) -> NodeStatus:
 
 
 async def alarm(front: Front, request: AlarmRequest, caller: Caller) -> AlarmResponse:
-    """The alarms of the cluster itself end with their cause, and cannot be deactivated."""
+    """Lists or changes alarms. The cluster's own alarms end with their cause, and cannot be deactivated."""
     named = request.memberID, request.alarm
     found: list[AlarmMember] = []
     if request.action == AlarmAction.GET:
@@ -109,7 +109,7 @@ def _alarms(front: Front, node: NodeStatus) -> list[AlarmMember]:
 
 
 async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -> DefragmentResponse:
-    """Has the node take a snapshot, and so give the disk back what its log takes."""
+    """Makes the node take a snapshot, which frees the disk space of its log."""
     node = await own_status(front, caller)
     await front.client_of(caller).cluster.take_snapshot(node.client_endpoint)
     return DefragmentResponse()
@@ -131,7 +131,7 @@ async def hash_keys(front: Front, request: HashKVRequest, caller: Caller) -> Has
 async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, int]:
     """Returns the store's revision, and a CRC-32 of all records as of `revision`, or of now if it is 0.
 
-    It depends on the records alone, so each front has the same. The whole store is read for it.
+    The checksum depends only on the records, so all fronts get the same. Computing it reads the whole store.
     """
     checksum = now = 0
     pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.timeout_seconds)
@@ -182,7 +182,7 @@ async def move_leader(front: Front, request: MoveLeaderRequest, caller: Caller) 
 
 
 async def downgrade(front: Front, request: DowngradeRequest, caller: Caller) -> DowngradeResponse:
-    """There is one version of this API here, so no other is a target."""
+    """Always refuses: only one version of this API is served, so there is no target to downgrade to."""
     if not 0 <= request.action <= DowngradeAction.CANCEL:
         raise Refusal(UNKNOWN, "etcdserver: unknown method")
     if request.action == DowngradeAction.CANCEL:

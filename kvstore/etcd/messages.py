@@ -29,7 +29,7 @@ class ResponseHeader(Message):
 
 
 class Response(Message):
-    """What every response begins with."""
+    """The base of all responses, which begin with a header."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
 

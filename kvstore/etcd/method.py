@@ -1,4 +1,4 @@
-"""What a call of etcd's API is to the server: its paths, its messages and the function that answers it."""
+"""Describes a call of etcd's API for the server: its paths, its messages and the function that answers it."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class Caller:
-    """The client that makes a call: its deadline, and what it says of itself."""
+    """The client that makes a call: its deadline, metadata and identity."""
 
     timeout_seconds: float | None = None  # None: the client set none
     metadata: Mapping[str, str] = field(default_factory=dict)  # headers that are not the protocol's own
     certified_name: str = ""  # the common name in the client's certificate, if it needs one
-    takes_old: bool = False  # it asks for something that may be old
+    takes_old: bool = False  # the request accepts stale data
     user: int | None = None  # the number of its user; 0: nobody has to log in; None: Logins was not asked
     user_name: str = ""  # empty if nobody has to log in
 
     @property
     def token(self) -> str:
-        """What the client got for its password. JSON has it in another header. Empty: it sent none."""
+        """The client's login token, or empty if it sent none. The JSON gateway uses another header."""
         return self.metadata.get("token") or self.metadata.get("authorization", "")
 
 
@@ -34,19 +34,19 @@ LONG_ANSWER_BYTES: Final = 8 << 20
 
 @dataclass(slots=True)
 class LongAnswer:
-    """An answer of which little more than LONG_ANSWER_BYTES are held. The rest is read while it is sent."""
+    """A long answer. Little more than LONG_ANSWER_BYTES is held in memory; the rest is read while sending."""
 
-    size: int  # bytes, which a client of gRPC hears before the first part
+    size: int  # in bytes; a gRPC client receives it before the first part
     parts: AsyncGenerator[bytes]
 
 
-# What these two raise ends the call. `refusal_of()` of grpc_errors.py says with which code and text.
-# They may give messages that are encoded already, as protobuf, and long ones in a list of parts, or as a
-# LongAnswer. Each part is a message, too. An answer that is one call of the client is sent by whoever asked
-# for it, and needs neither a task nor a future.
+# An exception from an Answer or a Converse ends the call, with the code and text from `refusal_of()`.
+# They may produce messages that are already encoded as protobuf, and long ones as a list of parts or as a
+# LongAnswer. Each part is itself a message. An Answer may also return a single unsent Call of the client.
+# Its caller then submits that Call, which needs neither a task nor a future.
 Answer = Callable[["Front", Any, Caller], Awaitable[Any] | Call]
 # Reads the client's messages until it ends its side, and sends any number. `send` waits while the client
-# reads slowly. The stream ends when the function returns, and is cancelled when the client goes.
+# reads slowly. The stream ends when the function returns, and is cancelled when the client disconnects.
 Converse = Callable[["Front", AsyncIterator[Any], Callable[[Any], Awaitable[None]], Caller], Awaitable[None]]
 
 
@@ -60,12 +60,12 @@ class Method:
     response: type[Any]
     answer: Answer | None = None
     converse: Converse | None = None
-    # Raises what is wrong with a request by itself. That comes before all other refusals.
+    # Raises an error if the request is invalid in itself. This check comes before all other refusals.
     check: Callable[[Any], object] = lambda request: None
     is_open: bool = False  # also for clients that have not logged in
     needs_cluster: bool = True  # otherwise the front answers by itself, also before a node has answered
-    # Whether the answer to a request may be old. Then no leader is needed, not even to find the user.
+    # Whether the request accepts stale data. Then no leader is needed, not even to find the user.
     may_be_old: Callable[[Any], bool] = lambda request: False
-    # It is one request to the cluster. If that had too much to do, nothing was done, and it can be repeated.
+    # The call is one request to the cluster. If that was overloaded, nothing was done, and a retry is safe.
     is_one_step: bool = False
-    may_wait_long: bool = False  # the answer may come after days, so the call ends when its client goes
+    may_wait_long: bool = False  # the answer may take days, so the call ends when its client disconnects

@@ -31,5 +31,5 @@ METHODS: Final[tuple[Method, ...]] = (
 )
 
 BY_PATH: Final = {method.path: method for method in METHODS}
-# A method may have two paths here, and then stands twice in METHODS.
+# A method may have two gateway paths, and then appears twice in METHODS.
 BY_GATEWAY_PATH: Final = {method.gateway_path: method for method in METHODS if method.gateway_path}

@@ -1,4 +1,4 @@
-"""Answers `/metrics` with etcd's names, so that dashboards and alerts that were made for etcd go on.
+"""Answers `/metrics` with etcd's names, so that dashboards and alerts made for etcd keep working.
 
 The figures are those of the node beside this front, and calls as this front counts them. What only etcd has,
 such as the commits of its file, is left out. `assent http` has Assent's own names.
@@ -20,7 +20,7 @@ from kvstore.protocol.metric_names import BOUNDS_SECONDS
 NODE_SECONDS: Final = 2.0
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-# Codes of gRPC as Prometheus gets them.
+# The names of the gRPC status codes, as Prometheus labels.
 _CODES: Final = (
     *("OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists"),
     *("PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange"),
@@ -29,7 +29,7 @@ _CODES: Final = (
 
 
 class _Row(NamedTuple):
-    """A series of etcd, and the one of METRICS that has its value. It has one `label`, or none."""
+    """An etcd series, and the METRICS series that supplies its value. It has at most one `label`."""
 
     name: str
     kind: str
@@ -66,11 +66,11 @@ _ROWS: Final = (
 
 Labels = Mapping[str, object]
 Sample = tuple[str, Labels, object]
-"""What follows the name of the series, its labels, and its value."""
+"""The suffix of the series name, the labels, and the value."""
 
 
 async def text_of(front: Front) -> str:
-    """While no node answers, there is no leader, and only the front's own figures are known."""
+    """Returns the page. If no node answers, it reports no leader and only the front's own figures."""
     measured: Mapping[str, Any] = {"raft_has_leader": 0}
     lines: list[str] = []
     try:

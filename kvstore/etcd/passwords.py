@@ -1,6 +1,6 @@
-"""Salted hashes of passwords, made by scrypt, and the threads in which that takes its time and its memory.
+"""Salted scrypt hashes of passwords, and the threads that compute them, which takes time and memory.
 
-A hash says how it was made. So later versions can take more time for new ones, and still check the old.
+A hash records its parameters. So later versions can raise the cost of new hashes and still check old ones.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ _MOST_MEMORY_BYTES: Final = 64 << 20
 
 
 def hashed(password: str) -> bytes:
-    """Returns what to store. It takes a few hundredths of a second."""
+    """Returns the hash to store. Takes a few hundredths of a second."""
     salt = secrets.token_bytes(_SALT_BYTES)
     parts = [salt, _scrypt(password, salt, *COST)]
     return ":".join((_KIND, *map(str, COST), *(b64encode(part).decode() for part in parts))).encode()
 
 
 def is_right(password: str, stored: bytes) -> bool:
-    """Compares a password with a stored hash. It takes as long if nothing is stored."""
+    """Compares a password with a stored hash. Takes just as long if nothing is stored."""
     kind, *fields = (stored or _OF_NOBODY).decode("ascii", "replace").split(":")
     if kind != _KIND or len(fields) != 5:
         return False  # a later version has made it
@@ -60,7 +60,7 @@ _OF_NOBODY: Final = ":".join((_KIND, *map(str, COST), "", "")).encode()
 
 
 class PasswordThreads:
-    """Few threads, so that a crowd of clients that log in leaves processor time to the others."""
+    """A small thread pool, so that a burst of logins leaves processor time for other clients."""
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(AT_ONCE, "password")

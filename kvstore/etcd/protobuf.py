@@ -1,10 +1,10 @@
 """The binary format of protobuf, for the messages of `messages.py`.
 
-A message is a row of fields. Each begins with a tag: the field's number and its wire type, which says where
+A message is a sequence of fields. Each begins with a tag: the field's number and wire type, which says where
 the value ends. Tags, lengths and whole numbers are varints: seven bits in a byte, the lowest first, and the
 highest bit set in all bytes but the last.
 
-What the fields of a message need is prepared once, for the first message of its kind.
+The readers and writers for a message's fields are prepared once, for the first message of its kind.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ _new = object.__new__
 
 
 class Malformed(ValueError):
-    """These bytes are no message of that kind."""
+    """The bytes are not a valid message of the expected kind."""
 
 
 # --- encoding ---
 
 
-# One after the other, answers have the same sizes, ids and revisions.
+# Consecutive answers repeat the same sizes, ids and revisions.
 @functools.lru_cache(1 << 14)
 def varint(number: int) -> bytes:
     """A negative number is written as its two's complement of 64 bits, which takes ten bytes."""
@@ -54,7 +54,7 @@ def encode(message: Message) -> bytes:
 
 
 def append(message: Message, buffer: bytearray) -> None:
-    """Does what `encode` does, at the end of a buffer."""
+    """Like `encode`, but appends to a buffer."""
     values = message.__dict__
     for name, tag, write, is_choice in _WRITERS.get(type(message)) or _prepare_writers(type(message)):
         if name not in values:
@@ -137,7 +137,7 @@ def _write_packed(buffer: bytearray, tag: bytes, numbers: list[int]) -> None:
 
 
 class _Bounds:
-    """Two bytes can be a message that takes two hundred in memory, so their number has a bound."""
+    """Limits depth and number of messages: two bytes can decode to a message of two hundred in memory."""
 
     __slots__ = ("depth", "messages_left")
 
@@ -157,7 +157,7 @@ class _Bounds:
 def decode(kind: type[_M], data: bytes | bytearray | memoryview, max_messages: int = sys.maxsize) -> _M:
     """Unknown fields are skipped, since newer clients may send them.
 
-    What comes twice counts the last time, and a message that comes twice is merged.
+    If a field occurs twice, the last value wins; a message that occurs twice is merged.
     """
     message = _new(kind)
     try:
@@ -204,7 +204,7 @@ def _fill(message: Message, data: bytes, at: int, end: int, bounds: _Bounds) -> 
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """The number, and where the next byte is."""
+    """Returns the number and the position after it."""
     number = shift = 0
     while True:
         byte = data[at]
@@ -218,7 +218,7 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _skip(message: Message, tag: int, data: bytes, at: int, end: int, bounds: _Bounds) -> int:
-    """Where the next field begins, after one that this message does not have."""
+    """Skips a field that this message does not have. Returns where the next field begins."""
     number, wire_type = tag >> 3, tag & 7
     for name, field in message.FIELDS.items():
         if field.number == number:
@@ -252,13 +252,13 @@ def _skip_group(number: int, data: bytes, at: int, end: int, bounds: _Bounds) ->
 
 
 class _Nothing(Message):
-    """A message without fields: all that a group has is unknown."""
+    """A message without fields, used to skip all fields of a group as unknown."""
 
 
 _NOTHING = _Nothing()
 
 
-# Takes a number, or where in the data the value is; then what the field holds already.
+# Takes a number, or the position of the value in the data, and then the field's current value.
 _Reader = Callable[..., Any]
 
 
@@ -333,7 +333,7 @@ def _read_text(data: bytes, start: int, end: int, _: object, _bounds: _Bounds) -
 
 
 def _adding(read: _Reader | None, wire_type: int) -> _Reader:
-    """Reads one more item of a list."""
+    """Returns a reader that appends one item to a list."""
 
     def add_number(number: int, items: list[Any] | None) -> list[Any]:
         assert read is not None
@@ -353,7 +353,7 @@ def _added(items: list[Any] | None, item: object) -> list[Any]:
 
 
 def _packed(read: _Reader) -> _Reader:
-    """Reads the numbers of a list that come together, without a tag for each."""
+    """Returns a reader for a packed list, whose numbers have no tags of their own."""
 
     def add_all(data: bytes, start: int, end: int, items: list[Any] | None, bounds: _Bounds) -> list[Any]:
         items = items or []

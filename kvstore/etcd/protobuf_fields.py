@@ -1,4 +1,4 @@
-"""What a message of protobuf is here: typed attributes, each with its number and its kind.
+"""The base of protobuf messages: typed attributes, each with its number and its kind.
 
 A class of `messages.py` is a table of its fields. Encoders and decoders read the table from `FIELDS`.
 """
@@ -14,7 +14,7 @@ from typing import Any, ClassVar, dataclass_transform
 
 
 class Scalar(Enum):
-    """The scalar types that etcd's messages use: what a field holds that nobody set, and protobuf's name."""
+    """The scalar types that etcd's messages use, each with its default value and its name in protobuf."""
 
     INT64 = (0, "int64")
     UINT64 = (0, "uint64")
@@ -73,7 +73,7 @@ class _EmptyList:
 class Message:
     """The base of all messages.
 
-    An instance's `__dict__` holds the fields that were set, and the class what the others hold. So a message
+    An instance's `__dict__` holds the fields that were set, and the class holds the defaults. So a message
     is as quick to make as a dict, whatever the number of its fields.
     """
 
@@ -109,7 +109,7 @@ class Message:
 
 
 def kind_of(owner: type[Message], each: Field) -> Kind:
-    """The kind of a field, also of one that names a message of the same module."""
+    """Returns the kind of a field, resolving the name of a message in the same module."""
     if isinstance(each.declared_kind, str):
         kind: Kind = getattr(sys.modules[owner.__module__], each.declared_kind)
         return kind

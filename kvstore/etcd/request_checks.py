@@ -1,8 +1,8 @@
-"""What is wrong with a request to the service KV, whatever the store has.
+"""Checks of requests to the service KV that do not depend on the contents of the store.
 
 As in etcd, these checks come before all others, also before the login. Of several mistakes, the first one is
-reported: compares come before operations, `success` before `failure`, and a nested transaction has its place
-among the operations. Only then follow keys that are put twice.
+reported: compares come before operations, `success` before `failure`, and a nested transaction is checked in
+its place among the operations. Keys that are put twice are checked last.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def check_transaction(request: TxnRequest) -> None:
 
 
 def _check_lists(request: TxnRequest, limit: int) -> None:
-    """`limit` is for each list. Nested transactions have what the longest list leaves."""
+    """`limit` applies to each list. Nested transactions get the limit minus the longest list."""
     rest = limit - max(len(request.compare), len(request.success), len(request.failure))
     if rest < 0:
         raise client.TooManyOperations("too many operations in txn request")
@@ -54,11 +54,11 @@ def _check_operation(operation: RequestOp, limit: int) -> None:
     elif (span := operation.request_range or operation.request_delete_range) is not None:
         check_key(span)
     else:
-        raise client.KeyNotFound("key not found")  # which is what etcd says of an operation that is none
+        raise client.KeyNotFound("key not found")  # etcd's error for an empty operation
 
 
 def _writes(operations: Iterable[RequestOp]) -> list[list[Any]]:
-    """The keys that a branch puts and deletes, as the protocol has them."""
+    """Returns the keys that a branch puts and deletes, in the form of Assent's protocol."""
     writes: list[list[Any]] = []
     for operation in operations:
         if (put := operation.request_put) is not None:

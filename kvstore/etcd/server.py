@@ -1,6 +1,6 @@
 """Listens for clients of etcd. One port takes gRPC and JSON, told apart by the first bytes, as etcd does.
 
-Owns the sockets and their connections. What is said on a connection is for `http2_connection_handler.py` and
+Owns the sockets and their connections. The protocols are handled by `http2_connection_handler.py` and
 `http1_connection_handler.py`.
 """
 
@@ -27,20 +27,20 @@ log = logging.getLogger("assent.etcd")
 
 WAITING_CONNECTIONS: Final = 1024  # that the system has accepted, and the server has not
 MOST_CONNECTIONS: Final = 16_384  # as at a node
-MOST_AT_ONCE: Final = 64  # that are accepted before the others have their turn
+MOST_AT_ONCE: Final = 64  # accepted in a row, before other work gets its turn
 AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connection
 LOG_SECONDS: Final = 10.0  # between two lines about connections that were refused
 END_SECONDS: Final = 2.0  # for calls that are under way when the server stops
 _LOOK_SECONDS: Final = 0.02
-RENEWAL_SECONDS: Final = 1.0  # between two looks at the files of the certificate
-FIRST_BYTES_SECONDS: Final = 20.0  # after which a client that has said nothing is disconnected
+RENEWAL_SECONDS: Final = 1.0  # between two checks of the certificate files
+FIRST_BYTES_SECONDS: Final = 20.0  # a client that has sent nothing by then is disconnected
 _HTTP_2: Final = b"PRI * HTTP/2.0"
 _NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-_EVERY_ADDRESS: Final = ("0.0.0.0", "::")  # a server listens there, and no client connects to it
+_EVERY_ADDRESS: Final = ("0.0.0.0", "::")  # wildcards: a server listens there, but clients cannot connect
 
 
 class Server:
-    """Serves any number of clients before one front."""
+    """Serves any number of clients through one front."""
 
     def __init__(
         self,
@@ -52,10 +52,10 @@ class Server:
         """The socket is bound, and begins to listen in start()."""
         self.front = front
         self.gateway = Gateway(front, method_table.BY_GATEWAY_PATH)
-        self.connections: set[Connection] = set()  # also those that still shake hands
+        self.connections: set[Connection] = set()  # including those still in the TLS handshake
         self._shaking_hands: set[asyncio.Task[object]] = set()
         self._most_connections = most_connections
-        self._refused = 0  # since the log told of them
+        self._refused = 0  # since the last log line about them
         self._told_at = float("-inf")
         self._listener = listener
         self._certificate = certificate
@@ -68,7 +68,7 @@ class Server:
 
     @property
     def example(self) -> str:
-        """What to type on this machine to try it."""
+        """A command that tries the server from this machine."""
         host, port, *_ = self._listener.getsockname()
         address = f"127.0.0.1:{port}" if host in _EVERY_ADDRESS else self.address
         url = address if self._certificate is None else f"https://{address}"
@@ -138,7 +138,7 @@ class Server:
 
         def on_end(_: object) -> None:
             self._shaking_hands.discard(task)
-            if task.cancelled() or task.exception() is not None:  # the client went, or does not speak TLS
+            if task.cancelled() or task.exception() is not None:  # the client left, or does not speak TLS
                 self.connections.discard(protocol)
                 connection.close()
 

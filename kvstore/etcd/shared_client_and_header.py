@@ -21,16 +21,16 @@ from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.passwords import PasswordThreads
 from kvstore.protocol_codes import MAX_INTEGER
 
-# Programs judge by the version what they can ask for. From 3.5.13 on, the API server of Kubernetes asks how
-# far its watches are, and then answers lists from its own memory.
+# Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
+# progress notifications for its watches, and then answers lists from its own memory.
 VERSION: Final = "3.5.24"
 CLUSTER_VERSION: Final = "3.5.0"
 LEARNERS: Final = ("learner", "spare")  # what a learner is called in lists of members
-NODE_SECONDS: Final = 0.5  # that a node may take to say where its front is
+NODE_SECONDS: Final = 0.5  # how long a node may take to report the address of its front
 SILENT_NODE_SECONDS: Final = 2.0  # until a node that has never answered is asked again
-ASK_AGAIN_SECONDS: Final = 0.2  # after no node has answered, or the cluster had too much to do
-OVERLOAD_SECONDS: Final = 60.0  # while it has too much to do, for a client that set no deadline
-MOST_UNSENT: Final = 128  # calls that are read before a node gets them: it works while the front reads on
+ASK_AGAIN_SECONDS: Final = 0.2  # after no node has answered, or the cluster was overloaded
+OVERLOAD_SECONDS: Final = 60.0  # how long to retry during overload, if the client set no deadline
+MOST_UNSENT: Final = 128  # calls that are batched before they are sent: the node works while more are read
 
 
 def member_number(name: str) -> int:
@@ -39,7 +39,7 @@ def member_number(name: str) -> int:
 
 
 def lease_number(wanted: int) -> int:
-    """The id that a lease has here. Clients of etcd may choose a negative one, which loses its sign bit."""
+    """Returns Assent's id for a lease. etcd clients may choose a negative id, which loses its sign bit."""
     return wanted if wanted >= 0 else wanted & MAX_INTEGER or MAX_INTEGER
 
 
@@ -48,7 +48,7 @@ def record(item: assent.KeyValue) -> KeyValue:
 
 
 def client_endpoints(status: assent.NodeStatus) -> dict[str, str]:
-    """Where this node finds each member; empty if it does not know."""
+    """Returns each member's client endpoint as this node knows it; empty if unknown."""
     known = {**status.peers, status.node: status.client_endpoint}
     return {name: known.get(name, "") for name in status.members}
 
@@ -69,10 +69,10 @@ class Front:
     ) -> None:
         """`node` is the name of the node that this front stands beside; by default the first that answers.
 
-        At `url` clients reach this front. Lists of members have it, unless the node tells another one.
+        `url` is where clients reach this front. Member lists show it, unless the node reports another one.
         `needs_login` is as for Logins.
         """
-        self.client = client  # may do everything, so only calls that are open to everybody use it
+        self.client = client  # has all rights, so only calls that are open to everybody use it
         client._most_unsent = MOST_UNSENT
         self.logins = Logins(client, needs_login=needs_login)
         self.passwords = PasswordThreads()
@@ -80,7 +80,7 @@ class Front:
         self.url = url
         self.cluster_id = 0
         self.member_id = 0  # until a node has answered
-        self.raft_term = 0  # that of the last leader known; may be a moment old
+        self.raft_term = 0  # the term of the last known leader; may be slightly stale
         self.revision = 0  # the highest that a node has answered with
         self.statuses: dict[str, assent.NodeStatus] = {}  # the last one of each member
         self.alarms = Alarms(client)
@@ -111,7 +111,7 @@ class Front:
         self._has_started.set()
 
     async def _await_start(self, timeout_seconds: float | None) -> None:
-        """Raises Refusal when the time is over."""
+        """Waits until start() has finished. Raises Refusal on timeout."""
         try:
             async with asyncio.timeout(timeout_seconds):
                 await self._has_started.wait()
@@ -126,7 +126,7 @@ class Front:
             await asyncio.sleep(ASK_AGAIN_SECONDS)
 
     async def _hear_each_node(self) -> None:
-        """Returns when each has answered once. So a list is whole, even if a node dies before the first."""
+        """Asks all nodes until each has answered once, so member lists are complete if one dies early."""
         while True:
             with suppress(assent.AssentError):
                 endpoints = client_endpoints(await self.client.status())
@@ -136,7 +136,7 @@ class Front:
             await asyncio.sleep(SILENT_NODE_SECONDS)
 
     async def ask_node(self, name: str, client_endpoint: str) -> None:
-        """Keeps what the node says of itself. While it is silent, its last answer counts."""
+        """Fetches and stores the node's status. While the node is silent, its last status is kept."""
         if client_endpoint:
             with suppress(assent.AssentError):
                 status = await self.client.status(client_endpoint, timeout_seconds=NODE_SECONDS)
@@ -176,7 +176,7 @@ class Front:
         return self._answer_later(method, request, caller)
 
     async def answer_when_possible(self, method: Method, request: Any, caller: Caller) -> Any:
-        """Repeats a call of one step for as long as the cluster has too much to do."""
+        """Retries a one-step call while the cluster is overloaded."""
         until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
         while True:
             await asyncio.sleep(ASK_AGAIN_SECONDS)
@@ -205,10 +205,10 @@ class Front:
         send: Callable[[Any], Awaitable[None]],
         caller: Caller,
     ) -> None:
-        """The same for a method that converses. Closes the requests at its end.
+        """Like answer(), for a streaming method. Closes `requests` at the end.
 
-        The garbage collector would close them at any moment. It fails, and prints that, if this is while a
-        value with thousands of brackets is read.
+        Otherwise the garbage collector would close them at an arbitrary moment. That fails, and prints an
+        error, if it happens while a value with thousands of nested brackets is being parsed.
         """
         assert method.converse is not None
         async with aclosing(requests):
@@ -235,17 +235,17 @@ class Front:
         return self.logins.client_of(caller)
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
-        """Has the client carry out any call: the services need some that its methods do not make."""
+        """Sends any Call through the client: the services need some calls that it has no methods for."""
         return self.logins.client_of(caller)._ask(call, caller.timeout_seconds)
 
     def submit(self, call: Call, caller: Caller) -> None:
-        """The same for a call that has a callback. If this raises, the callback is not called."""
+        """Like ask(), for a call that has a callback. If this raises, the callback is not called."""
         self.logins.client_of(caller)._submit(call, caller.timeout_seconds)
 
     async def newest_revision(self) -> int:
-        """Asks the cluster, because clients may have heard of a newer revision from another front.
+        """Asks the cluster for its revision, because clients may have seen a newer one at another front.
 
-        Without a leader, it is the newest that this front knows.
+        Without a leader, returns the newest revision that this front knows.
         """
         with suppress(assent.AssentError):
             nothing = await self.client.range(b"\0", b"\0\0", count_only=True)
@@ -253,7 +253,7 @@ class Front:
         return self.revision
 
     def header(self, revision: int = 0) -> ResponseHeader:
-        """Without a `revision`, it has the newest that is known."""
+        """Returns a response header with `revision`, by default the newest known one."""
         if revision > self.revision:
             self.revision = revision
         return ResponseHeader(

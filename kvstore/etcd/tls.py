@@ -15,7 +15,7 @@ class CertificateUnusable(Exception):
 
 
 class Certificate:
-    """Reads the files again when they have changed. New connections then get what is in them."""
+    """Reloads the files when they have changed. New connections then use the new certificate."""
 
     def __init__(self, certificate: Path, key: Path, client_authority: Path | None = None) -> None:
         """With a `client_authority`, clients need a certificate that it has signed.
@@ -83,5 +83,5 @@ def _stamp(file: Path) -> tuple[int, int, int] | None:
 
 
 def _no_password() -> str:
-    """Otherwise OpenSSL would ask at the terminal, and the server would stand still."""
+    """Without this callback, OpenSSL would prompt at the terminal, and the server would hang."""
     return ""

@@ -1,8 +1,8 @@
 """Tokens: what a client of etcd gets for its password, and then sends with each call.
 
 A token names its user and when it was made, and is signed with the stored hash of the user's password. So
-each front can check the tokens of all others, and a new password ends those of the former one. Whoever knows
-the hash can make tokens: only users that administer may read it, but backups have it, too.
+each front can check the tokens of all others, and a new password invalidates old tokens. Anyone who knows
+the hash can make tokens: only administrators may read it, but backups contain it too.
 
 Knows neither clock nor cluster.
 """
@@ -25,7 +25,7 @@ class Token(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Token | None:
-        """Returns None if it cannot be a token. Whether it is genuine is not checked."""
+        """Returns None if the text cannot be a token. Does not check the signature."""
         if len(text) > MOST_CHARACTERS or not text.isascii():
             return None
         try:

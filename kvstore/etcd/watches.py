@@ -1,6 +1,6 @@
 """The service Watch: any number of watches on one stream, each with a watch of the client and a task.
 
-The client keeps what a stream does not read yet, up to a limit, and then reads on from the history. Watches
+The client buffers unread events of a stream up to a limit, and then catches up from the history. Watches
 of equal ranges share one subscription at the node, whatever stream they are on.
 """
 
@@ -37,12 +37,12 @@ from kvstore.etcd.messages import (
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.shared_client_and_header import Front
 
-ALL_FROM_KEY: Final = b"\0"  # as the end of a range: it has none
+ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
 NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream
-PROGRESS_SECONDS: Final = 5.0  # between two notifications of a watch that has nothing else to tell
+PROGRESS_SECONDS: Final = 5.0  # between two progress notifications of an idle watch
 LAG_SECONDS: Final = 0.01  # until a node is asked again that does not have a revision yet
 FRAGMENT_BYTES: Final = 3 << 19  # of keys and values, for a client that wants large answers in pieces
-# Of these refusals a watch is told the code, too.
+# For these refusals, the cancel reason of a watch includes the status code.
 _CODE_NAMES: Final = {
     DENIED: "PermissionDenied",
     INVALID_TOKEN: "Unauthenticated",
@@ -87,7 +87,7 @@ class _Stream:
         self._judging: asyncio.Task[None] | None = None  # since the first watch
 
     async def create(self, request: WatchCreateRequest) -> None:
-        """Answers once the watch misses nothing any more, and so in the order of the requests."""
+        """Creates a watch, and answers once it can miss no event. So answers are in request order."""
         front = self._front
         known_revision = front.revision
         try:
@@ -111,7 +111,7 @@ class _Stream:
             begins_after = request.start_revision - 1
             header = front.header()
         else:
-            # What this front has answered is older than the watch, even if the watch's node lags behind.
+            # The watch begins after all that this front has answered, even if the watch's node lags behind.
             begins_after = max(watching.revision, known_revision)
             header = front.header(begins_after)
         created = self._watches[number] = _Watch(number, watching, request, begins_after)
@@ -122,7 +122,7 @@ class _Stream:
             self._judging = asyncio.create_task(self._judge_again(users_revision))
 
     async def _judge_again(self, users_revision: int) -> None:
-        """Ends watches of ranges that their user may read no longer. The rights were as of this revision."""
+        """Ends watches whose user may no longer read their range. They were checked at `users_revision`."""
         front = self._front
         while True:
             await front.logins.wait_for_change(users_revision)
@@ -184,7 +184,7 @@ async def _refuse(refusal: tuple[int, str]) -> None:
 
 
 async def _check_right(front: Front, caller: Caller, request: WatchCreateRequest) -> None:
-    """Has the cluster judge a read of the range. Raises PermissionDenied."""
+    """Lets the cluster check that the caller may read the range. Raises PermissionDenied."""
     if caller.user == 0:
         return
     span = request.key or b"\0", request.range_end
@@ -193,16 +193,16 @@ async def _check_right(front: Front, caller: Caller, request: WatchCreateRequest
 
 
 def _reason(error: BaseException) -> str:
-    """Why a watch ends. Clients compare this text, and log in again if their token is invalid."""
+    """Returns the cancel reason. Clients compare this text, and log in again if their token is invalid."""
     refusal = refusal_of(error)
     name = _CODE_NAMES.get((refusal.code, refusal.text))
     return refusal.text if name is None else f"rpc error: code = {name} desc = {refusal.text}"
 
 
 async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.AsyncWatch, bool]:
-    """Returns a watch that misses nothing any more, and whether its range is wider than the requested one.
+    """Returns an established watch, and whether its range is wider than the requested one.
 
-    A node has room for few ranges that are neither a key nor a prefix. What is too much is watched by prefix.
+    A node limits the number of ranges that are neither a key nor a prefix. The excess is watched by prefix.
     """
     if request.start_revision < 0:
         raise Refusal(*COMPACTED)
@@ -217,7 +217,7 @@ async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.Asyn
     }
     watching = front.client.watch(key, end=end, **options)
     try:
-        with suppress(client.Compacted):  # follow() tells it, after the client has heard of the watch
+        with suppress(client.Compacted):  # follow() reports it, after the "created" response
             await watching
     except client.Overloaded:
         if not end:
@@ -229,20 +229,20 @@ async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.Asyn
 
 
 class _Watch:
-    """One watch. Its follow() alone sends what concerns it, so that all of that is in order."""
+    """One watch. Only its follow() sends its responses, so that they stay in order."""
 
     def __init__(
         self, number: int, watching: client.AsyncWatch, request: WatchCreateRequest, begins_after: int
     ) -> None:
         self.number = number
         self._watching = watching
-        self.is_wider = False  # it hears of more keys than the request has
+        self.is_wider = False  # it receives events for more keys than were requested
         self.request = request
         self._wants_progress = request.progress_notify
         self._revision = begins_after  # the client has all events up to here
         self._has_moved = asyncio.Event()
         self._has_ended = False
-        self._cancel_reason = ""  # that the client is told
+        self._cancel_reason = ""  # sent to the client
         self._told_at = monotonic()
         self._is_sending = False  # events of a revision, perhaps in fragments
         self._reminder: asyncio.TimerHandle | None = None
@@ -276,7 +276,7 @@ class _Watch:
                     compact_revision=error.compact_revision,
                 )
             )
-        except client.PermissionDenied as error:  # the user whose key this front has lost the right
+        except client.PermissionDenied as error:  # the user in this front's key file has lost the right
             await send(self._end(front, _reason(error)))
         finally:
             self._watching.cancel()
@@ -309,7 +309,7 @@ class _Watch:
         yield events_response(header, self.number, events, is_cut=False)
 
     def _is_progress_due(self, tell: Callable[[], None]) -> bool:
-        """Tells whether progress is due now. If not, has `tell` called when it is: no other call may come."""
+        """Returns whether progress is due. If not, schedules `tell`, since no further batch may come."""
         wait_seconds = self._told_at + PROGRESS_SECONDS - monotonic()
         if wait_seconds <= 0:
             return True
@@ -318,7 +318,7 @@ class _Watch:
         return False
 
     def _tell_progress(self, front: Front, send: Send) -> None:
-        """Asks no node: thousands of watches may be reminded together."""
+        """Sends a due progress notification. Asks no node: thousands of watches may be due together."""
         self._reminder = None
         if not self._is_sending and self._is_progress_due(partial(self._tell_progress, front, send)):
             self._told_at = monotonic()

@@ -19,7 +19,7 @@ log = logging.getLogger("assent.etcd")
 
 AGAIN_SECONDS: Final = 1.0  # before a process that has ended is replaced
 
-# Gets the number of the process, and a descriptor that is readable once the process has to end.
+# Takes the number of the process, and a descriptor that becomes readable when the process has to end.
 Work = Callable[[int, int], None]
 
 
@@ -46,7 +46,7 @@ class Processes:
         signal.set_wakeup_fd(self._signalled)
         for each in (*self._ending_signals, signal.SIGCHLD):
             signal.signal(each, lambda *_: None)  # the number arrives at the pipe
-        self._reap()  # what ended before that
+        self._reap()  # processes that ended before the handlers were set
         while self._pids:
             ready, _, _ = select.select([self._signals, *self._waited_for], [], [])
             came = os.read(self._signals, 64) if self._signals in ready else b""

@@ -26,7 +26,7 @@ from kvstore.http.overview_data import overview
 from kvstore.http.store_as_json import closed_store_routes, store_routes
 
 PAGE: Final = Path(__file__).with_name("page")
-SCRAPE_SECONDS: Final = 2.0  # that a node may take to tell what it measured
+SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
 
 
 class App:
@@ -73,7 +73,7 @@ class App:
         with suppress(AssentError):
             try:
                 metrics = await self._client.metrics(self._endpoint, timeout_seconds=SCRAPE_SECONDS)
-            except BadFrame:  # it has an earlier version
+            except BadFrame:  # the node runs an earlier version
                 status = await self._client.status(self._endpoint, timeout_seconds=SCRAPE_SECONDS)
                 metrics = prometheus.metrics_of(status)
         return Response(prometheus.text_of(metrics), headers={"content-type": prometheus.CONTENT_TYPE})

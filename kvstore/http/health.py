@@ -1,4 +1,4 @@
-"""Is a node alive, and is it ready? What a supervisor and a load balancer ask.
+"""Liveness and readiness checks of a node, for supervisors and load balancers.
 
 A supervisor restarts a node that is "not alive". So that answer never depends on a leader, a quorum or an
 alarm: no restart heals these.
@@ -37,7 +37,7 @@ async def liveness(observer: Observer, endpoint: str, *, is_beside: bool) -> lis
 
 
 def readiness(status: NodeStatus | None, committed_index: int | None) -> list[Check]:
-    """`committed_index` was committed APPLIED_SECONDS ago. None: nobody knows."""
+    """`committed_index` is the commit index of APPLIED_SECONDS ago, or None if it is unknown."""
     if status is None:
         return [Check("loop", "the node does not answer")]
     member = {"waiting": "it waits to be added to a cluster", "removed": "it was removed from its cluster"}
@@ -57,7 +57,7 @@ def readiness(status: NodeStatus | None, committed_index: int | None) -> list[Ch
 
 
 def report(checks: Sequence[Check], *, is_verbose: bool) -> tuple[int, str]:
-    """Returns the status code and the text, in the form that Kubernetes has given to such texts."""
+    """Returns the status code and the text, in the format of Kubernetes' health checks."""
     is_well = not any(check.problem for check in checks)
     if is_well and not is_verbose:
         return 200, "ok\n"
@@ -69,7 +69,7 @@ def report(checks: Sequence[Check], *, is_verbose: bool) -> tuple[int, str]:
 
 
 async def _is_listening(endpoint: str) -> bool:
-    """Tells whether a process has the port. The system takes connections for one that stands still."""
+    """Returns whether a process listens at the endpoint. The system accepts connections even if it hangs."""
     kind, _, address = endpoint.partition("://")
     host, _, port = address.rpartition(":")
     opening = (

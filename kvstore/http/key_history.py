@@ -1,7 +1,7 @@
-"""The past of one key, the newest first, as far back as the last compaction.
+"""The history of one key, newest first, as far back as the last compaction.
 
-May know: the client. What a key was is read at one revision after the other. Only where it did not exist, the
-history of watches is searched for the revision that deleted it.
+May know: the client. Past versions are read one revision at a time. Only where the key did not exist is the
+watch history searched for the revision that deleted it.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ SEARCH_SECONDS: Final = 1.5  # after this, one answer searches no further window
 
 
 class Past(NamedTuple):
-    """What a key was, the newest first, and how to go on before that.
+    """Past versions of a key, newest first, and how to continue further back.
 
-    `then` is "more": there may be more from the revision `go_on_at` on. "absent": the key did not exist at
-    `go_on_at`, and may have existed before. "compacted": nobody knows.
+    `then` is "more": there may be more at or before `go_on_at`. "absent": the key did not exist at
+    `go_on_at`, and may have existed before. "compacted": earlier versions are unknown.
     """
 
     versions: list[KeyValue]
@@ -32,7 +32,7 @@ class Past(NamedTuple):
 
 
 async def past_versions(client: AsyncClient, key: bytes, revision: int, reading: Reading) -> Past:
-    """Returns what the key was at a revision and before; at revision 0 now."""
+    """Returns the versions of the key at `revision` and before. Revision 0 means now."""
     found: list[KeyValue] = []
     while len(found) < PAGE:
         try:
@@ -47,8 +47,8 @@ async def past_versions(client: AsyncClient, key: bytes, revision: int, reading:
 
 
 class Search(NamedTuple):
-    """The revision that deleted the key, or 0. Then the revision `go_on_at` and those before it were not
-    searched; 0: all were."""
+    """The revision that deleted the key, or 0 if none was found. In that case `go_on_at` and earlier
+    revisions remain to be searched; 0 means that none remain."""
 
     deleted_at: int
     go_on_at: int
@@ -69,7 +69,7 @@ async def last_deletion(client: AsyncClient, key: bytes, revision: int, seconds:
 async def _last_deletion_in(
     client: AsyncClient, key: bytes, first: int, last: int, seconds: float
 ) -> tuple[int, int]:
-    """Returns the revision, or 0, and the oldest one that could be searched."""
+    """Returns the revision of the deletion, or 0, and the oldest revision that could be searched."""
     deleted_at, start = 0, first
     while start <= last:
         try:

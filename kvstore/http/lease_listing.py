@@ -33,7 +33,7 @@ class SeenLease(NamedTuple):
 async def read_leases(
     client: AsyncClient, ids: Sequence[int], most_keys: int, reading: Reading
 ) -> list[SeenLease]:
-    """Returns those of the leases that have not ended, with the keys of those that have at most
+    """Returns the leases in `ids` that have not ended. A lease's keys are included if it has at most
     `most_keys`."""
     found: list[SeenLease] = []
     for first in range(0, len(ids), AT_ONCE):

@@ -14,12 +14,12 @@ from kvstore.client import AsyncClient, Compacted, KeyValue
 from kvstore.client.lock_queue import lock_of
 from kvstore.http.lease_listing import Reading, read_leases
 
-MOST_LEASES: Final = 5000  # that are looked through for the keys of contenders
+MOST_LEASES: Final = 5000  # that are searched for the keys of contenders
 MOST_KEYS: Final = 100  # of one lease: a lock has a lease of its own, so others are for other things
 MOST_CONTENDERS: Final = 100  # of one answer
 MOST_SORTED: Final = 10_000  # keys below the name of a lock: more would have to be sorted each time
 MOST_REMEMBERED: Final = 10_000
-REST: Final = 20  # times as long as a search took, its result is used again: thousands of leases cost a lot
+REST: Final = 20  # a result is reused for this many times its search time: thousands of leases cost a lot
 
 
 class Found(NamedTuple):
@@ -30,10 +30,10 @@ class Found(NamedTuple):
 
 
 class Queue(NamedTuple):
-    """The contenders for a lock, and the first of them holds it. `size` may be more than are listed.
+    """The contenders for a lock; the first holds it. `size` may exceed the number listed.
 
-    The holder has had it from `held_since` on, which is a revision. It is 0 if nobody holds the lock, and an
-    earlier one if `is_since_exact` is false: that was compacted.
+    `held_since` is the revision at which the holder got the lock, or 0 if nobody holds it. If
+    `is_since_exact` is false, the true revision may be earlier, but was compacted.
     """
 
     name: bytes
@@ -82,9 +82,9 @@ class LockQueues:
         return Queue(name, page.count, page.items, *since)
 
     async def _held_since(self, below: bytes, token: int, newest: int, reading: Reading) -> tuple[int, bool]:
-        """Returns the first revision at which nobody was before the holder, who has the lock at `newest`.
+        """Returns the first revision at which nobody was ahead of the holder, who has the lock at `newest`.
 
-        Those before it can only leave, so a binary search finds that revision.
+        Contenders ahead of it can only leave, so a binary search finds that revision.
         """
         first, last, oldest = token, newest, 0
         middle = token  # most holders never had to wait

@@ -1,4 +1,4 @@
-"""What is seen of a cluster: the types that the observer fills, and that the page and /metrics show.
+"""Observations of a cluster: the types that the observer fills, and that the page and /metrics show.
 
 Knows the client's types alone. All times are Unix times in seconds.
 """
@@ -15,26 +15,26 @@ if TYPE_CHECKING:
 class SeenNode(NamedTuple):
     """A member, or another node at the given endpoints."""
 
-    name: str  # empty until somebody named it
+    name: str  # empty until a node has reported it
     endpoint: str  # where it serves clients; empty: unknown
     status: NodeStatus | None = None  # its newest answer; None: it has never answered
     metrics: Mapping[str, Any] = {}  # by series; empty: it has never answered, or it has an earlier version
     answered_at: float = 0.0  # when it gave its newest answer; 0: never
-    answer_seconds: float | None = None  # how long this took; None: it did not answer the newest question
+    answer_seconds: float | None = None  # how long this took; None: it did not answer the latest request
     sync_seconds: float | None = None  # 99 % of its syncs in the last minute took no longer; None: unknown
     lost_share: float | None = None  # of the packets that its machine sent in the last seconds; None: unknown
 
 
 class Happening(NamedTuple):
-    """Something of the last hour that lasted for a time."""
+    """An event or condition of the last hour, with its start and end."""
 
-    # "leader": the node `subject` led. "silent": it did not answer. "restarted": it has another process since
-    # that moment. "voters": others vote since that moment. Otherwise the name of an alarm.
+    # "leader": the node `subject` led. "silent": it did not answer. "restarted": its process was restarted.
+    # "voters": the set of voters changed. Otherwise the name of an alarm.
     kind: str
     subject: str  # the name of a node, or empty
-    text: str  # as the alarm says it
+    text: str  # the alarm's own text
     began_at: float
-    ended_at: float | None = None  # None: it lasts
+    ended_at: float | None = None  # None: still going on
 
 
 class Second(NamedTuple):

@@ -1,6 +1,6 @@
-"""Asks all nodes of a cluster how they are, and remembers the last hour.
+"""Polls the status of all nodes of a cluster, and remembers the last hour.
 
-Knows a client and two clocks. Each question costs some processor time, here and at the nodes. So it asks
+Knows a client and two clocks. Each request costs some processor time, here and at the nodes. So it polls
 every few seconds, and each second only while somebody wants to see the answers.
 """
 
@@ -19,19 +19,19 @@ from kvstore.http.rates import LastMinute, LostLately, Rates
 from kvstore.http.recent_events import Timeline, present_happenings
 from kvstore.http.revision_times import RevisionTimes
 
-PERIOD_SECONDS: Final = 5.0  # while nobody looks
-FRESH_SECONDS: Final = 0.9  # whoever looks sees answers that are not much older
-ANSWER_SECONDS: Final = 1.0  # that a node may take
+PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the page
+FRESH_SECONDS: Final = 0.9  # a viewer sees answers that are not much older than this
+ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer
 LISTEN_SECONDS: Final = 2.0  # from an answer of the first endpoint to the next question
 ASK_AGAIN_SECONDS: Final = 0.25
 ANSWER_TIMEOUT_SECONDS: Final = 10.0
-KEPT_COMMITS: Final = 4  # how far the log was committed at each of the last looks
+KEPT_COMMITS: Final = 4  # how many polls' commit indexes are kept
 
 Answer = TypeVar("Answer")
 
 
 class Observer:
-    """One per process. The first of the endpoints is that of the node whose health is asked for."""
+    """One per process. The health checks are about the node at the first endpoint."""
 
     def __init__(
         self,
@@ -46,14 +46,14 @@ class Observer:
         self._now = now
         self._unix_time = unix_time
         self._seen: dict[str, SeenNode] = {}  # by name: all that have answered, and the members they named
-        self._names: dict[str, str] = {}  # by endpoint: who answered there last
+        self._names: dict[str, str] = {}  # by endpoint: the node that answered there last
         self._syncs: defaultdict[str, LastMinute] = defaultdict(LastMinute)  # by name
         self._losses: defaultdict[str, LostLately] = defaultdict(LostLately)  # by name
         self._commits: deque[tuple[float, int]] = deque(maxlen=KEPT_COMMITS)  # when known, and up to where
         self._looking: asyncio.Task[None] | None = None
-        self._looked_at = float("-inf")  # when the newest look began
+        self._looked_at = float("-inf")  # when the latest poll began
         self._has_looked = False
-        # Since when the node at the first endpoint owes an answer. None: it has given the newest.
+        # Since when the node at the first endpoint has owed an answer. None: it answered the latest request.
         self._silent_since: float | None = float("-inf")
         self.timeline = Timeline()
         self.rates = Rates()
@@ -67,11 +67,11 @@ class Observer:
         return list(self._seen.values()) or [SeenNode("", endpoint) for endpoint in self._endpoints]
 
     async def run(self) -> None:
-        """Asks now and then, until it is cancelled."""
+        """Polls the nodes periodically, until it is cancelled."""
         await asyncio.gather(self._ask_now_and_then(), self._listen())
 
     async def _listen(self) -> None:
-        """Almost always has the first endpoint asked, so that a busy node may take long for its answer."""
+        """Keeps a request open to the first endpoint most of the time, so a busy node has time to answer."""
         while True:
             is_heard = await self.ask_own(ANSWER_TIMEOUT_SECONDS) is not None
             await asyncio.sleep(LISTEN_SECONDS if is_heard else ASK_AGAIN_SECONDS)
@@ -83,7 +83,7 @@ class Observer:
             await asyncio.sleep(PERIOD_SECONDS if is_heard else FRESH_SECONDS)
 
     async def attend(self) -> None:
-        """Has the nodes asked again, unless their answers are fresh. Waits only if they are old."""
+        """Polls the nodes again, unless their answers are fresh. Waits for the poll only if they are old."""
         age_seconds = self._now() - self._looked_at
         if age_seconds >= FRESH_SECONDS:
             looking = self._look()
@@ -104,14 +104,14 @@ class Observer:
         return status
 
     def committed(self, before_seconds: float) -> int | None:
-        """Returns up to which index the log was committed this long ago, or earlier. None: nobody knows."""
+        """Returns the commit index as of at least `before_seconds` ago, or None if it is unknown."""
         latest = self._now() - before_seconds
         return next((index for at, index in reversed(self._commits) if at <= latest), None)
 
-    # -- one look at all nodes -------------------------------------------------------------------------
+    # -- one poll of all nodes -------------------------------------------------------------------------
 
     def _look(self) -> asyncio.Task[None]:
-        """Begins a look, or returns the one that is under way."""
+        """Starts a poll, or returns the one that is under way."""
         if self._looking is None or self._looking.done():
             self._looked_at = self._now()
             self._looking = asyncio.create_task(self._ask_all())
@@ -140,7 +140,7 @@ class Observer:
             self.timeline.note_voters(leader.members, now)
 
     def _questions(self) -> dict[str, str]:
-        """Returns the endpoints to ask, and who is expected there; empty: nobody knows."""
+        """Returns the endpoints to ask, each with the name of the node expected there; empty if unknown."""
         found = {node.endpoint: name for name, node in self._seen.items() if node.endpoint}
         for endpoint in self._endpoints:
             if self._names.get(endpoint) not in self._seen:
@@ -169,7 +169,7 @@ class Observer:
         )
 
     def _follow_members(self) -> None:
-        """Adds members that others named, and forgets silent nodes that are none any more."""
+        """Adds members that other nodes reported, and forgets silent nodes that are no longer members."""
         heard = [
             node.status for node in self._seen.values() if node.status and node.answer_seconds is not None
         ]

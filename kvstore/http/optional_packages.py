@@ -9,7 +9,7 @@ PACKAGES: Final = {"starlette": "starlette", "uvicorn": "uvicorn", "prometheus_c
 
 
 def remedy_if_missing() -> str:
-    """Returns what to type if one of them is not installed, and otherwise nothing."""
+    """Returns the command that installs the packages, or an empty string if none is missing."""
     if all(find_spec(module) for module in PACKAGES):
         return ""
     return f"pip install {' '.join(PACKAGES.values())}"

@@ -25,11 +25,11 @@ from kvstore.http.observation_types import Happening, Second, SeenNode
 from kvstore.http.problems_and_remedies import CUT, Finding, findings, is_heard, leader_of
 
 MAX_SECONDS: Final = 3600
-YOUNG_SECONDS: Final = 900  # a process that has seen no more shows the last minutes
+YOUNG_SECONDS: Final = 900  # with no more history than this, only the last minutes are shown by default
 FRESH_SECONDS: Final = 10  # the newest second counts as now for this long
 MAX_POINTS: Final = 360  # of each curve
 MAX_HAPPENINGS: Final = 500
-# Of a node's status, and null for a silent node.
+# Fields copied from a node's status; null for a silent node.
 _SHOWN: Final = (
     "space_free_bytes",
     "space_wanted_bytes",
@@ -50,7 +50,7 @@ def overview(
     shows_store: bool = False,
 ) -> dict[str, Any]:
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
-    shown: if this is None, 5 minutes of a young process, and an hour of another."""
+    shown. The default is 5 minutes while the process is young, and an hour after that."""
     recent = sorted(happenings, key=lambda each: each.began_at)[-MAX_HAPPENINGS:]
     found = findings(nodes, now, recent) if nodes else []
     level, headline = (found[0].level, found[0].title) if found else ("well", "All is well")

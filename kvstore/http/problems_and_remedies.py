@@ -1,7 +1,7 @@
-"""What is wrong with a cluster, and what a person does about it.
+"""The problems of a cluster, and what an operator should do about each.
 
 Knows the names of the alarms, and what the observer saw. An alarm begins only when its cause has lasted for a
-while. The page says at once what it sees itself: a silent node, or no leader.
+while. The page reports at once what it can see directly: a silent node, or no leader.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ class Finding(NamedTuple):
     subject: str  # a node, or empty
     level: str
     title: str
-    text: str  # the cause, as the alarm says it; may be empty
+    text: str  # the cause, in the alarm's words; may be empty
     advice: str
     command: str
     since: float  # Unix time; 0: unknown
@@ -171,8 +171,8 @@ def findings(nodes: Sequence[SeenNode], now: float, happenings: Sequence[Happeni
 
 
 def _returned(nodes: Sequence[SeenNode], now: float, happenings: Sequence[Happening]) -> set[str]:
-    """The nodes that may not know yet how the others are: those that have just come back, and all nodes after
-    an election."""
+    """Returns the nodes whose view of the others may be stale: those that have just come back, and all nodes
+    after an election."""
     ended = {each.subject for each in happenings if each.kind == "silent" and _is_recent(each.ended_at, now)}
     is_new = any(each.kind == "leader" and _is_recent(each.began_at, now) for each in happenings)
     return {node.name for node in nodes} if is_new else ended
@@ -183,7 +183,7 @@ def _is_recent(at: float | None, now: float) -> bool:
 
 
 def _successor(silent: str, nodes: Sequence[SeenNode], now: float) -> str:
-    """Returns what to do about a silent voter if a spare will take its place; otherwise nothing."""
+    """Returns the advice for a silent voter if a spare will replace it, and otherwise an empty string."""
     leader = leader_of(nodes, now)
     if leader is None or leader.members.get(silent) != "voter":
         return ""
@@ -199,7 +199,7 @@ def is_heard(node: SeenNode, now: float) -> bool:
 
 
 def leader_of(nodes: Sequence[SeenNode], now: float) -> NodeStatus | None:
-    """A leader that was cut off may still believe that it leads, in an earlier term."""
+    """Returns the leader with the highest term: one that was cut off may still believe that it leads."""
     leading = [
         node.status for node in nodes if node.status and node.status.role == "leader" and is_heard(node, now)
     ]
@@ -209,7 +209,7 @@ def leader_of(nodes: Sequence[SeenNode], now: float) -> NodeStatus | None:
 def _seen(
     nodes: Sequence[SeenNode], now: float, led_until: float, returned: set[str]
 ) -> Iterator[tuple[str, str, str, float]]:
-    """What the observer sees itself: name, subject, text, since."""
+    """Yields the problems that the observer sees directly: name, subject, text, since."""
     heard = {node.name: node.status for node in nodes if node.status and is_heard(node, now)}
     if not heard:
         yield "no_answer", "", "", max((node.answered_at for node in nodes), default=0.0)
@@ -250,9 +250,9 @@ def _seen(
 
 
 def _alarms(nodes: Sequence[SeenNode], now: float) -> Iterator[tuple[str, str, str, float]]:
-    """The alarms of all nodes that answer. Of a node that is cut off, only what it says of itself counts.
+    """Yields the alarms of all nodes that answer. From a cut-off node, only alarms about itself count.
 
-    An alarm outlasts its cause for some seconds. What can be seen to be over is left out.
+    An alarm outlasts its cause by some seconds. Alarms whose cause has visibly ended are left out.
     """
     heard = {node.name: node for node in nodes if is_heard(node, now)}
     is_led = any(node.status and node.status.leader for node in heard.values())

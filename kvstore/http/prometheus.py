@@ -46,7 +46,7 @@ def metrics_of(status: NodeStatus) -> dict[str, Any]:
 
 
 class _Answer(Collector):
-    """Hands the series to the library, which escapes all that users have named."""
+    """Hands the series to the library, which escapes all names that users have chosen."""
 
     def __init__(self, metrics: Mapping[str, Any]) -> None:
         self._metrics = metrics

@@ -11,8 +11,8 @@ from kvstore.http.observation_types import Second, SeenNode
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 KEPT_SECONDS: Final = 3600
-MOST_GAP_SECONDS: Final = 15  # between two answers; what a longer one hides stays unknown
-MOST: Final = 0.99  # of all: the share whose time is told
+MOST_GAP_SECONDS: Final = 15  # between two answers; the rates during a longer gap stay unknown
+MOST: Final = 0.99  # the quantile of the request times that is reported
 
 WRITES: Final = ("write",)
 READS: Final = ("read", "stale_read")
@@ -25,14 +25,14 @@ class Rates:
         self.seconds: list[Second] = []  # in order
 
     def note(self, steps: Iterable[tuple[SeenNode, SeenNode]], now: float) -> None:
-        """Takes the last two answers of each node that gave both. They hold for all seconds since the last
-        call."""
+        """Records the rates between the last two answers of each node that gave both. They apply to all
+        seconds since the last call."""
         rates = {WRITES: 0.0, READS: 0.0}
         times: dict[tuple[str, ...], list[float]] = {WRITES: [], READS: []}
         is_known = False
         for before, after in steps:
             elapsed_seconds = after.answered_at - before.answered_at
-            is_told = "client_requests_total" in before.metrics  # not by an earlier version
+            is_told = "client_requests_total" in before.metrics  # earlier versions do not report it
             if not is_told or not 0 < elapsed_seconds <= MOST_GAP_SECONDS:
                 continue
             is_known = True
@@ -62,7 +62,7 @@ class LastMinute:
         self._earlier: deque[tuple[float, Sequence[float]]] = deque()
 
     def note(self, histogram: Sequence[float], now: float) -> float | None:
-        """Returns the time that 99 % of what it counted took at most; None: it counted nothing."""
+        """Returns the 99th percentile of the last minute, or None if nothing was counted."""
         earlier = self._earlier
         if not earlier or now - earlier[-1][0] >= self.STEP_SECONDS:
             earlier.append((now, histogram))
@@ -72,17 +72,17 @@ class LastMinute:
 
 
 class LostLately:
-    """Which share of its packets a machine had to send again. One per node."""
+    """The share of its packets that a machine recently had to resend. One per node."""
 
-    SECONDS: Final = 10.0  # of which the worst moment counts, because a link that is bad carries little
-    FEW: Final = 100  # a single lost packet among fewer counts as one of this many
+    SECONDS: Final = 10.0  # the worst moment in this window counts, because a bad link carries little
+    FEW: Final = 100  # smaller samples count as this many packets, so that one loss weighs little
 
     def __init__(self) -> None:
         self._counts: Sequence[float] = ()
         self._shares: deque[tuple[float, float]] = deque()
 
     def note(self, sent: float, resent: float, now: float) -> float:
-        """Takes the counters of a node's answer."""
+        """Records the counters from a node's answer. Returns the worst recent share."""
         before, self._counts = self._counts, (sent, resent)
         if before:
             sent, resent = increase(before, self._counts)
@@ -99,7 +99,7 @@ def increase(before: Sequence[float], after: Sequence[float]) -> list[float]:
 
 
 def quantile(histogram: Sequence[float], share: float = MOST) -> float | None:
-    """Returns about the time that this share of the observations took at most; None: there are none.
+    """Estimates the time within which this share of the observations finished; None if there are none.
 
     Within a bucket, the times count as spread evenly.
     """
@@ -107,7 +107,7 @@ def quantile(histogram: Sequence[float], share: float = MOST) -> float | None:
     wanted = share * sum(counts)
     if not wanted:
         return None
-    # Of what took longer than the last bound, nobody knows how long it took.
+    # Observations above the last bound have no known duration, so they count as that bound.
     for least, most, count in zip(
         (0.0, *BOUNDS_SECONDS), (*BOUNDS_SECONDS, BOUNDS_SECONDS[-1]), counts, strict=True
     ):

@@ -14,7 +14,7 @@ MOST_ENDED: Final = 500
 
 
 class Timeline:
-    """Owned by the observer. What lasts stays, and of what has ended the newest."""
+    """Keeps all ongoing happenings and the newest of those that have ended. Owned by the observer."""
 
     def __init__(self) -> None:
         self._lasting: dict[tuple[str, ...], Happening] = {}
@@ -27,7 +27,7 @@ class Timeline:
         yield from self._lasting.values()
 
     def note(self, present: Iterable[Happening], now: float) -> None:
-        """Takes all that happens now. What is missing has ended."""
+        """Records the current happenings. Any that is no longer among them has ended."""
         found = {_identity(each): each for each in present}
         for key in [key for key in self._lasting if key not in found]:
             self._ended.append(self._lasting.pop(key)._replace(ended_at=now))
@@ -38,7 +38,7 @@ class Timeline:
             self._ended.popleft()
 
     def note_voters(self, members: Mapping[str, str], now: float) -> None:
-        """Takes the members as a leader has them. A spare may have taken a place while nobody looked."""
+        """Records changes in the leader's list of voters. A spare may have replaced a voter unnoticed."""
         voters = {name for name, role in members.items() if role == "voter"}
         new, former = sorted(voters - self._voters), sorted(self._voters - voters)
         if self._voters and (new or former):

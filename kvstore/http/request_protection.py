@@ -1,8 +1,8 @@
 """Keeps other web sites away from the page: a layer around the application.
 
-Another site can have a browser on this machine ask this server. It can read the answer only if its own name
-leads here (DNS rebinding). So a request that names this server in an unknown way is refused. An IP address is
-known in any case, because no site can take it. Programs that are no browsers may omit the name.
+Another site can make a browser on this machine send requests to this server. It can read the answers only if
+its own name resolves here (DNS rebinding). So a request with an unknown host name is refused. An IP address
+is always accepted, because no site can claim it. Programs other than browsers may omit the name.
 """
 
 from __future__ import annotations

@@ -12,14 +12,14 @@ KEPT_SECONDS: Final = 3600.0
 
 
 class Moment(NamedTuple):
-    """When a revision came. It was earlier than `at` if it is not `is_exact`."""
+    """The time of a revision. If `is_exact` is false, the revision was reached before `at`."""
 
     at: float  # Unix time
     is_exact: bool  # to a second, if the observer asked every second
 
 
 class RevisionTimes:
-    """The last hour. Owned by the observer, which adds the newest revision that any node tells."""
+    """Covers the last hour. Owned by the observer, which adds the newest revision that any node reports."""
 
     def __init__(self) -> None:
         # In ascending order, and of the same length. The first one is the last that is older than an hour.
@@ -35,6 +35,6 @@ class RevisionTimes:
             del self._revisions[0], self._times[0]
 
     def moment(self, revision: int) -> Moment | None:
-        """Returns None for a revision that nobody has told yet."""
+        """Returns when a revision was reached, or None if no node has reported it yet."""
         place = bisect_left(self._revisions, revision)
         return Moment(self._times[place], place > 0) if place < len(self._times) else None

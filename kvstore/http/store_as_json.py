@@ -3,8 +3,8 @@
 May know: the client, what the observer saw, and how a request asks. `store_routes()` has all paths. Each
 answer is one page of something, so it takes as long with a million keys as with ten.
 
-- In JSON, keys and values are text. A byte that is no UTF-8 is a lone surrogate there, as with Python's
-  "surrogateescape". In an address, keys are percent-encoded bytes.
+- In JSON, keys and values are text. A byte that is not valid UTF-8 becomes a lone surrogate, as with Python's
+  "surrogateescape". In a URL, keys are percent-encoded bytes.
 - Without a leader, any node answers from what it has. The answer then has `is_stale`.
 """
 
@@ -44,7 +44,7 @@ from kvstore.protocol_codes import ADMINISTERS, READS, TREE
 PAGE: Final = 200  # names or keys in one answer
 PAGE_LEASES: Final = 100
 SHOWN_KEYS: Final = 3  # of each lease in a list
-FEW_KEYS: Final = 100  # of a lease with more, a list shows none: to read them takes too long
+FEW_KEYS: Final = 100  # a list shows no keys for a lease with more than this: reading them takes too long
 MOST_KEYS: Final = 10_000  # that a lease can have
 VALUE_BYTES: Final = 64 << 10  # of a value, unless all of it is asked for
 LABEL_BYTES: Final = 200  # of a value that says who holds a lock
@@ -66,11 +66,11 @@ class ObserverView(Protocol):
     def revision_times(self) -> RevisionTimes: ...
 
     async def attend(self) -> None:
-        """Has the nodes asked again, unless their answers are fresh."""
+        """Polls the nodes again, unless their answers are fresh."""
 
 
 class Question:
-    """What a request asks for: the names and values behind the "?" of its address."""
+    """The parameters in the query string of a request."""
 
     def __init__(self, query: bytes) -> None:
         parts = (part.partition(b"=") for part in query.split(b"&"))
@@ -131,7 +131,7 @@ def _endpoint(answer: Answer) -> Callable[[Request], Awaitable[Response]]:
 
 
 def _json(found: Found, status: int = 200) -> Response:
-    """All but ASCII is escaped, because lone surrogates have no encoding."""
+    """Returns a JSON response. Non-ASCII is escaped, because lone surrogates cannot be encoded."""
     return Response(json.dumps(found), status, media_type="application/json")
 
 
@@ -146,7 +146,7 @@ def text_of(data: bytes) -> str:
 
 
 def beginning_of(value: bytes, most_bytes: int) -> bytes:
-    """Returns the first bytes of a value, without a part of a character at their end."""
+    """Returns the first bytes of a value, without splitting a UTF-8 character."""
     end = most_bytes
     while len(value) > end > most_bytes - 3 and value[end] & 0xC0 == 0x80:
         end -= 1
@@ -154,12 +154,12 @@ def beginning_of(value: bytes, most_bytes: int) -> bytes:
 
 
 def just_before(name: bytes) -> bytes:
-    """Returns what sorts before a name, and after all that is text and sorts before it."""
+    """Returns bytes that sort before `name`, but after any text that sorts before it."""
     return name[:-1] + bytes([name[-1] - 1]) + b"\xff" if name[-1] else name[:-1]
 
 
 async def _nothing() -> None:
-    """Stands where nothing has to be asked."""
+    """A placeholder for a read that is not needed."""
 
 
 class _Store:
@@ -264,8 +264,8 @@ class _Store:
             return 0
 
     async def history(self, asked: Question, reading: Reading) -> Found:
-        """What the key was at `revision` and before. With `search` 1 it did not exist there, and begins with
-        the revision that deleted it."""
+        """Returns the key's versions at `revision` and before. With `search` 1, the key did not exist at
+        `revision`, and the list begins with the revision that deleted it."""
         key, revision = asked.key("key"), asked.number("revision")
         deleted: list[Found] = []
         if asked.number("search"):
@@ -280,7 +280,7 @@ class _Store:
         return {"versions": versions, "then": past.then, "go_on_at": past.go_on_at}
 
     def _version(self, record: KeyValue) -> Found:
-        """Ids of leases have more digits than a number of JavaScript can hold."""
+        """Describes a version. The lease id is a string: it has too many digits for a JavaScript number."""
         created = self._observer.revision_times.moment(record.create_revision)
         return {
             "revision": record.mod_revision,
@@ -299,7 +299,7 @@ class _Store:
     # -- leases, locks and watches ---------------------------------------------------------------------
 
     async def leases(self, asked: Question, reading: Reading) -> Found:
-        """The leases behind the one with the id `after`, each with some of its keys."""
+        """The leases that follow the id `after`, each with some of its keys."""
         ids = (await self._client.leases(**reading)).ids
         first = bisect_right(ids, asked.number("after"))
         some = ids[first : first + PAGE_LEASES]
@@ -345,7 +345,7 @@ class _Store:
         }
 
     async def watches(self, _: Question, __: Reading) -> Found:
-        """What each node tells of its watchers. Nodes count streams, and do not tell what is watched."""
+        """Each node's figures about its watchers. Nodes count streams, and do not report what is watched."""
         await self._observer.attend()
         return {
             "at": time.time(),
