@@ -31,8 +31,8 @@ from raft.storage import Storage
 MAX_STREAMS = 2
 MAX_WAITING_READS = 64  # of all streams; a distant client asks for up to 32 slices at a time
 STREAM_SLICE_BYTES = 256 << 10
-# The pause between two slices. It leaves nine tenths of the loop to the commands.
-SLICE_PAUSE_SECONDS = 0.004
+# The pause between two slices. It leaves four fifths of the loop to the commands.
+SLICE_PAUSE_SECONDS = 0.002
 # A client that waits for a snapshot is told after this long that it is still being taken.
 PENDING_ANSWER_SECONDS = 0.5
 # The pause between two snapshots that are taken on request, whichever client asks.
@@ -141,6 +141,10 @@ class SnapshotExports:
         return any(
             stream.meta is None and 0 < stream.least_index <= delivered for stream in self._streams.values()
         )
+
+    def is_awaited(self) -> bool:
+        """Whether a stream waits for a snapshot."""
+        return any(stream.meta is None for stream in self._streams.values())
 
     def open_waiting(self) -> None:
         """Open the newest snapshot for all streams that wait and for which it is new enough."""

@@ -36,7 +36,8 @@ PAUSE_SECONDS = 0.004
 # The turns of a busy node are longer than this pause, and its log might outgrow the snapshot. So several
 # slices are taken in one turn while the log has grown by more than half of what is written of the snapshot:
 # one for each 6 ms since the last turn, up to 1 MiB. They may take at most a quarter of that time, because a
-# slice takes longer where other programs use the processor.
+# slice takes longer where other programs use the processor. The same limits hold while a client waits for
+# the snapshot and the log stands still.
 MIN_SNAPSHOT_BYTES_PER_LOG_BYTE = 2
 SECONDS_PER_SLICE = 0.006
 MAX_SLICES_PER_TURN = 16
@@ -69,6 +70,7 @@ class SnapshotManager:
         self._written_bytes = 0
         self._is_slice_due = False  # the applier is asked for the next slice at `due_at`
         self._asked_at = 0.0  # when the applier was asked last
+        self._log_bytes_when_asked = 0  # by how much the log had grown then
         self._began_at = 0.0  # when the first slice came
         self._waits_for_room = False  # the last one found no room; none is begun before check_room()
         # The other work:
@@ -131,7 +133,10 @@ class SnapshotManager:
 
     def _ask_for_slice(self, now: float) -> None:
         count, seconds = self._slices_due(now), (now - self._asked_at) * MAX_TIME_SHARE
-        self._is_slice_due, self._asked_at = False, now
+        log_bytes = self._core.snapshots.bytes_since_begun()
+        if log_bytes == self._log_bytes_when_asked and self.exports.is_awaited():
+            count = MAX_SLICES_PER_TURN  # a backup waits, and no write does
+        self._is_slice_due, self._asked_at, self._log_bytes_when_asked = False, now, log_bytes
         self._send_local("applier", NextSlice(self._taking_index, count, seconds))
 
     def _slices_due(self, now: float) -> int:
@@ -170,7 +175,7 @@ class SnapshotManager:
         """Returns whether the whole snapshot is durable."""
         core = self._core
         if message.offset == 0:
-            self._written_bytes = 0
+            self._written_bytes = self._log_bytes_when_asked = 0
             term = core.log.term_at(message.index)
             assert term is not None, f"a snapshot at {message.index} of a log from {core.log.first_index}"
             configuration = core.configurations.at(message.index).encode()

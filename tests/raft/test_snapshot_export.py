@@ -20,9 +20,10 @@ from raft.replication.snapshot_export import (
     SLICE_PAUSE_SECONDS,
     STREAM_SLICE_BYTES,
 )
-from raft.replication.snapshot_manager import PAUSE_SECONDS
+from raft.replication.snapshot_manager import MAX_SLICES_PER_TURN, PAUSE_SECONDS
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
+    NextSlice,
     OpenSnapshot,
     ReadSnapshot,
     SnapshotClosed,
@@ -106,6 +107,28 @@ def test_a_snapshot_is_taken_for_who_asks_and_read_by_offset() -> None:
     reader.read(0)
     assert reader.heard() == [SnapshotGone(2)]
     assert reader.exports.due_at() == inf
+
+
+def test_a_snapshot_is_taken_faster_while_a_client_waits_and_no_write_comes() -> None:
+    """At the usual pace, a backup of 90 MiB waited seven seconds for its first byte."""
+    reader = Reader()
+    reader.open(least_index=10)
+
+    def slices_asked_after(number: int) -> int:
+        reader.bench.keeper.take_slice(
+            SnapshotSlice(10, number << 16, bytes(1 << 16), False), reader.bench.now
+        )
+        reader.pass_time(PAUSE_SECONDS)
+        reader.heard()
+        [asked] = [each for each in reader.asked if isinstance(each, NextSlice)]
+        return asked.count
+
+    assert slices_asked_after(0) == MAX_SLICES_PER_TURN
+    reader.commit_more(1)
+    assert slices_asked_after(1) == 1
+    assert slices_asked_after(2) == MAX_SLICES_PER_TURN
+    reader.close()
+    assert slices_asked_after(3) == 1
 
 
 def test_a_snapshot_that_is_new_enough_is_used_and_an_older_one_is_not() -> None:
