@@ -122,6 +122,8 @@ def run(arguments: list[str]) -> bool:
             data = data[os.write(1, data) :]
     except BrokenPipeError:
         raise SystemExit(141) from None  # the reader went away, as `| head` does
-    except OSError:
+    except OSError as error:
+        if len(data) <= len(value):  # a part is written, and the usual way would write it again
+            raise SystemExit(f"assent: the value was written only in part: {error.strerror}") from None
         return False
     return True

@@ -67,8 +67,9 @@ def top(ctx: click.Context, interval_seconds: float, most: int | None) -> None:
             rows = status_rows(client, wait_seconds)
             wait_seconds = max(1.0, interval_seconds)
             revision = max((row["revision"] or 0 for row in rows), default=0)
-            rate = None if before is None else (revision - before[1]) / (now - before[0])
-            before = now, revision
+            rate = None if before is None else max(0, revision - before[1]) / (now - before[0])
+            if revision:  # otherwise no node has answered
+                before = now, revision
             if in_place:
                 click.echo(_HOME, nl=False)
             _write(rows, rate, ending=_TO_LINE_END if in_place else "")

@@ -55,6 +55,17 @@ def test_top_shows_each_node_and_how_fast_the_store_changes() -> None:
     assert "unreachable" in second[2]
 
 
+def test_top_does_not_take_a_silent_cluster_for_an_empty_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """All revisions of the store would count as changes of one interval."""
+    leader = status_of(1, "leader")._replace(revision=1_000_000, peers={})
+    answers = iter([leader, None, leader])
+    monkeypatch.setattr(FakeClient, "status_all", lambda *_, **__: {ENDPOINTS[0]: next(answers)})
+    shown = run(FakeCluster(), "--endpoints", ENDPOINTS[0], "top", "--count", "3", "--interval", "0.1").stdout
+    assert [
+        line.split()[3] for line in shown.splitlines() if line.startswith("n1 ") and "leader" in line
+    ] == ["-", "0"]
+
+
 def test_top_says_that_no_node_answers() -> None:
     run(FakeCluster(), "top", "--count", "1", expect=exit_codes.UNREACHABLE)
 

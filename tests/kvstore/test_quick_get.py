@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -129,3 +130,21 @@ def test_a_client_with_a_key_goes_the_usual_way(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("ASSENT_KEYS", "root.key")
     monkeypatch.setattr(quick_get, "quick_get", lambda *_: pytest.fail("it asked a node"))
     assert not quick_get.run(["get", "/a"])
+
+
+@pytest.mark.parametrize("room", [0, 2])
+def test_no_part_of_a_value_is_written_twice(monkeypatch: pytest.MonkeyPatch, room: int) -> None:
+    counts = [room] if room else []
+
+    def write(_descriptor: int, _data: bytes) -> int:
+        if not counts:
+            raise OSError(28, "No space left on device")
+        return counts.pop()
+
+    monkeypatch.setattr(quick_get, "quick_get", lambda *_: VALUE)
+    monkeypatch.setattr(quick_get, "os", SimpleNamespace(environ={}, fsencode=str.encode, write=write))
+    if room:
+        with pytest.raises(SystemExit, match="only in part: No space left"):
+            quick_get.run(["get", "/a"])
+    else:
+        assert not quick_get.run(["get", "/a"])
