@@ -1,4 +1,4 @@
-"""Measures how long a distant node needs to get a snapshot and serve it, for Assent and etcd.
+"""Measures how long a snapshot takes to reach a distant node, or a distant backup, for Assent and etcd.
 
     python -m bench.catch_up                          35 ms there and back, 90 MiB
     python -m bench.catch_up --round-trip-ms 125 --rounds 3
@@ -6,7 +6,8 @@
 Four nodes and a client run on this machine, each on a host with a network of its own. The client writes all
 keys while one member is away, and the other two drop that part of their log. Then the links between nodes are
 slow, and the third member is started, or a new one. The time includes the start of the process, and ends when
-the node has the last key in its own state.
+the node has the last key in its own state. For a backup, the client is as far away as the nodes, and the time
+is that of `assent snapshot save` or `etcdctl snapshot save`.
 
 Assent and etcd take turns, each time with a copy of the same data. Without etcd's binary only Assent is
 measured. The exit code is 1 if a goal is missed, and 2 if this machine allows no such hosts.
@@ -37,11 +38,12 @@ ROUNDS = 5
 PRESENT = ("n1", "n2")
 AWAY = "n3"
 NEW = "n4"
-CASES = {"new member": NEW, "member that was away": AWAY}
+CLIENT = "c1"
+CASES = {"new member": NEW, "member that was away": AWAY, "snapshot save": CLIENT}
 MEMBERS = (*PRESENT, AWAY)
 NODES = (*MEMBERS, NEW)
-CLIENT = "c1"
 WAIT_SECONDS = 300.0
+_ASSENT = [sys.executable, "-m", "kvstore.cli"]
 _POLL_SECONDS = 0.02
 _SETTLE_SECONDS = 2.0  # between the start of the others and that of the node
 
@@ -61,7 +63,7 @@ class Site:
 
     def start(self, name: str) -> None:
         flags = self._etcd_flags(name) if self._etcd else self._assent_flags(name)
-        program = [str(self._etcd)] if self._etcd else [sys.executable, "-m", "kvstore.cli", "node"]
+        program = [str(self._etcd)] if self._etcd else [*_ASSENT, "node"]
         command = [*program, *(f"{flag}={value}" for flag, value in flags.items())]
         command += [] if self._etcd else ["--insecure"]
         self._processes[name] = self._lab.hosts[name].start(command, self._directory / f"{name}.log")
@@ -112,6 +114,15 @@ class Site:
         joins = (name, self._peers[name], self._clients["n1"]) if is_new and not self._etcd else ()
         return self.seconds_until_it_has(name, keys, lambda: self.start(name), *joins)
 
+    def seconds_to_save(self) -> float:
+        """Returns how long the command line takes to save a snapshot on the client's host."""
+        program = [str(self._etcd.with_name("etcdctl"))] if self._etcd else _ASSENT
+        file, log = self._directory / "backup", self._directory / f"{CLIENT}-save.log"
+        command = [*program, f"--endpoints={self._clients['n1']}", "snapshot", "save", str(file)]
+        begun = time.monotonic()
+        _wait_for(self._lab.hosts[CLIENT].start(command, log), log)
+        return time.monotonic() - begun
+
     def seconds_until_it_has(self, name: str, keys: int, act: Callable[[], None], *joins: str) -> float:
         """Calls `act`. Returns how long after that the node has the last of these keys."""
         process, log = self._start_client("wait", str(keys), self._clients[name], *joins)
@@ -157,7 +168,7 @@ def prepare(directory: Path, etcd: Path | None, keys: int, value_bytes: int) -> 
 def seconds_to_catch_up(
     name: str, prepared: Path, directory: Path, etcd: Path | None, keys: int, round_trip_ms: float
 ) -> float:
-    """Starts the node with a copy of the data. Returns how long it needs until it has all keys."""
+    """Starts a cluster with a copy of the data. Returns how long the host `name` needs to get all keys."""
     directory.mkdir()
     for member in MEMBERS:
         shutil.copytree(prepared / member, directory / member)
@@ -168,9 +179,9 @@ def seconds_to_catch_up(
         for member in PRESENT:
             site.seconds_until_it_has(member, keys, lambda: None)
         time.sleep(_SETTLE_SECONDS)
-        for source, target in permutations(NODES, 2):
+        for source, target in permutations({*NODES, name}, 2):
             lab.switch.change(source, target, Settings(delay_seconds=round_trip_ms / 2000))
-        return site.seconds_to_start(name, keys)
+        return site.seconds_to_save() if name == CLIENT else site.seconds_to_start(name, keys)
 
 
 def row_of(
@@ -178,7 +189,8 @@ def row_of(
 ) -> Row:
     peer_value = median(theirs) if theirs else None
     name = f"{case}, {round_trip_ms:g} ms apart"
-    return row(name, median(ours), "s", peer=peer, peer_value=peer_value, target=1.0)
+    target = None if CASES[case] == CLIENT else 1.0  # the goal is for snapshots between nodes
+    return row(name, median(ours), "s", peer=peer, peer_value=peer_value, target=target)
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -24,7 +24,6 @@ from bench.mixed_load import PUT_EVERY, mixed_load
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.peers.etcd_load import etcd_load, etcd_mixed_load
 from bench.peers.zookeeper_cluster import ZooKeeperCluster, zookeeper_version
-from bench.peers.zookeeper_load import KINDS as OF_ZOOKEEPER
 from bench.peers.zookeeper_load import zookeeper_load
 from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
@@ -199,9 +198,7 @@ def zookeeper_side(directory: Path) -> Iterator[Measure]:
 
 def is_measured(side: str, work: Workload) -> bool:
     """Whether a side has this workload."""
-    return (side != ETCD_API or bool(work.etcd_api_targets)) and (
-        side != ZOOKEEPER or work.kind in OF_ZOOKEEPER
-    )
+    return side != ETCD_API or bool(work.etcd_api_targets)
 
 
 def measure_in_turns(

@@ -5,8 +5,8 @@ systems set it. Then `--clients` clients in a few processes connect, all with th
 reads a key, and later puts one. Another client puts one key after the other, before and during the storm. The
 leader is the second endpoint of the clients, unless `--leader` says another position.
 
-The nodes and all clients share the cores of one machine. The exit code is 1 if a client is not served, or if
-the first answer of one in a hundred takes longer than `MOST_SECONDS`.
+The nodes and all clients share the cores of one machine. The exit code is 1 if a client is not served, if
+the first answer of one in a hundred takes longer than `MOST_SECONDS`, or if the puts pause for too long.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ CLIENTS = 5000
 PROCESSES = 4  # of clients
 OPEN_FILES = 1024
 MOST_SECONDS = 6.0
+MOST_PAUSE_SECONDS = 2.0  # between two puts
 CALM_SECONDS = 3.0  # before the storm
 PUT_SECONDS = 30.0  # the timeout of a put
 
@@ -120,7 +121,7 @@ def run(cluster: ProcessCluster, clients: int, processes: int, leader_position: 
         row("storm first answer longest", answers[-1] if answers else float("nan"), "s"),
         row("storm connections a client", sum(each.connections for each in served) / clients, "connections"),
         row("storm first put p99", percentile(puts, 0.99), "s"),
-        row("storm longest time without a put", longest, "s"),
+        row("storm longest time without a put", longest, "s", limit=MOST_PAUSE_SECONDS),
         row("put 1x1 in a storm", beside, "ops/s", peer="before it", peer_value=before),
     ]
 

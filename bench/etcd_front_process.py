@@ -26,7 +26,7 @@ def front_of(cluster: ProcessCluster, *flags: str) -> Iterator[str]:
         process = subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], cwd=ROOT, stderr=log)
     try:
         until = time.monotonic() + START_SECONDS
-        while not put_once(url, b"/served", b"", 5.0):
+        while not put_once(url, b"/bench/served", b"", 5.0):
             if process.poll() is not None or time.monotonic() > until:
                 raise ClusterFailed(f"`assent etcd` does not serve: see {log.name}")
             time.sleep(0.05)

@@ -6,6 +6,9 @@ alike. Each such lap gives one ratio to the cluster without features, and the me
 prints its 95 % confidence interval. Each round has new clusters, because one process may be slower than
 another.
 
+The cluster with host names uses this machine's own name, which must lead to a loopback address: `localhost`
+would never be looked up. Reads through `assent etcd` are left out if h2load is not installed.
+
 Where many puts are in flight, the processor time of the nodes is shown, too. Other processes change it less.
 The exit code is 1 if a goal is missed.
 """
@@ -13,11 +16,13 @@ The exit code is 1 if a goal is missed.
 from __future__ import annotations
 
 import argparse
+import shutil
+import socket
 import sys
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from http.client import HTTPConnection
 from math import sqrt
@@ -27,15 +32,17 @@ from typing import Literal, NamedTuple
 
 from bench import watch_latency
 from bench.encrypted_cluster import KeyedCluster
+from bench.etcd_front_process import front_of
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from bench.metrics_scrape import PERIOD_SECONDS, ObservedCluster
 from bench.mixed_load import mixed_load
+from bench.peers.etcd_load import etcd_load
 from bench.process_cluster import ClusterFailed, ProcessCluster
 from bench.watchers import cpu_seconds
 from kvstore.client import Client
 from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
-from kvstore.key_files import ClientKeys, new_pair
+from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 
 ROUNDS = 3
 LAPS = 4  # of each work in a round
@@ -47,7 +54,7 @@ PLAIN, KEYS, METRICS, NAMES = SIDES = ("without", "keys and rights", "metrics", 
 class Work(NamedTuple):
     """What a load does in one turn."""
 
-    kind: LoadKind | Literal["mixed", "event"]
+    kind: LoadKind | Literal["mixed", "event", "etcd API get"]
     connections: int
     in_flight: int  # requests of each connection
     total: int
@@ -76,6 +83,7 @@ WORKS: dict[Work, float | None] = {
     Work("get", 1, 1, 800): None,
     Work("mixed", 16, 16, 16_000): None,
     Work("event", 1, 1, 150): None,
+    Work("etcd API get", 16, 16, 12_000): None,
 }
 
 
@@ -113,14 +121,23 @@ def add_user(cluster: KeyedCluster) -> ClientKeys:
     return ClientKeys("bench", pair, cluster.keys.known)
 
 
+def own_host_name() -> str:
+    """Returns this machine's name. Ends the program unless that is looked up, and leads to loopback."""
+    host = socket.gethostname()
+    with suppress(OSError):
+        if host != "localhost" and socket.gethostbyname(host).startswith("127."):
+            return host
+    raise SystemExit(f"this needs a host name other than localhost, which /etc/hosts gives 127.0.0.1: {host}")
+
+
 class NamedCluster(ProcessCluster):
     """Nodes and clients know each other by host name."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, host: str) -> None:
         super().__init__(directory)
         for endpoints in (self.peer_endpoints, self.client_endpoints, self.watch_endpoints):
             for name, endpoint in endpoints.items():
-                endpoints[name] = endpoint.replace("127.0.0.1", "localhost")
+                endpoints[name] = endpoint.replace("127.0.0.1", host)
 
 
 @contextmanager
@@ -160,6 +177,15 @@ def _seconds(cluster: ProcessCluster, keys: ClientKeys | None, work: Work) -> fl
     if kind == "event":
         with watch_latency.watched(cluster, keys) as (leader, putter, watchers):
             return watch_latency.measure(putter, watchers, total)[leader] / 1000
+    if kind == "etcd API get":
+        file = cluster.directory / "user.key"
+        if keys is not None:
+            write_client_keys(file, keys, overwrite=True)
+        with front_of(cluster, *([f"--keys={file}"] if keys else [])) as url:
+            read = etcd_load("get", connections, in_flight, total, url)
+        if read.errors:
+            raise ClusterFailed(f"{read.errors} requests failed")
+        return 1 / read.ops_per_second
     if kind == "mixed":
         mixed = mixed_load(cluster.endpoints, connections, in_flight, total, client_keys=keys)
         if mixed.errors:
@@ -192,11 +218,11 @@ def run_lap(sides: Mapping[str, Side], order: Sequence[str], work: Work) -> Lap:
 
 def run_round(directory: Path, works: Sequence[Work], laps: int) -> dict[Work, list[Lap]]:
     with data_directory(directory) as data, ExitStack() as stack:
+        named = stack.enter_context(NamedCluster(data / "named", own_host_name()))
         plain = stack.enter_context(ProcessCluster(data / "plain"))
         keyed = stack.enter_context(KeyedCluster(data / "keyed"))
         observed = stack.enter_context(ObservedCluster(data / "observed"))
         stack.enter_context(collecting(observed))
-        named = stack.enter_context(NamedCluster(data / "named"))
         sides: dict[str, Side] = {
             PLAIN: (plain, None),
             KEYS: (keyed, add_user(keyed)),
@@ -257,6 +283,8 @@ def main(arguments: Sequence[str]) -> int:
     chosen = parser.parse_args(arguments)
     end_orderly()
     works = [work for work in WORKS if work.name.startswith(chosen.only)]
+    if shutil.which("h2load") is None:
+        works = [work for work in works if work.kind != "etcd API get"]
     laps: dict[Work, list[Lap]] = {work: [] for work in works}
     with data_directory(chosen.directory) as directory:
         print(machine(directory))

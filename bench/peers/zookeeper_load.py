@@ -1,4 +1,4 @@
-"""A load on ZooKeeper, generated here: puts, reads of the leader, and reads that are linearizable.
+"""A load on ZooKeeper, generated here: puts, reads of the leader, linearizable reads, and a mix.
 
 Knows a few requests of ZooKeeper's client protocol, as bytes. Each connection is a session. A linearizable
 read is a `sync` with a read behind it, on one connection, which answers in order. The requests are encoded
@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
+from bench.mixed_load import PUT_EVERY
 from bench.peers.etcd_load import EtcdLoadResult as LoadResult
 from bench.peers.zookeeper_cluster import ZooKeeperFailed
 from kvstore.client.load_generator import percentile_ms
@@ -43,23 +44,28 @@ def path_of(number: int) -> bytes:
     return b"/bench-%04d" % (number % KEYS)
 
 
-def _put(number: int, value: bytes) -> bytes:
-    return request(_SET, _text(path_of(number)) + _text(value) + _ANY_VERSION)
+def _put(number: int, value: bytes) -> list[bytes]:
+    return [request(_SET, _text(path_of(number)) + _text(value) + _ANY_VERSION)]
 
 
-def _local_get(number: int, value: bytes) -> bytes:
-    return request(_GET, _text(path_of(number)) + b"\0")
+def _local_get(number: int, value: bytes) -> list[bytes]:
+    return [request(_GET, _text(path_of(number)) + b"\0")]
 
 
-def _get(number: int, value: bytes) -> bytes:
-    return request(_SYNC, _text(path_of(number))) + _local_get(number, value)
+def _get(number: int, value: bytes) -> list[bytes]:
+    return [request(_SYNC, _text(path_of(number))), *_local_get(number, value)]
 
 
-# By kind: what encodes an operation, and how many answers it gets.
-KINDS: dict[str, tuple[Callable[[int, bytes], bytes], int]] = {
-    "put": (_put, 1),
-    "local-get": (_local_get, 1),
-    "get": (_get, 2),
+def _mixed(number: int, value: bytes) -> list[bytes]:
+    return _get(number, value) if number % PUT_EVERY else _put(number, value)
+
+
+# By kind: the function that returns the requests of one operation.
+KINDS: dict[str, Callable[[int, bytes], list[bytes]]] = {
+    "put": _put,
+    "local-get": _local_get,
+    "get": _get,
+    "mixed": _mixed,
 }
 
 
@@ -120,8 +126,8 @@ def zookeeper_load(
     try:
         value = b"v" * value_bytes
         _fill(sessions[0], value)
-        encode, answers = KINDS[kind]
-        return _run(sessions, [encode(number, value) for number in range(KEYS)], answers, in_flight, total)
+        operations = [KINDS[kind](number, value) for number in range(KEYS)]
+        return _run(sessions, operations, in_flight, total, timeout_seconds)
     finally:
         for session in sessions:
             session.socket.close()
@@ -139,8 +145,9 @@ def _fill(session: Session, value: bytes) -> None:
 
 
 def _run(
-    sessions: list[Session], bodies: list[bytes], answers: int, in_flight: int, total: int
+    sessions: list[Session], requests: list[list[bytes]], in_flight: int, total: int, timeout_seconds: float
 ) -> LoadResult:
+    bodies, answers = [b"".join(each) for each in requests], [len(each) for each in requests]
     by_descriptor = {session.socket.fileno(): session for session in sessions}
     poll = select.poll()
     for descriptor in by_descriptor:
@@ -153,15 +160,19 @@ def _run(
         count = min(room, total - issued)
         if count > 0:
             now = time.perf_counter()
-            session.operations.extend((now, answers) for _ in range(count))
-            session.socket.sendall(b"".join(bodies[(issued + step) % KEYS] for step in range(count)))
+            numbers = [(issued + step) % KEYS for step in range(count)]
+            session.operations.extend((now, answers[number]) for number in numbers)
+            session.socket.sendall(b"".join(bodies[number] for number in numbers))
             issued += count
 
     begun = time.perf_counter()
     for session in sessions:
         issue(session, in_flight)
-    while len(latencies) + errors < total:
-        for descriptor, _ in poll.poll():
+    while len(latencies) < total:
+        readable = poll.poll(1000 * timeout_seconds)
+        if not readable:
+            raise ZooKeeperFailed(f"no answer for {timeout_seconds:g} s")
+        for descriptor, _ in readable:
             session = by_descriptor[descriptor]
             ended, operations = 0, session.operations
             frames = session.answers()

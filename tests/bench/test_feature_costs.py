@@ -49,3 +49,13 @@ def test_both_ways_of_a_lap_count_for_each_side(monkeypatch: pytest.MonkeyPatch)
     found = feature_costs.run_lap(dict(zip(feature_costs.SIDES, "ABCD")), feature_costs.SIDES, MANY)  # type: ignore[arg-type]
     assert "".join(order) == "ABCDDCBA"
     assert [cost.clock for cost in found.values()] == [4.5] * 4
+
+
+@pytest.mark.parametrize(("host", "address"), [("localhost", "127.0.0.1"), ("box", "192.0.2.1")])
+def test_a_host_name_must_be_looked_up_and_stay_on_loopback(monkeypatch, host, address):
+    monkeypatch.setattr("socket.gethostname", lambda: host)
+    monkeypatch.setattr("socket.gethostbyname", {host: address, "other": "127.0.1.1"}.get)
+    with pytest.raises(SystemExit, match="/etc/hosts"):
+        feature_costs.own_host_name()
+    monkeypatch.setattr("socket.gethostname", lambda: "other")
+    assert feature_costs.own_host_name() == "other"
