@@ -47,12 +47,18 @@ class Connections:
     A question does not say which descriptor it is about. But no refused connection outlives the time for a
     handshake. So all older connections were let in. The number of young ones that were let in is at most the
     number that this class admitted within that time.
+
+    A connection that is cut may have asked already. In a crowd, such questions would take every place that
+    becomes free. So after an overflow, no connection stays without a place for a while. Once the refused ones
+    have ended, every question is then answered with yes.
     """
 
-    __slots__ = ("_let_in_at", "_most", "_old", "_young", "_youth_seconds")
+    __slots__ = ("_crowded_until", "_let_in_at", "_most", "_most_open", "_old", "_young", "_youth_seconds")
 
-    def __init__(self, most: int, handshake_seconds: float) -> None:
+    def __init__(self, most: int, handshake_seconds: float, most_open: int = sys.maxsize) -> None:
         self._most = most
+        self._most_open = most_open  # including the refused ones
+        self._crowded_until = 0.0
         self._youth_seconds = 1.25 * handshake_seconds  # a report may be late
         self._young: dict[int, float] = {}  # descriptor to when it was accepted, the oldest first
         self._old: set[int] = set()
@@ -62,9 +68,15 @@ class Connections:
         """Returns the number of connections, including refused ones."""
         return len(self._young) + len(self._old)
 
-    def add(self, number: int, now: float) -> None:
+    def add(self, number: int, now: float) -> bool:
+        """Counts a new connection, or returns False if it has to be cut."""
         self.discard(number)
+        if len(self) >= self._most_open:
+            self._crowded_until = now + 2 * self._youth_seconds
+        if now < self._crowded_until and len(self) >= self._most:
+            return False
         self._young[number] = now
+        return True
 
     def discard(self, number: int) -> None:
         self._young.pop(number, None)
@@ -101,20 +113,18 @@ class _Question(NamedTuple):
 class _LimitedPort:
     """One port; owned by the ConnectionLimit."""
 
-    __slots__ = ("connections", "excess", "keyed", "monitor", "most_open", "name")
+    __slots__ = ("connections", "excess", "keyed", "monitor", "name")
 
     def __init__(
         self,
         name: str,
         monitor: Socket,
         connections: Connections,
-        most_open: int,
         keyed: KeyedConnections | None,
     ) -> None:
         self.name = name
         self.monitor = monitor
         self.connections = connections
-        self.most_open = most_open  # including the refused ones
         self.keyed = keyed  # None: there are no keys
         self.excess: set[int] = set()  # descriptors of connections to cut
 
@@ -156,8 +166,8 @@ class ConnectionLimit:
         most, most_open = limits.client_connections, limits.client_connections + limits.refused_connections
         if port == PEER_PORT:
             most = most_open = sys.maxsize
-        connections = Connections(most, limits.client_handshake_seconds)
-        self._ports[port] = _LimitedPort(port, monitor, connections, most_open, keyed)
+        connections = Connections(most, limits.client_handshake_seconds, most_open)
+        self._ports[port] = _LimitedPort(port, monitor, connections, keyed)
 
     def connections(self, port: str) -> int:
         return len(self._ports[port].connections)
@@ -169,12 +179,11 @@ class ConnectionLimit:
         """
         more = [self._take_reports(port) for port in self._ports.values()]
         for port in self._ports.values():
-            while port.excess:
-                cut(port.excess.pop())
+            self._cut_excess(port, counters)
         for _ in range(_MOST_IN_TURN):
             question = self._next_question()
             if question is None:
-                return any(more) or any(port.excess for port in self._ports.values())
+                return any(more)
             self._answer(question, counters)
         return True
 
@@ -213,18 +222,22 @@ class ConnectionLimit:
             if event != zmq.EVENT_ACCEPTED:
                 connections.discard(number)
                 port.excess.discard(number)
-            elif len(connections) < port.most_open:
-                connections.add(number, now)
-            else:
+            elif not connections.add(number, now):
                 port.excess.add(number)
         return True
+
+    def _cut_excess(self, port: _LimitedPort, counters: Counters) -> None:
+        while port.excess:
+            cut(port.excess.pop())
+            counters.report("connection_refused", f"port={port.name} most={self._limits.client_connections}")
 
     def _answer(self, question: _Question, counters: Counters) -> None:
         port = self._ports[question.port]
         user_id: str | None = ""
+        while self._take_reports(port):  # the report of this connection must come first
+            pass
+        self._cut_excess(port, counters)
         if port.keyed is not None:
-            while self._take_reports(port):  # the report of this connection must come first
-                pass
             try:
                 user_id = port.keyed.admit(question.public_key, question.asked_at)
             except AskLater:

@@ -16,8 +16,8 @@ from raft.disk.file_system import KEPT_DESCRIPTORS
 
 # For the sockets and files of a node with eight peers.
 NODE_DESCRIPTORS: Final = 128
-# When few connections are allowed, clients have less time for their handshake. A slot that was given to a
-# connection which had just been refused becomes free again only after this time.
+# When few connections are allowed, clients have less time for their handshake. Refused connections keep their
+# descriptors for this time, and in a crowd a free place waits until they have ended.
 FEW_HANDSHAKE_SECONDS: Final = 2.0
 
 

@@ -51,3 +51,30 @@ def test_those_who_come_and_go_are_all_let_in() -> None:
         connections.add(number % 7, number * 0.001)
         assert connections.let_in(number * 0.001)
         connections.discard(number % 7)
+
+
+def test_free_places_go_to_connections_that_are_still_open() -> None:
+    """A busy node cuts a connection only after it has asked. Such questions come first here, in each turn."""
+    connections = Connections(6, HANDSHAKE_SECONDS, most_open=8)
+    inside: set[int] = set()
+    refused: dict[int, int] = {}  # by descriptor: in which turn
+    for turn in range(600):
+        now = turn * 0.1
+        ended = [each for each, since in refused.items() if (turn - since) * 0.1 >= HANDSHAKE_SECONDS]
+        if turn % 70 == 69:
+            assert len(inside) == 6
+            ended += inside
+        for number in ended:
+            connections.discard(number)
+            inside.discard(number)
+            refused.pop(number, None)
+        crowd = range(20 * turn, 20 * turn + 20)
+        kept = [number for number in crowd if connections.add(number, now)]
+        for _ in range(len(crowd) - len(kept) if turn else 0):
+            connections.let_in(now)
+        for number in kept:
+            if connections.let_in(now):
+                inside.add(number)
+            else:
+                refused[number] = turn
+        assert len(inside) <= 6 and len(connections) <= 8
