@@ -43,6 +43,8 @@ MOST_PAGE_SECONDS: Final = 8.0  # a page has at least one revision, which may be
 ASK_AGAIN_SECONDS: Final = 1.0  # until a node is probed again, which may serve watches by now, or no longer
 RETRY_SECONDS: Final = 0.05  # between two attempts to find a node
 OTHERS_SECONDS: Final = 0.5  # how long nodes may take to connect, before one that failed is tried again
+# How long a watch "from now on" waits for a leader. Then it begins at the node's own revision.
+LEADER_WAIT_SECONDS: Final = 2.0
 TICK_SECONDS: Final = 0.25
 
 
@@ -250,6 +252,9 @@ class Watches:
         else:
             span = watch.key, watch.range_end, watch.next_revision
             call = history_call(*span, HISTORY_BYTES, is_full=watch.is_full, is_tree=watch.is_tree)
+            leaderless_since = watch.leaderless_since.get(watch.subscriber.link.endpoint, now)
+            if not watch.next_revision and now - leaderless_since < LEADER_WAIT_SECONDS:
+                call.kind = protocol.READ  # "from now on": a node that lags would name a past revision
         self._ask(watch, call, now)
 
     def _ask(self, watch: Watch, call: Call, now: float) -> None:
@@ -268,6 +273,10 @@ class Watches:
     def _on_history(self, watch: Watch, call: Call, now: float) -> None:
         assert watch.subscriber is not None, f"history answered while {watch.phase.value}"
         error = call.error
+        if isinstance(error, errors.NoLeader):
+            watch.leaderless_since.setdefault(watch.subscriber.link.endpoint, now)
+        else:
+            watch.leaderless_since.pop(watch.subscriber.link.endpoint, None)
         if isinstance(watch, ClusterWatch):
             if error is None:
                 self._on_status(watch, call.value, now)

@@ -88,6 +88,7 @@ class Watch:
         # Endpoints that answer and still cannot serve it, and why: their history begins too late, or they
         # have no room for another stream.
         self.refused: dict[str, errors.Compacted | errors.Overloaded] = {}
+        self.leaderless_since: dict[str, float] = {}  # by endpoint: when the node first knew no leader
         self.placeless_since = 0.0  # when it last began to look for a node
 
     @property

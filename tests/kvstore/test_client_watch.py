@@ -9,7 +9,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch
-from kvstore.client.watch import MAX_BATCHES, Phase, Watch
+from kvstore.client.watch import LEADER_WAIT_SECONDS, MAX_BATCHES, Phase, Watch
 from kvstore.client.watch_state import ClusterWatch
 from kvstore.protocol import STALE_READ
 from kvstore.protocol import watch as watch_frames
@@ -59,6 +59,33 @@ def test_a_watch_from_now_sees_what_comes_and_nothing_before() -> None:
     revision = desk.store("/after")
     assert desk.revisions(watch) == [revision]
     assert watch.revision == revision
+
+
+@pytest.mark.parametrize("election_seconds", [0.0, 1.5])
+def test_a_watch_from_now_does_not_begin_in_the_past_of_a_node_that_lags(election_seconds: float) -> None:
+    """Nodes that have just started replay their logs. The watch got old changes, or ended as compacted."""
+    desk = WatchDesk()
+    desk.lagging, desk.leaderless = set("abc"), set("abc")
+    for number in range(5):
+        desk.store(f"/before{number}")
+    watch = desk.watch()
+    if election_seconds:
+        desk.run(election_seconds)
+    desk.leaderless.clear()
+    desk.run(0.6)
+    desk.lagging.clear()
+    revision = desk.store("/after")
+    assert desk.revisions(watch) == [revision]
+
+
+def test_a_watch_from_now_begins_without_a_leader_if_none_comes() -> None:
+    desk = WatchDesk()
+    desk.leaderless = set("abc")
+    watch = desk.watch()
+    desk.run(LEADER_WAIT_SECONDS + 0.6)
+    assert watch.is_established
+    revision = desk.store("/after")
+    assert desk.revisions(watch) == [revision]
 
 
 def test_a_watch_from_the_past_has_history_and_stream_without_a_seam() -> None:

@@ -48,6 +48,7 @@ class WatchDesk(Desk):
         self.max_streams = max_streams  # of each node
         self.machines = {name: self.new_machine() for name in names}
         self.lagging: set[str] = set()
+        self.leaderless: set[str] = set()  # these refuse linearizable reads
         self.mute: set[str] = set()  # their watch planes publish to nobody
         self.lost: Callable[[Frame], bool] = lambda _: False
         self.holds_answers = False  # histories wait to be answered
@@ -170,6 +171,9 @@ class WatchDesk(Desk):
         self.core.on_connected(sent.connection, self.now)
         if sent.kind == protocol.STATUS:
             self.reply(sent, [protocol.OK, self.status(name)])
+            return
+        if sent.kind == protocol.READ and name in self.leaderless:
+            self.refuse(sent, protocol.NO_LEADER)
             return
         if sent.kind == protocol.READ:  # a node answers it once it has applied all that is committed
             self.lagging.discard(name)
