@@ -123,6 +123,13 @@ def has_slow_writes(before: Look, now: Look) -> bool:
     return (newest.get("write_seconds") or 0.0) > SLOW_SECONDS or has_no_writes(before, now)
 
 
+def has_slow_writes_or_cut_link(before: Look, now: Look) -> bool:
+    """A leader whose heartbeats are stuck in a narrow link is replaced. Writes are fast again then, and the
+    page names the link instead."""
+    findings = now["cluster"]["findings"]
+    return has_slow_writes(before, now) or any(each["name"] == "cut_link" for each in findings)
+
+
 def has_lost_packets(_: Look, now: Look) -> bool:
     """Emphasised in the table of the nodes."""
     return any((node["lost_share"] or 0.0) > LOST_SHARE for node in now["cluster"]["nodes"])
@@ -162,7 +169,7 @@ SIGNS: Final = {
     "slow network": Sign(is_slow, on_page=has_slow_writes),
     "slow host": Sign(is_slow, on_page=has_slow_writes),
     "lossy host": Sign(loses_packets, on_page=has_lost_packets),
-    "narrow host": Sign(is_slow, on_page=has_slow_writes),
+    "narrow host": Sign(is_slow, on_page=has_slow_writes_or_cut_link),
 }
 # Nodes look up names when they start.
 NEED_A_START: Final = ("silent name server", "refusing name server", "lost name")
