@@ -189,8 +189,7 @@ def row_of(
 ) -> Row:
     peer_value = median(theirs) if theirs else None
     name = f"{case}, {round_trip_ms:g} ms apart"
-    target = None if CASES[case] == CLIENT else 1.0  # the goal is for snapshots between nodes
-    return row(name, median(ours), "s", peer=peer, peer_value=peer_value, target=target)
+    return row(name, median(ours), "s", peer=peer, peer_value=peer_value, target=1.0)
 
 
 def main(arguments: Sequence[str]) -> int:
