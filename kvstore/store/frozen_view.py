@@ -22,7 +22,15 @@ SLICE_BYTES: Final = 256 << 10  # of the values in one slice; a larger value has
 class FrozenView:
     """Owned by the caller of Store.frozen(). While a view lives, the store keeps what it may read."""
 
-    __slots__ = ("__weakref__", "_checksum", "_keys", "_versions", "compact_revision", "revision")
+    __slots__ = (
+        "__weakref__",
+        "_checksum",
+        "_keys",
+        "_last_key",
+        "_versions",
+        "compact_revision",
+        "revision",
+    )
 
     def __init__(
         self, keys: Any, versions: OlderVersions, revision: int, compact_revision: int, checksum: int
@@ -31,6 +39,8 @@ class FrozenView:
         self.compact_revision = compact_revision
         self._keys = keys
         self._versions = versions
+        # All later keys are newer than the view. They may be added faster than the view could pass them.
+        self._last_key: bytes = max((index[-1] for index in (keys, versions.gone) if index), default=b"")
         self._checksum = checksum  # sum of record_sum over the records that are current at `revision`
 
     def __iter__(self) -> Iterator[KeyValue]:
@@ -78,7 +88,7 @@ class FrozenView:
         found: list[bytes] = []
         last: bytes | None = None
         for index in (self._keys, self._versions.gone):
-            some = list(islice(index.irange(after, None, (False, True)), SLICE_KEYS))
+            some = list(islice(index.irange(after, self._last_key, (False, True)), SLICE_KEYS))
             if len(some) == SLICE_KEYS and (last is None or some[-1] < last):
                 last = some[-1]  # later keys may be missing from `some`
             found += some

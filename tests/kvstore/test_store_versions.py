@@ -171,6 +171,19 @@ def test_what_is_compacted_stays_for_a_reader_and_goes_with_it() -> None:
     assert swept(store).history_bytes < 2000 and store.range(*ALL).total == 0
 
 
+def test_a_reader_ends_though_later_keys_are_added_faster_than_it_reads() -> None:
+    """As in a queue, or with the time in each key. The snapshot ended only when the puts did."""
+    store = filled(*[b"a%04d" % number for number in range(300)], b"b")
+    store.delete(b"b", b"")
+    expected, found, steps = list(store.frozen()), [], 0
+    for steps, versions in enumerate(store.frozen().slices(), 1):
+        assert steps < 10, "it follows the new keys"
+        found += versions
+        for number in range(300):
+            store.put(b"c%d-%d" % (steps, number), b"", 0)
+    assert found == expected and found[-1][0] == b"b"
+
+
 def test_a_half_read_reader_that_is_dropped_costs_nothing_further() -> None:
     store = filled(*[b"%04d" % number for number in range(1000)] * 2)
     pieces = iter(store.frozen())
