@@ -10,10 +10,10 @@ are left as they are.
 
 **Garbage.** A collection stops the whole node while it goes through the objects. It finds almost nothing,
 because no object that a node drops may be part of a cycle. So young objects are collected often and in small
-numbers. All others are collected once, before the node serves: with a million keys that takes a quarter of a
-second, in which a leader would send no heartbeat. Python itself starts a collection when many more objects
-were made than freed. While keys are overwritten, both numbers are equal. Python would then wait long, and go
-through a hundred thousand objects at once, which took 60 ms.
+numbers. The others are never collected: with a million keys that would take a quarter of a second, in which
+a leader would send no heartbeat. Python itself starts a collection when many more objects were made than
+freed. While keys are overwritten, both numbers are equal. Python would then wait long, and go through a
+hundred thousand objects at once, which took 60 ms.
 """
 
 from __future__ import annotations
@@ -93,7 +93,22 @@ _YOUNGEST_ONLY: Final = 4  # collections in a row; the next one includes the sur
 
 def collect_and_freeze() -> None:
     """Collects all garbage once. All objects that are left are never looked at again."""
+    stop_collecting()
+    freeze()
+
+
+def stop_collecting() -> None:
+    """Collects all garbage, and then none until freeze().
+
+    Reading a large state makes millions of objects that stay and are part of no cycle. A collection would go
+    through all of them in vain.
+    """
     gc.collect()
+    gc.disable()
+
+
+def freeze() -> None:
+    """All objects that exist are never looked at again. Later ones are collected while they are young."""
     gc.freeze()
     gc.set_threshold(*COLLECT_AFTER)
     gc.enable()

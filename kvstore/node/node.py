@@ -6,7 +6,6 @@ the order in which a put passes them, the sockets opened, and the loop run. Any 
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import platform
@@ -67,8 +66,10 @@ from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.memory_tuning import (
     collect_and_freeze,
+    freeze,
     keep_freed_memory,
     slow_collector,
+    stop_collecting,
     use_large_pages,
 )
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
@@ -151,9 +152,7 @@ def _serve(
     make_transport: MakeTransport,
 ) -> None:
     """Reads the node's data, opens its ports and serves until it is told to stop."""
-    # Reading a large state makes millions of objects that stay and are part of no cycle. Collections would go
-    # through all of them again and again.
-    gc.disable()
+    stop_collecting()
     keep_freed_memory()
     manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
     pids = gateways.pids() if gateways else {}
@@ -175,7 +174,7 @@ def _serve(
         guard=guard,
     )
     stopping.watch_over(system)
-    collect_and_freeze()
+    freeze()
     use_large_pages()
     if gateways:
         gateways.begin(system, settings.client)

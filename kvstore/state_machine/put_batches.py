@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from functools import partial
 from itertools import accumulate, chain, groupby, repeat
 from operator import add, itemgetter, le
 from typing import Any, Final, NamedTuple, cast
 
-import msgpack
+from msgpack import Packer, unpackb
 
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, OK, PUT, UNPACK_ERRORS
 from kvstore.protocol_codes import MARK_BYTES
@@ -27,8 +26,7 @@ MOST_RUN_BYTES: Final = 65_536  # this many bytes unpack in 20 ms, whatever exte
 _EIGHT_ITEMS: Final = b"\x98"  # the first byte of a put, and of no other command
 _NO_LEASE_NO_FLAG: Final = b"\x00\x00"  # the end of a plain put
 
-_unpack: Callable[[bytes], Any] = partial(msgpack.unpackb, max_array_len=8)  # refuses longer arrays unread
-_pack: Callable[[Any], bytes] = msgpack.Packer().pack
+_pack: Callable[[Any], bytes] = Packer().pack
 _mark_of: Final = itemgetter(slice(MARK_BYTES))
 without_mark: Final = itemgetter(slice(MARK_BYTES, None))
 # The first byte of a command, by the length of the mark before it.
@@ -71,7 +69,7 @@ def leading_puts(bodies: Sequence[bytes | None], mark_bytes: int = 0) -> list[by
 def decode_puts(bodies: Sequence[bytes]) -> Puts | None:
     """Returns the puts of a run; None unless decode_write() would accept each as a plain put in a session."""
     try:
-        commands = list(map(_unpack, bodies))
+        commands = [unpackb(body, max_array_len=8) for body in bodies]  # refuses longer arrays unread
     except UNPACK_ERRORS:
         return None
     if set(map(type, commands)) != {list} or set(map(len, commands)) != {8}:

@@ -65,7 +65,8 @@ class Core:
         self.node_id = node_id
         self.config = config or RaftConfig()
         self.log = Log(storage_state.first_index, storage_state.entries, storage_state.previous_term)
-        self.snapshots = Snapshots(self, storage_state.snapshot)
+        committed = min(storage_state.hard_state.commit_index, self.log.last_index)
+        self.snapshots = Snapshots(self, storage_state.snapshot, replay_end=committed)
         self.configurations = recovered_history(configuration, storage_state)
         # The last configuration in the log, committed or not (Raft §6).
         self.configuration: Configuration = self.configurations.in_force
@@ -78,9 +79,7 @@ class Core:
         self.term: Term = hard_state.term  # never decreases
         self.voted_for: NodeId | None = hard_state.voted_for  # changes only with the term, or from None
         # The stored commit index is a hint: the log may end before it, and the snapshot may be newer.
-        self.commit_index: Index = max(
-            self.snapshots.index, min(hard_state.commit_index, self.log.last_index)
-        )
+        self.commit_index: Index = max(self.snapshots.index, committed)
         # ready() has handed out the entries up to here, to be applied. A restart begins at the snapshot.
         self.delivered_index: Index = self.snapshots.index
         # This many committed entries may be held back, to be applied as one batch. The owner sets the number

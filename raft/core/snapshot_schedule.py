@@ -38,6 +38,7 @@ class Snapshots:
         "_installed",
         "_older",
         "_received",
+        "_replay_end",
         "_tail",
         "has_work",
         "holds_back",
@@ -50,10 +51,11 @@ class Snapshots:
         "receiver",
     )
 
-    def __init__(self, core: Core, newest: SnapshotMeta | None) -> None:
+    def __init__(self, core: Core, newest: SnapshotMeta | None, replay_end: Index) -> None:
         self._core = core
         self.newest = newest  # the newest snapshot that is durable here
         self.index: Index = 0 if newest is None else newest.index  # the last entry that it stands for
+        self._replay_end = replay_end  # the entries up to here were committed before this core began
         # Older snapshots within the log, oldest first: (index, bytes of log up to the next snapshot).
         self._older: deque[tuple[Index, int]] = deque()
         self.log_bytes = 0  # size of the entries that were handed out since the newest snapshot
@@ -116,7 +118,11 @@ class Snapshots:
         """True once the log is a quarter as large as the newest snapshot (dissertation 5.1.2).
 
         So the work for snapshots stays in proportion to the work for the log, however large the state is. And
-        a restart takes a time in proportion to the size of the state."""
+        a restart takes a time in proportion to the size of the state.
+
+        None is due while a restarted node applies its log again: it would delay the node, and be outdated."""
+        if self._core.delivered_index < self._replay_end:
+            return False
         config = self._core.config
         entries = self._core.delivered_index - self.index
         if self.log_bytes >= config.max_log_bytes:

@@ -236,7 +236,7 @@ def test_what_only_looks_like_puts_is_unpacked_once_and_little_at_a_time(
     sham = msgpack.packb((1, 1, 1, protocol.PUT, b"k", [[]] * size_bytes, 0, 0))
     log, unpacked, since_asked = Log(), [], [0]
 
-    def unpack(body: bytes) -> Any:
+    def unpack(body: bytes, **limits: int) -> Any:
         unpacked.append(len(body))
         since_asked[-1] += len(body)
         return msgpack.unpackb(body)
@@ -245,7 +245,7 @@ def test_what_only_looks_like_puts_is_unpacked_once_and_little_at_a_time(
         since_asked.append(0)
         return False
 
-    monkeypatch.setattr(put_batches, "_unpack", unpack)
+    monkeypatch.setattr(put_batches, "unpackb", unpack)
     results = log.machine.apply_some(1, [sham] * 200, is_time_up=is_time_up)
     assert len(results) == 200
     assert sum(unpacked) <= 200 * len(sham)

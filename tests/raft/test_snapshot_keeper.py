@@ -60,6 +60,23 @@ class Bench:
         self.keeper.on_time(self.now)
 
 
+def test_no_snapshot_is_due_until_a_restarted_node_has_its_log_applied_again() -> None:
+    """It took a tenth of the time of a restart, and the log behind it was still long."""
+    entries = [(1, EntryKind.COMMAND, bytes(100_000))] * 200
+    core = Core(
+        "a",
+        Configuration("abc"),
+        Recovered(HardState(1, None, 200), 1, entries),
+        RaftConfig(snapshot_interval_entries=1),
+    )
+    due = []
+    while core.has_ready():
+        core.ready()
+        core.advance()
+        due.append(core.snapshots.is_due())
+    assert len(due) > 1 and due == [False] * (len(due) - 1) + [True]
+
+
 def test_a_snapshot_is_taken_slice_by_slice_with_a_pause_between() -> None:
     bench = Bench()
     keeper = bench.keeper
