@@ -324,6 +324,13 @@ class BaseStorage(Storage):
         Called before each slice of a snapshot.
         """
 
+    def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
+        """Return this part of the unfinished snapshot, or None if it cannot be read yet.
+
+        With it, a backup begins while its snapshot is still being written.
+        """
+        return None
+
     def yield_room(self, is_wanted: bool) -> None:
         """Leave all room but the log's minimum to a snapshot that will free more, while `is_wanted`.
 

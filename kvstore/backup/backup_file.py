@@ -57,6 +57,10 @@ class BackupFile:
         """Write the next bytes."""
         assert self._descriptor is not None, f"{self._partial} is closed"
         self._disk.write(self._partial, self._descriptor, data, self._end)
+        # The sync at the end then has little to do.
+        self._disk.call(
+            self._partial, self._disk.files.start_writeback, self._descriptor, self._end, len(data)
+        )
         self._end += len(data)
 
     def commit(self) -> None:

@@ -5,11 +5,14 @@ generator yields each step, and is sent its outcome or thrown the error. It pass
 order, after verifying the checksum. The blocking or the asyncio client drives the generator.
 
 A distant node takes long to answer, so several slices are asked for at a time: as many as the link can carry.
+The first ones are read while the node still writes the rest. They wait in memory, because a file begins with
+the size and checksum of the whole.
 """
 
 from __future__ import annotations
 
 import secrets
+from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -50,6 +53,7 @@ ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there 
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
+MOST_EARLY: Final = 256  # slices that are read before the snapshot is complete, 64 MiB
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Open: decode_opened,
@@ -135,15 +139,15 @@ def save_steps(
     """
     tell = on_progress if on_progress is not None else _tell_nobody
     nonce = secrets.token_bytes(NONCE_BYTES)
-    endpoint, opened = yield from _open(endpoints, nonce, timeout_seconds, now, tell)
-    read_bytes = 0
+    opened, slices = yield from _open(endpoints, nonce, timeout_seconds, now, tell, MOST_EARLY)
+    endpoint, read_bytes = slices.endpoint, 0
     try:
         header = _header_of(opened)
         sink(header.encode())
         file_bytes = len(header.encode())
         contents: Contents | None = None
         checksum = 0
-        slices = _Slices(endpoint, opened, nonce, timeout_seconds, now)
+        slices.complete(opened)
         for number in range(-(-opened.size_bytes // SLICE_BYTES)):
             data = yield from slices.take()
             contents = contents or _contents(endpoint, data)
@@ -177,15 +181,20 @@ def take_steps(endpoint: str, *, timeout_seconds: float, now: Callable[[], float
     """The steps of take_snapshot(). The node takes a snapshot, unless it has one that is no older than the
     request."""
     nonce = secrets.token_bytes(NONCE_BYTES)
-    _, opened = yield from _open((endpoint,), nonce, timeout_seconds, now, _tell_nobody)
+    opened, _ = yield from _open((endpoint,), nonce, timeout_seconds, now, _tell_nobody, most_early=0)
     yield from _close(endpoint, nonce)
     return TakenSnapshot(opened.cluster_id, opened.node, opened.log_index, opened.term, opened.size_bytes)
 
 
 def _open(
-    endpoints: tuple[str, ...], nonce: bytes, timeout_seconds: float, now: Callable[[], float], tell: Progress
-) -> Steps[tuple[str, Opened]]:
-    """Returns a snapshot that is ready to be read. If a node fails before that, another one is asked."""
+    endpoints: tuple[str, ...],
+    nonce: bytes,
+    timeout_seconds: float,
+    now: Callable[[], float],
+    tell: Progress,
+    most_early: int,
+) -> Steps[tuple[Opened, _Slices]]:
+    """Returns a complete snapshot and its reader. If a node fails before that, another one is asked."""
     broken: SnapshotBroken | None = None
     while endpoints:
         try:
@@ -194,8 +203,9 @@ def _open(
             if broken is None:
                 raise
             raise broken from error  # the error of a node that answered says more
+        slices = _Slices(endpoint, nonce, timeout_seconds, now, most_early)
         try:
-            return endpoint, (yield from _outwait(endpoint, answer, nonce, timeout_seconds, now, tell))
+            return (yield from _outwait(slices, answer, nonce, timeout_seconds, now, tell)), slices
         except AssentError as error:
             broken = SnapshotBroken(endpoint, 0, 0, error)
         yield from _close(endpoint, nonce)
@@ -205,14 +215,14 @@ def _open(
 
 
 def _outwait(
-    endpoint: str,
+    slices: _Slices,
     answer: Opened | Pending,
     nonce: bytes,
     timeout_seconds: float,
     now: Callable[[], float],
     tell: Progress,
 ) -> Steps[Opened]:
-    """Waits while a node takes its snapshot, as long as that makes progress.
+    """Waits while a node takes its snapshot, as long as that makes progress, and reads what is written.
 
     A node that is cut off from the leader never reaches the index that the snapshot needs, and would answer
     "pending" forever.
@@ -225,7 +235,9 @@ def _outwait(
             reason = f"for {timeout_seconds:g} s it got no further than {written_bytes} bytes"
             raise DeadlineExceeded(reason)
         tell(written_bytes, 0)
-        answer = yield from _ask(endpoint, Open(nonce), timeout_seconds)
+        asked = yield Ask(slices.endpoint, snapshot_call(Open(nonce)), timeout_seconds)
+        yield from slices.read_early(written_bytes)
+        answer = yield Answer(asked)
     return answer
 
 
@@ -260,28 +272,59 @@ def _find(
 
 
 class _Slices:
-    """Reads the slices of an open snapshot in order, and asks ahead. Owned by one download.
+    """Reads the slices of a snapshot in order, and asks ahead. Owned by one download.
 
     More slices are asked for at a time while the answers keep pace, and fewer when they queue up. A node
     refuses requests beyond its capacity, which is four in version 0.1.
     """
 
     def __init__(
-        self, endpoint: str, opened: Opened, nonce: bytes, timeout_seconds: float, now: Callable[[], float]
+        self, endpoint: str, nonce: bytes, timeout_seconds: float, now: Callable[[], float], most_early: int
     ) -> None:
-        self._endpoint = endpoint
+        self.endpoint = endpoint
         self._nonce = nonce
         self._timeout_seconds = timeout_seconds
         self._now = now
-        self._size_bytes = opened.size_bytes
-        self._offset = 0  # of the next slice to return
+        self._most_early = most_early
+        self._early: deque[bytes] = deque()  # read, and not returned yet
+        self._size_bytes = 0  # that can be read
+        self._offset = 0  # of the next slice to read
         self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Answer needs
         self._ahead = 1.0  # how many are asked for at a time, rounded down
         self._growth = 2.0  # by how many that number may grow in a round trip
         self._quickest_seconds = float("inf")  # of an answer
 
+    def read_early(self, written_bytes: int) -> Steps[None]:
+        """Reads from a snapshot that is not complete, for about one round trip.
+
+        After any failure this is not tried again. A node of version 0.1 always refuses it.
+        """
+        self._size_bytes = min(written_bytes // SLICE_BYTES, self._most_early) * SLICE_BYTES
+        try:
+            for _ in range(min(int(self._ahead), (self._size_bytes - self._offset) // SLICE_BYTES)):
+                self._early.append((yield from self._read_next()))
+        except AssentError:
+            self._begin_again()
+
+    def complete(self, opened: Opened) -> None:
+        """The snapshot is complete. The node may have given up the one whose slices were read early."""
+        if self._early and _contents(self.endpoint, self._early[0]).applied_index != opened.log_index:
+            self._begin_again()
+        self._size_bytes = opened.size_bytes
+
+    def _begin_again(self) -> None:
+        self._most_early = self._offset = 0
+        self._early.clear()
+        self._asked.clear()
+
     def take(self) -> Steps[bytes]:
-        """Returns the next slice."""
+        """Returns the next slice of the complete snapshot."""
+        if not self._early:
+            return (yield from self._read_next())
+        yield from self._ask_ahead()
+        return self._early.popleft()
+
+    def _read_next(self) -> Steps[bytes]:
         give_up_at = self._now() + self._timeout_seconds
         while True:
             try:
@@ -305,7 +348,7 @@ class _Slices:
             if offset not in self._asked:
                 asked_at = self._now()
                 asked = yield Ask(
-                    self._endpoint, snapshot_call(Read(self._nonce, offset)), self._timeout_seconds
+                    self.endpoint, snapshot_call(Read(self._nonce, offset)), self._timeout_seconds
                 )
                 self._asked[offset] = asked_at, asked
 
@@ -319,7 +362,7 @@ class _Slices:
             self._ahead = max(self._ahead - 1, 1)
 
     def _checked(self, received: Slice) -> bytes:
-        offset, endpoint = self._offset, self._endpoint
+        offset, endpoint = self._offset, self.endpoint
         due = min(SLICE_BYTES, self._size_bytes - offset)
         if received.offset != offset or len(received.data) != due:
             reason = f"{len(received.data)} bytes of {received.offset} on came for {due} bytes of {offset} on"

@@ -156,6 +156,19 @@ class SnapshotWriter:
             self._write_chunk(bytes(self._buffer[:chunk_bytes]))
             del self._buffer[:chunk_bytes]
 
+    def read(self, offset: int, size_bytes: int) -> bytes | None:
+        """Return this part of the content if it is one chunk that is written and intact, otherwise None."""
+        disk, chunk_bytes = self._disk, self._header.chunk_bytes
+        number, rest = divmod(offset, chunk_bytes)
+        if rest or size_bytes != chunk_bytes or number >= self._chunks:
+            return None
+        stored_bytes = _CHUNK.size + chunk_bytes
+        at = self._end - (self._chunks - number) * stored_bytes
+        block = disk.call(self._path, disk.files.pread, self._descriptor, stored_bytes, at)
+        data = block[_CHUNK.size :]
+        is_intact = block.startswith(_CHUNK.pack(chunk_bytes, chunk_crc(self._header.meta, number, data)))
+        return data if is_intact else None
+
     def commit(self) -> SnapshotMeta:
         """Make the file durable under its name."""
         disk, path = self._disk, self._path
@@ -396,6 +409,9 @@ class SnapshotDirectory:
     def read(self, index: Index, offset: int, size_bytes: int) -> bytes:
         """A part of the snapshot at `index`, which must not have been released."""
         return self._readers[index].read(offset, size_bytes)
+
+    def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
+        return None if self._writer is None else self._writer.read(offset, size_bytes)
 
     def release(self, keep: frozenset[Index]) -> bool:
         """Remove the oldest snapshot that is older than the newest and not in `keep`. False if none is."""

@@ -268,6 +268,9 @@ class WriteAheadLog(BaseStorage):
     def read_snapshot(self, index: Index, offset: int, size_bytes: int) -> bytes:
         return self._snapshots.read(index, offset, size_bytes)
 
+    def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
+        return self._snapshots.read_draft(offset, size_bytes)
+
     def compact(self, index: Index, keep_snapshots: frozenset[Index] = frozenset()) -> bool:
         """Release the segments that have no entry after `index`, oldest first, and the older snapshots.
 

@@ -1,9 +1,9 @@
 """Snapshots that clients read, such as for a backup.
 
 A client opens a *stream*, on any node. It then reads a snapshot that has everything that was acknowledged
-before: the newest one, or one that is taken for it. The node keeps the snapshot while the client reads it.
-Streams, waiting reads, bytes per second and snapshots taken on request are all bounded. May know the core,
-the storage and the messages; time is passed in.
+before: the newest one, or one that is taken for it. That one can be read while it is still being written.
+The node keeps the snapshot while the client reads it. Streams, waiting reads, bytes per second and snapshots
+taken on request are all bounded. May know the core, the storage and the messages; time is passed in.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
+from typing import NamedTuple
 
 from raft.actor_messages import Reason, Refused
 from raft.core import Core
@@ -26,18 +27,28 @@ from raft.snapshot_actor_messages import (
     SnapshotOpened,
     SnapshotPending,
 )
-from raft.storage import Storage
+from raft.storage import BaseStorage
 
 MAX_STREAMS = 2
 MAX_WAITING_READS = 64  # of all streams; a distant client asks for up to 32 slices at a time
 STREAM_SLICE_BYTES = 256 << 10
 # The pause between two slices. It leaves four fifths of the loop to the commands.
 SLICE_PAUSE_SECONDS = 0.002
-# A client that waits for a snapshot is told after this long that it is still being taken.
+SLICES_WHILE_NO_WRITE = 4  # between two pauses, while the log stands still
+# A client that waits for a snapshot is told that it is still being taken after this long, or as soon as this
+# much more of it can be read.
 PENDING_ANSWER_SECONDS = 0.5
+PENDING_ANSWER_BYTES = 1 << 20
 # The pause between two snapshots that are taken on request, whichever client asks.
 REQUEST_PAUSE_SECONDS = 2.0
 IDLE_SECONDS = 30.0  # a stream that is not read for this long is closed
+
+
+class Draft(NamedTuple):
+    """The snapshot that is being taken."""
+
+    log_index: Index  # 0: there is none
+    written_bytes: int
 
 
 @dataclass(slots=True)
@@ -49,6 +60,10 @@ class _Stream:
     meta: SnapshotMeta | None = None  # of the snapshot that is read; None until there is one
     ticket: int | None = None  # of the OpenSnapshot that waits for it
     answer_at: float = 0.0  # the latest time to answer that request with SnapshotPending
+    told_bytes: int = 0  # in the last SnapshotPending
+
+    def may_read(self, draft: Draft) -> bool:
+        return self.meta is None and 0 < self.least_index <= draft.log_index
 
 
 class SnapshotExports:
@@ -57,31 +72,33 @@ class SnapshotExports:
     __slots__ = (
         "_begin_compaction",
         "_core",
+        "_draft",
+        "_index_at_last_read",
         "_next_read_at",
         "_next_request_at",
         "_reads",
         "_send_local",
         "_storage",
         "_streams",
-        "_written_bytes",
     )
 
     def __init__(
         self,
         core: Core,
-        storage: Storage,
+        storage: BaseStorage,
         send_local: Callable[[str, object], None],
-        written_bytes: Callable[[], int],
+        draft: Callable[[], Draft],
         begin_compaction: Callable[[], None],
     ) -> None:
         self._core = core
         self._storage = storage
         self._send_local = send_local
-        self._written_bytes = written_bytes  # of the snapshot that is being taken
+        self._draft = draft
         self._begin_compaction = begin_compaction  # called when a stream ends whose snapshot is outdated
         self._streams: dict[bytes, _Stream] = {}  # by the name that the client gave it
         self._reads: deque[ReadSnapshot] = deque()
         self._next_read_at = 0.0
+        self._index_at_last_read: Index = 0  # the end of the log then
         self._next_request_at: float | None = None  # no snapshot is taken on request before; None: it may be
 
     # -- messages from the gateway ---------------------------------------------------------------------
@@ -104,7 +121,7 @@ class SnapshotExports:
 
     def read(self, message: ReadSnapshot, now: float) -> None:
         stream = self._streams.get(message.stream)
-        if stream is None or stream.meta is None:
+        if stream is None or not (stream.meta or stream.may_read(self._draft())):
             self._send_local("gateway", SnapshotGone(message.ticket))
         elif len(self._reads) >= MAX_WAITING_READS:
             self._refuse(message.ticket)
@@ -157,6 +174,14 @@ class SnapshotExports:
                 ticket, stream.ticket = stream.ticket, None
                 self._send_local("gateway", SnapshotOpened(ticket, *stream.meta))
 
+    def tell_progress(self) -> None:
+        """More of the draft is written. Tells the clients that wait, so that they can read it."""
+        draft = self._draft()
+        for stream in self._streams.values():
+            has_more = draft.written_bytes >= stream.told_bytes + PENDING_ANSWER_BYTES
+            if has_more and stream.ticket is not None and stream.may_read(draft):
+                self._tell_pending(stream)
+
     def note_taken_on_request(self, now: float) -> None:
         """No other snapshot is taken on request until REQUEST_PAUSE_SECONDS have passed."""
         self._next_request_at = now + REQUEST_PAUSE_SECONDS
@@ -199,19 +224,30 @@ class SnapshotExports:
         return is_pause_over
 
     def _read_next(self, now: float) -> None:
-        """Read one slice, unless the pause after the last one is not over."""
+        """Answer one read, or a few while no write comes, unless the pause after the last is not over."""
         if not self._reads or now < self._next_read_at:
             return
-        message = self._reads.popleft()
+        count = SLICES_WHILE_NO_WRITE if self._core.last_index == self._index_at_last_read else 1
+        self._index_at_last_read = self._core.last_index
+        for _ in range(min(count, len(self._reads))):
+            message = self._reads.popleft()
+            data = self._slice_for(message)
+            if data is None:
+                self._send_local("gateway", SnapshotGone(message.ticket))
+            else:
+                self._next_read_at = now + SLICE_PAUSE_SECONDS
+                self._send_local("gateway", SnapshotData(message.ticket, message.offset, data))
+
+    def _slice_for(self, message: ReadSnapshot) -> bytes | None:
+        """Returns None if the stream has no snapshot, or the slice is not written yet."""
         stream = self._streams.get(message.stream)
+        if stream is not None and stream.may_read(self._draft()):
+            return self._storage.read_draft(message.offset, STREAM_SLICE_BYTES)
         if stream is None or stream.meta is None:
-            self._send_local("gateway", SnapshotGone(message.ticket))
-            return
-        data = b""
-        if message.offset < stream.meta.size_bytes:
-            data = self._storage.read_snapshot(stream.meta.index, message.offset, STREAM_SLICE_BYTES)
-        self._next_read_at = now + SLICE_PAUSE_SECONDS
-        self._send_local("gateway", SnapshotData(message.ticket, message.offset, data))
+            return None
+        if message.offset >= stream.meta.size_bytes:
+            return b""
+        return self._storage.read_snapshot(stream.meta.index, message.offset, STREAM_SLICE_BYTES)
 
     # -- answers ---------------------------------------------------------------------------------------
 
@@ -221,7 +257,8 @@ class SnapshotExports:
     def _tell_pending(self, stream: _Stream) -> None:
         ticket, stream.ticket = stream.ticket, None
         assert ticket is not None, "no question waits for an answer"
-        self._send_local("gateway", SnapshotPending(ticket, self._written_bytes()))
+        stream.told_bytes = self._draft().written_bytes
+        self._send_local("gateway", SnapshotPending(ticket, stream.told_bytes))
 
     def _drop(self, name: bytes) -> None:
         """Close a stream. A snapshot that was kept only for it is removed."""

@@ -15,7 +15,7 @@ from raft.core.entries import Index, NodeId
 from raft.core.messages import InstallSnapshot
 from raft.core.ready import Ready, SnapshotWork
 from raft.replication.early_snapshots import LowLoadPolicy, LowSpacePolicy
-from raft.replication.snapshot_export import SnapshotExports
+from raft.replication.snapshot_export import Draft, SnapshotExports
 from raft.snapshot_actor_messages import (
     SLICE_BYTES,
     IncomingSlice,
@@ -80,7 +80,11 @@ class SnapshotManager:
         self._low_load = LowLoadPolicy()
         self.due_at = inf  # when on_time() has something to do
         self.exports = SnapshotExports(
-            core, storage, send_local, lambda: self._written_bytes, self._begin_compaction
+            core,
+            storage,
+            send_local,
+            lambda: Draft(self._taking_index, self._written_bytes),
+            self._begin_compaction,
         )
 
     def take_if_due(self, *, is_load_low: bool = False) -> None:
@@ -197,6 +201,7 @@ class SnapshotManager:
             self.take_if_due()  # for a client that asked too late to get this one
         else:
             self._is_slice_due = True
+            self.exports.tell_progress()
         return message.is_last
 
     def _end(self) -> None:

@@ -11,13 +11,14 @@ import time
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
-from kvstore.client import Client, ClusterMismatch, KeyValue
+from kvstore.client import Client, ClusterMismatch, KeyValue, snapshot_download
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import restore_all
@@ -62,9 +63,13 @@ def content_of(file: Path) -> dict[bytes, KeyValue]:
     machine = StoreMachine(WatchPlane(1))
     with reading(file) as reader:
         restore_all(machine, [reader.read(0, reader.meta.size_bytes)])
-    [result] = machine.query([protocol.range_body(b"\0", b"\0")])
-    [answer] = protocol.split_results(result, 1)
-    return {item[0]: KeyValue(*item) for item in answer[4]}
+    found: dict[bytes, KeyValue] = {}
+    while True:
+        [result] = machine.query([protocol.range_body(max(found, default=b"") + b"\0", b"\0")])
+        [answer] = protocol.split_results(result, 1)
+        if not answer[4]:
+            return found
+        found |= {item[0]: KeyValue(*item) for item in answer[4]}
 
 
 class Writer(Writing):
@@ -204,6 +209,23 @@ def test_one_node_is_restored_and_the_others_are_added(tmp_path: Path) -> None:
             assert found is not None and found.value == b"1"
 
 
+def test_a_backup_is_read_while_the_node_writes_its_snapshot(tmp_path: Path, monkeypatch) -> None:
+    complete, early = snapshot_download._Slices.complete, []
+
+    def count_early(slices, opened):
+        complete(slices, opened)
+        early.append(len(slices._early))
+
+    monkeypatch.setattr(snapshot_download._Slices, "complete", count_early)
+    values = {b"/%d" % number: bytes([number]) * 200_000 for number in range(120)}
+    with ProcessCluster(tmp_path / "nodes", 1) as cluster, Client(cluster.endpoints) as client:
+        for key, value in values.items():
+            client.put(key, value, timeout_seconds=30)
+        client.cluster.save_snapshot(tmp_path / "file", timeout_seconds=30)
+    assert early[0] > 0
+    assert {key: record.value for key, record in content_of(tmp_path / "file").items()} == values
+
+
 def test_a_node_that_dies_while_it_is_read_from_leaves_no_file(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path / "old") as cluster:
         with Client(cluster.endpoints, timeout_seconds=30) as client:
@@ -212,16 +234,17 @@ def test_a_node_that_dies_while_it_is_read_from_leaves_no_file(tmp_path: Path) -
         file = tmp_path / "file"
         name = cluster.names[0]
         endpoint = cluster.client_endpoints[name]
+        words = "--timeout", "20", "--endpoints", endpoint, "snapshot", "save", str(file)
         saving = subprocess.Popen(
-            command("--endpoints", endpoint, "snapshot", "save", str(file)),
+            [sys.executable, "-m", "tests.cluster.stopping_backup", *words],
             cwd=ROOT, env=environment(), stderr=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )  # fmt: skip
         partial = tmp_path / "file.partial"
         deadline = time.monotonic() + 60
-        while not (partial.exists() and partial.stat().st_size > 1 << 20):
+        while psutil.Process(saving.pid).status() != psutil.STATUS_STOPPED:
             assert time.monotonic() < deadline and saving.poll() is None
-            time.sleep(0.001)
-        saving.send_signal(signal.SIGSTOP)
+            time.sleep(0.01)
+        assert partial.stat().st_size > 1 << 20
         cluster.kill(name)
         saving.send_signal(signal.SIGCONT)
         _, said = saving.communicate(timeout=60)

@@ -15,9 +15,11 @@ from raft.replication.snapshot_export import (
     IDLE_SECONDS,
     MAX_STREAMS,
     MAX_WAITING_READS,
+    PENDING_ANSWER_BYTES,
     PENDING_ANSWER_SECONDS,
     REQUEST_PAUSE_SECONDS,
     SLICE_PAUSE_SECONDS,
+    SLICES_WHILE_NO_WRITE,
     STREAM_SLICE_BYTES,
 )
 from raft.replication.snapshot_manager import MAX_SLICES_PER_TURN, PAUSE_SECONDS
@@ -286,8 +288,56 @@ def test_streams_and_waiting_reads_are_bounded() -> None:
     assert kinds == [SnapshotData, Refused]
     for _ in range(MAX_WAITING_READS):
         assert reader.heard() == []
+        reader.commit_more(1)
         reader.pass_time(SLICE_PAUSE_SECONDS)
         assert [type(each) for each in reader.heard()] == [SnapshotData]
+
+
+def test_several_slices_are_read_in_a_turn_while_no_write_comes() -> None:
+    reader = Reader()
+    reader.open(least_index=10)
+    reader.take(10, b"abc")
+    for _ in range(MAX_WAITING_READS):
+        reader.read(0)
+    reader.heard()
+    reader.pass_time(SLICE_PAUSE_SECONDS)
+    assert reader.heard() == [SnapshotData(2, 0, b"abc")] * SLICES_WHILE_NO_WRITE
+
+
+def drafting(least_index: int, written_bytes: int) -> Reader:
+    """A client waits for a snapshot. One at index 10 is being taken, and its storage can read the draft."""
+    reader = Reader()
+    reader.bench.storage.read_draft = lambda offset, _: b"draft" if offset < written_bytes else None
+    reader.open(least_index=10, stream=b"other")
+    reader.close(b"other")
+    reader.open(least_index)
+    reader.heard()
+    reader.bench.keeper.take_slice(SnapshotSlice(10, 0, bytes(written_bytes), False), reader.bench.now)
+    return reader
+
+
+def test_what_is_written_of_a_snapshot_can_be_read_at_once() -> None:
+    reader = drafting(10, PENDING_ANSWER_BYTES)
+    assert reader.heard() == [SnapshotPending(1, PENDING_ANSWER_BYTES)]
+    reader.read(0)
+    reader.read(PENDING_ANSWER_BYTES)
+    reader.pass_time(SLICE_PAUSE_SECONDS)
+    assert reader.heard() == [SnapshotData(2, 0, b"draft"), SnapshotGone(2)]
+
+
+def test_a_client_is_not_told_of_every_slice_that_is_written() -> None:
+    reader = drafting(10, PENDING_ANSWER_BYTES)
+    reader.open(least_index=10)
+    reader.heard()
+    reader.bench.keeper.take_slice(SnapshotSlice(10, PENDING_ANSWER_BYTES, b"more", False), reader.bench.now)
+    assert reader.heard() == []
+
+
+@pytest.mark.parametrize("least_index", [0, 11])
+def test_a_draft_that_may_lack_acknowledged_writes_cannot_be_read(least_index: int) -> None:
+    reader = drafting(least_index, PENDING_ANSWER_BYTES)
+    reader.read(0)
+    assert reader.heard() == [SnapshotGone(2)]
 
 
 def test_a_slice_has_a_bounded_size() -> None:

@@ -49,6 +49,18 @@ def test_any_part_of_what_was_appended_can_be_read(
     reader.close()
 
 
+def test_whole_chunks_of_a_draft_can_be_read_unless_they_are_damaged(tmp_path: Path) -> None:
+    content = bytes(range(150))
+    writer = SnapshotWriter(tmp_path, FailStop(OsFiles()), "cluster", 7, 3, b"who", 64)
+    writer.append(content)
+    assert [writer.read(at, 64) for at in (0, 64, 128, 1)] == [content[:64], content[64:128], None, None]
+    assert writer.read(0, 65) is None
+    path = tmp_path / DRAFT_NAME
+    path.write_bytes(path.read_bytes()[:-1] + b"!")
+    assert [writer.read(at, 64) for at in (0, 64)] == [content[:64], None]
+    writer.abandon()
+
+
 def test_every_flipped_bit_and_every_cut_is_found(tmp_path: Path) -> None:
     """Header, names, chunks and their order: a snapshot is exactly as it was written, or it is refused."""
     write_file(tmp_path, [bytes(range(150))])

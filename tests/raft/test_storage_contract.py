@@ -155,4 +155,5 @@ def test_a_storage_without_the_base_class_keeps_its_own_methods_and_gets_the_mis
     assert whole.check_space() == UNLIMITED
     whole.check_draft_room()
     whole.yield_room(True)
+    assert whole.read_draft(0, 1) is None
     assert completed(whole) is whole and completed(storage.inner) is storage.inner

@@ -1,0 +1,23 @@
+"""The command line, which stops itself with SIGSTOP when it has written the first MiB of a backup."""
+
+import os
+import signal
+
+from kvstore.backup.backup_file import BackupFile
+from kvstore.cli import main
+from kvstore.client import snapshot_download
+
+MEBIBYTE = 1 << 20
+write = BackupFile.write
+
+
+def write_and_stop(file, data):
+    write(file, data)
+    if file._end - len(data) <= MEBIBYTE < file._end:
+        os.kill(os.getpid(), signal.SIGSTOP)
+
+
+if __name__ == "__main__":
+    BackupFile.write = write_and_stop
+    snapshot_download.MOST_EARLY = 2  # otherwise all of a small backup may be in memory by then
+    main()
