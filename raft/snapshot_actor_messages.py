@@ -106,7 +106,8 @@ class OpenSnapshot:
 
 @dataclass(slots=True)
 class SnapshotPending:
-    """replication to gateway: the snapshot is being taken, and `written_bytes` of it are on disk."""
+    """replication to gateway: the snapshot is not complete yet. `written_bytes` are on disk, of it or of an
+    earlier one."""
 
     ticket: int
     written_bytes: int

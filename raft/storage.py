@@ -305,7 +305,7 @@ class Storage(Protocol):
 class BaseStorage(Storage):
     """Derive a storage from this class: it must define the methods of Storage.
 
-    All methods below are optional. All but the first are for a storage whose room is limited.
+    All methods below are optional. Most are for a storage whose room is limited.
     """
 
     def follow_up(self) -> None:

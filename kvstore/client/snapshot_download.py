@@ -287,6 +287,7 @@ class _Slices:
         self._now = now
         self._most_early = most_early
         self._early: deque[bytes] = deque()  # read, and not returned yet
+        self._is_read_due = False  # see take()
         self._size_bytes = 0  # that can be read
         self._offset = 0  # of the next slice to read
         self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Answer needs
@@ -297,7 +298,7 @@ class _Slices:
     def read_early(self, written_bytes: int) -> Steps[None]:
         """Reads from a snapshot that is not complete, for about one round trip.
 
-        After any failure this is not tried again. A node of version 0.1 always refuses it.
+        The node may refuse: it writes an older snapshot first, has given this one up, or is of version 0.1.
         """
         self._size_bytes = min(written_bytes // SLICE_BYTES, self._most_early) * SLICE_BYTES
         try:
@@ -313,7 +314,7 @@ class _Slices:
         self._size_bytes = opened.size_bytes
 
     def _begin_again(self) -> None:
-        self._most_early = self._offset = 0
+        self._offset = 0
         self._early.clear()
         self._asked.clear()
 
@@ -321,7 +322,12 @@ class _Slices:
         """Returns the next slice of the complete snapshot."""
         if not self._early:
             return (yield from self._read_next())
-        yield from self._ask_ahead()
+        # A slow sink takes long for the early slices. Reading goes on at half the pace meanwhile, or the node
+        # would close the snapshot. An event loop gets its turn in any case.
+        self._is_read_due = not self._is_read_due
+        if self._is_read_due and self._offset < self._size_bytes:
+            self._early.append((yield from self._read_next()))
+        yield Wait(0.0)
         return self._early.popleft()
 
     def _read_next(self) -> Steps[bytes]:

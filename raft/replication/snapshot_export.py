@@ -77,6 +77,7 @@ class SnapshotExports:
         "_next_read_at",
         "_next_request_at",
         "_reads",
+        "_refused",
         "_send_local",
         "_storage",
         "_streams",
@@ -97,6 +98,8 @@ class SnapshotExports:
         self._begin_compaction = begin_compaction  # called when a stream ends whose snapshot is outdated
         self._streams: dict[bytes, _Stream] = {}  # by the name that the client gave it
         self._reads: deque[ReadSnapshot] = deque()
+        # Streams that were closed for want of room, and whose clients hear that when they ask again.
+        self._refused: deque[bytes] = deque(maxlen=MAX_STREAMS)
         self._next_read_at = 0.0
         self._index_at_last_read: Index = 0  # the end of the log then
         self._next_request_at: float | None = None  # no snapshot is taken on request before; None: it may be
@@ -105,6 +108,10 @@ class SnapshotExports:
 
     def open(self, message: OpenSnapshot, now: float) -> bool:
         """Returns whether the stream is new. Then set_least_index() or refuse_open() must follow."""
+        if message.stream in self._refused:
+            self._refused.remove(message.stream)
+            self._send_local("gateway", SnapshotGone(message.ticket, is_for_want_of_room=True))
+            return False
         stream = self._streams.get(message.stream)
         if is_new := stream is None:
             if len(self._streams) >= MAX_STREAMS:
@@ -189,9 +196,12 @@ class SnapshotExports:
     def refuse_waiting(self) -> None:
         """The disk has no room for another snapshot. The client may ask another node."""
         waiting = [name for name, stream in self._streams.items() if stream.meta is None]
-        for stream in map(self._streams.pop, waiting):
-            if stream.ticket is not None:
-                self._send_local("gateway", SnapshotGone(stream.ticket, is_for_want_of_room=True))
+        for name in waiting:
+            ticket = self._streams.pop(name).ticket
+            if ticket is None:
+                self._refused.append(name)
+            else:
+                self._send_local("gateway", SnapshotGone(ticket, is_for_want_of_room=True))
 
     def in_use(self) -> frozenset[Index]:
         """Indexes of the snapshots that are being read."""

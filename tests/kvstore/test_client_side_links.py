@@ -23,10 +23,10 @@ def read(desk, count=1):
     return calls
 
 
-def reading(round_trip_seconds=0.035):
-    """A client that has asked the node a for one slice."""
+def reading(round_trip_seconds=0.035, count=OWN_CALLS + 1):
+    """A client that has asked the node a for some slices."""
     desk = Desk("a")
-    read(desk)
+    read(desk, count)
     desk.connect("a")
     desk.pass_time(round_trip_seconds)
     desk.greet("a")
@@ -58,21 +58,19 @@ def test_a_node_nearby_needs_one_connection():
 def test_slices_of_a_distant_node_are_spread_over_several_connections():
     desk = reading()
     greet_sides(desk)
-    read(desk, 10 * (1 + SIDE_LINKS) - 1)
+    read(desk, 10 * (1 + SIDE_LINKS) - OWN_CALLS - 1)
     assert list(calls_by_connection(desk).values()) == [10] * (1 + SIDE_LINKS)
 
 
 def test_a_few_slices_stay_on_one_connection():
     """On a slow network they would share it, and all be late."""
-    desk = reading()
-    greet_sides(desk)
-    read(desk, OWN_CALLS - 1)
-    assert calls_by_connection(desk) == {desk.connection("a"): OWN_CALLS}
+    desk = reading(count=OWN_CALLS)
+    assert calls_by_connection(desk) == {desk.connection("a"): OWN_CALLS} and sides_of(desk) == []
 
 
 def test_no_slice_waits_for_a_side_link():
     desk = reading()
-    read(desk, 19)
+    read(desk, 19 - OWN_CALLS)
     assert len(sides_of(desk)) == SIDE_LINKS and calls_by_connection(desk) == {desk.connection("a"): 20}
 
 
@@ -81,7 +79,7 @@ def test_a_side_link_that_leads_to_another_node_gets_no_call(other):
     """The endpoint is that of a load balancer."""
     desk = reading()
     greet_sides(desk, **other)
-    read(desk, 19)
+    read(desk, 19 - OWN_CALLS)
     assert calls_by_connection(desk) == {desk.connection("a"): 20}
 
 
@@ -89,7 +87,7 @@ def test_a_node_that_takes_no_more_connections_is_not_asked_again_for_each_slice
     desk = reading()
     for connection in sides_of(desk):
         desk.core.on_lost(connection, desk.now)
-    calls = read(desk, 19)
+    calls = read(desk, 19 - OWN_CALLS)
     assert len(desk.wire.opened) == 1 + SIDE_LINKS and not any(call.done for call in calls)
 
 
@@ -107,7 +105,7 @@ def test_other_calls_never_take_a_side_link():
 def test_side_links_are_closed_after_the_last_slice():
     desk = reading()
     greet_sides(desk)
-    calls = read(desk, 19)
+    calls = read(desk, 19 - OWN_CALLS)
     for sent in desk.take(SNAPSHOT):
         desk.reply(sent, [OK, 0, 0, b""])
     assert all(call.done and call.error is None for call in calls)
@@ -118,11 +116,11 @@ def test_side_links_are_closed_after_the_last_slice():
 def test_calls_on_a_silent_side_link_end_and_so_do_those_of_a_closed_client():
     desk = reading()
     greet_sides(desk)
-    calls = read(desk, 19)
+    calls = read(desk, 19 - OWN_CALLS)
     desk.pass_time(4.0)
     assert {type(call.error) for call in calls} == {errors.Unreachable}
     desk = reading()
     greet_sides(desk)
-    calls = read(desk, 19)
+    calls = read(desk, 19 - OWN_CALLS)
     desk.core.close()
     assert all(call.done for call in calls) and desk.wire.endpoints == {}

@@ -395,7 +395,30 @@ def test_a_node_that_does_not_let_its_draft_be_read_is_waited_for(tmp_path: Path
     """One of version 0.1 never does. Any other stops when it gives the draft up."""
     node = WritingNode(40, 2)
     node.read_draft = lambda read: SnapshotGone("") if read.offset >= first_refused * SLICE_BYTES else None
-    assert node.saved_content(tmp_path / "f") == node.content and len(node.early) < first_refused + 5
+    assert node.saved_content(tmp_path / "f") == node.content and node.early
+
+
+def test_a_node_that_first_writes_an_older_snapshot_is_read_early_after_that(tmp_path: Path) -> None:
+    node, refusals = WritingNode(40, 2), [SnapshotGone("")] * 3
+    node.read_draft = lambda read: refusals.pop() if refusals else None
+    assert node.saved_content(tmp_path / "f") == node.content and len(node.early) > 20
+
+
+def test_the_node_and_the_event_loop_are_not_kept_waiting_while_early_slices_are_written(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """With a slow target, the node closed the snapshot as idle."""
+    monkeypatch.setattr("kvstore.client.snapshot_download.MOST_EARLY", 50)
+    node, asked_before, pauses_before, pauses = WritingNode(200, 2), [], [], []
+    node.wait = pauses.append
+
+    def sink(data: bytes) -> None:
+        asked_before.append(len(node.asked))
+        pauses_before.append(len(pauses))
+
+    node.save(sink)
+    assert len(node.early) == 50 and pauses_before[:51] == list(range(51))
+    assert all(before < after for before, after in zip(asked_before[:50], asked_before[2:]))
 
 
 def test_slices_of_a_snapshot_that_the_node_gave_up_are_not_saved(tmp_path: Path) -> None:

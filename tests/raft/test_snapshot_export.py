@@ -325,6 +325,17 @@ def test_what_is_written_of_a_snapshot_can_be_read_at_once() -> None:
     assert reader.heard() == [SnapshotData(2, 0, b"draft"), SnapshotGone(2)]
 
 
+def test_a_client_that_was_not_waiting_hears_of_a_full_disk_when_it_asks_again() -> None:
+    """A distant one. Each of its questions began another snapshot, which filled the disk again."""
+    reader = drafting(10, PENDING_ANSWER_BYTES)
+    reader.heard()
+    reader.exports.refuse_waiting()
+    reader.open(least_index=10, ticket=5)
+    assert reader.heard() == [SnapshotGone(5, is_for_want_of_room=True)] and not reader.exports.is_awaited()
+    reader.open(least_index=10, ticket=6)
+    assert reader.heard() == [] and reader.exports.is_awaited()
+
+
 def test_a_client_is_not_told_of_every_slice_that_is_written() -> None:
     reader = drafting(10, PENDING_ANSWER_BYTES)
     reader.open(least_index=10)
