@@ -232,6 +232,7 @@ class Registration(Recipe[Face], OfOneProcess):
         try:
             while True:
                 if lease is None or lease.remaining() <= 0:
+                    self.lost.set()
                     grant = partial(self._client.lease, self._ttl_seconds, on_lost=self._on_loss)
                     lease = yield Do(grant)
                     self._lease, self._place = lease, None
@@ -308,8 +309,10 @@ class Registration(Recipe[Face], OfOneProcess):
         self._bell.ring()
 
     def _on_loss(self) -> None:
-        self.lost.set()
-        self._bell.ring()
+        """A lease was lost. This may be reported late, when the instance has its next one."""
+        if not self._has_lease:
+            self.lost.set()
+            self._on_end()  # another thread may have registered it meanwhile
 
     def _withdraw(self) -> Steps[None]:
         lease, self._lease, self._place = self._lease, None, None

@@ -132,6 +132,17 @@ def test_it_goes_on_trying_while_the_cluster_is_away(face, cluster, other, monke
     face.do(instance.deregister)
 
 
+def test_the_loss_of_a_former_lease_does_not_count_when_it_is_reported_late(face, other):
+    """The thread that renews leases was held up. The instance then counted as lost for good."""
+    instance = face.do(Registry(face.client(), "/services").register, "web", "h1:80")
+    former, token = instance._lease, instance.token
+    other.revoke_lease(former.id)
+    wait_for(lambda: instance.token > token and instance.is_registered, WAIT_SECONDS)
+    face.do(former._lose)
+    assert instance.is_registered and registered(other) == {"h1:80": b""}
+    face.do(instance.deregister)
+
+
 def test_a_slow_question_about_its_health_does_not_bring_it_back_when_it_has_left(face, other, monkeypatch):
     monkeypatch.setattr(registry, "CHECK_SECONDS", 0.01)
     asked, answers = threading.Event(), threading.Event()
