@@ -13,7 +13,7 @@ from kvstore.client.links_and_leader_search import BARRED_SECONDS, Link, Links, 
 
 SIDE_LINKS: Final = 2  # beside one link
 DISTANT_SECONDS: Final = 0.01  # a node that takes this long to answer is worth side links
-# Calls that a link has before it gets side links. A slow network never has more, and its slices would
+# Calls that a link has before its side links get any. A slow network never has more, and its slices would
 # only delay each other.
 OWN_CALLS: Final = 3
 IDLE_SECONDS: Final = 5.0  # then unused side links are closed; by a blocking client during its next call
@@ -29,12 +29,14 @@ class SideLinks:
 
     def choose(self, link: Link, now: float) -> Link:
         """Returns the link with the fewest calls: this one, which is READY, or one of its side links."""
-        if link.greeting_seconds < DISTANT_SECONDS or len(link.pending) < OWN_CALLS:
+        if link.greeting_seconds < DISTANT_SECONDS or not link.pending:
             return link
         self._wanted_at = now
         ready = [
             side for side in self._open(link, now) if side.state is LinkState.READY and side.node == link.node
         ]
+        if len(link.pending) < OWN_CALLS:
+            return link
         return min([link, *ready], key=lambda each: len(each.pending))
 
     def _open(self, link: Link, now: float) -> list[Link]:

@@ -47,13 +47,17 @@ from kvstore.state_machine.snapshot_format import (
     contents_of,
 )
 from raft.core.entries import SnapshotMeta
-from raft.disk.snapshot_files import SnapshotHeader, encode_chunk
+from raft.disk.snapshot_files import SnapshotHeader, checksum_with_chunk, encode_chunk
 
 ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there are others to try
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
 MOST_EARLY: Final = 256  # slices that are read before the snapshot is complete, 64 MiB
+# If the first early slice comes within this time, so many are asked for at once. They still come in time if
+# the link only let a burst through, and has 5 Mbit/s.
+QUICK_SECONDS: Final = 0.25
+QUICK_AHEAD: Final = 8
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Open: decode_opened,
@@ -153,7 +157,7 @@ def save_steps(
             contents = contents or _contents(endpoint, data)
             chunk = encode_chunk(header.meta, number, data)
             sink(chunk)
-            checksum = crc32(data, checksum)
+            checksum = checksum_with_chunk(checksum, header.meta, number, chunk)
             read_bytes += len(data)
             file_bytes += len(chunk)
             tell(read_bytes, opened.size_bytes)
@@ -306,6 +310,9 @@ class _Slices:
                 self._early.append((yield from self._read_next()))
         except AssentError:
             self._begin_again()
+        if len(self._early) == 1 and self._quickest_seconds < QUICK_SECONDS:
+            # The link is fast, and a node that gives early slices lets many requests wait.
+            self._ahead, self._growth = max(self._ahead, QUICK_AHEAD), QUICK_AHEAD / 2
 
     def complete(self, opened: Opened) -> None:
         """The snapshot is complete. The node may have given up the one whose slices were read early."""

@@ -194,9 +194,7 @@ class SnapshotWriter:
     def _write_chunk(self, data: bytes) -> None:
         disk, meta, number = self._disk, self._header.meta, self._chunks
         chunk = encode_chunk(meta, number, data)
-        size_bytes, crc = _CHUNK.unpack_from(chunk)
-        # One pass over the data gives the checksum of the chunk and that of the whole.
-        self.checksum = crc32_behind(self.checksum ^ _place_crc(meta, number, size_bytes), crc, size_bytes)
+        self.checksum = checksum_with_chunk(self.checksum, meta, number, chunk)
         disk.attempt_write(self._path, self._descriptor, chunk, self._end)
         length = len(chunk)
         # The sync at the end then has little to do, and no turn waits for it.
@@ -213,6 +211,12 @@ def chunk_crc(meta: SnapshotMeta, number: int, data: bytes) -> int:
 def encode_chunk(meta: SnapshotMeta, number: int, data: bytes) -> bytes:
     """Return the chunk as the file has it."""
     return _CHUNK.pack(len(data), chunk_crc(meta, number, data)) + data
+
+
+def checksum_with_chunk(before: int, meta: SnapshotMeta, number: int, chunk: bytes) -> int:
+    """Return the CRC-32 of the content up to the end of an encoded chunk, without another pass over it."""
+    size_bytes, crc = _CHUNK.unpack_from(chunk)
+    return crc32_behind(before ^ _place_crc(meta, number, size_bytes), crc, size_bytes)
 
 
 def _place_crc(meta: SnapshotMeta, number: int, length_bytes: int) -> int:

@@ -64,8 +64,14 @@ def test_slices_of_a_distant_node_are_spread_over_several_connections():
 
 def test_a_few_slices_stay_on_one_connection():
     """On a slow network they would share it, and all be late."""
-    desk = reading(count=OWN_CALLS)
-    assert calls_by_connection(desk) == {desk.connection("a"): OWN_CALLS} and sides_of(desk) == []
+    desk = reading(count=OWN_CALLS - 1)
+    greet_sides(desk)
+    read(desk)
+    assert calls_by_connection(desk) == {desk.connection("a"): OWN_CALLS}
+
+
+def test_one_call_at_a_time_opens_no_side_link():
+    assert sides_of(reading(count=1)) == []
 
 
 def test_no_slice_waits_for_a_side_link():

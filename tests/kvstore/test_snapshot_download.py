@@ -18,6 +18,7 @@ from kvstore.client.client_side_errors import SnapshotBroken, SnapshotDamaged
 from kvstore.client.cluster_admin import BlockingCluster
 from kvstore.client.snapshot_download import (
     MOST_AHEAD,
+    QUICK_AHEAD,
     Ask,
     SavedSnapshot,
     drive,
@@ -382,6 +383,20 @@ def test_slices_are_read_while_the_node_writes_the_rest_and_each_only_once(tmp_p
     assert node.saved_content(tmp_path / "f") == node.content
     assert node.offsets() == list(range(0, len(node.content), SLICE_BYTES))
     assert len(node.early) > 20 or step == 50
+
+
+@pytest.mark.parametrize(("answer_seconds", "is_quick"), [(0.05, True), (0.3, False)])
+def test_many_early_slices_are_asked_for_at_once_only_if_the_first_came_quickly(
+    answer_seconds: float, is_quick: bool
+) -> None:
+    node = WritingNode(60, 20)
+
+    def read_draft(read: Read) -> None:
+        node.seconds += answer_seconds if read.offset == 0 else 0.0
+
+    node.read_draft = read_draft
+    node.save(lambda data: None)
+    assert (len(node.early) > QUICK_AHEAD) is is_quick
 
 
 def test_the_slices_that_wait_in_memory_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
