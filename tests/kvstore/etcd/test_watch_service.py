@@ -74,7 +74,14 @@ def test_a_watch_without_a_revision_begins_after_what_its_client_has_seen() -> N
     with_front(scenario)
 
 
-def test_a_watch_at_a_node_that_lags_does_not_tell_what_its_client_has_seen() -> None:
+@pytest.mark.parametrize("waits_for_leader", [True, False])
+def test_a_watch_at_a_node_that_lags_does_not_tell_what_its_client_has_seen(
+    waits_for_leader: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A watch that has given up on the leader begins at its node's revision. The front corrects that."""
+    if not waits_for_leader:
+        monkeypatch.setattr("kvstore.client.watch.LEADER_WAIT_SECONDS", 0.0)
+
     async def scenario(front: CalledFront) -> None:
         front.cluster.lead("n2")
         await put(front, b"a")
