@@ -13,10 +13,11 @@ from kvstore.client.links_and_leader_search import BARRED_SECONDS, Link, Links, 
 
 SIDE_LINKS: Final = 2  # beside one link
 DISTANT_SECONDS: Final = 0.01  # a node that takes this long to answer is worth side links
-# Calls that a link has before its side links get any. A slow network never has more, and its slices would
-# only delay each other.
+# Side links get calls only while the main link has this many pending. On a slow network few are pending, and
+# parallel slices would only delay each other.
 OWN_CALLS: Final = 3
-IDLE_SECONDS: Final = 5.0  # then unused side links are closed; by a blocking client during its next call
+# Side links that are unused for this long are closed. A blocking client does that during its next call.
+IDLE_SECONDS: Final = 5.0
 
 
 class SideLinks:

@@ -54,8 +54,8 @@ PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
 MOST_EARLY: Final = 256  # slices that are read before the snapshot is complete, 64 MiB
-# If the first early slice comes within this time, so many are asked for at once. They still come in time if
-# the link only let a burst through, and has 5 Mbit/s.
+# If the first early slice comes within QUICK_SECONDS, QUICK_AHEAD slices are asked for at once. A slow
+# link may have passed that first one as a burst, so the number is small enough to arrive in time at 5 Mbit/s.
 QUICK_SECONDS: Final = 0.25
 QUICK_AHEAD: Final = 8
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing

@@ -85,7 +85,7 @@ class Proxy:
                 return
 
     def _pass(self, source: socket.socket, sink: socket.socket) -> None:
-        time.sleep(2 * self._delay_seconds)
+        time.sleep(2 * self._delay_seconds)  # the round trip of TCP's handshake
         while self._open:
             try:
                 taken = source.recv(65536)

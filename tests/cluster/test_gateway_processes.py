@@ -187,9 +187,10 @@ def test_clients_come_by_a_socket_file_as_well(tmp_path: Path) -> None:
     ):
         cluster.terminate("n1")
         cluster.client_endpoints["n1"] = f"ipc://{short}/client"
-        for _ in range(2):  # a killed node leaves the file, and the next one takes its place
+        for count in (1, 2):  # a killed node leaves the file, and the next one takes its place
             cluster.start("n1")
             cluster.wait_for_leader()
             with Client(cluster.endpoints, timeout_seconds=10) as client:
                 client.put("/a", "1")
+                assert client.get("/a").version == count
             cluster.kill("n1")

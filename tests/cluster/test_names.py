@@ -41,6 +41,7 @@ def test_a_silent_name_server_and_a_dead_node_stop_no_put(tmp_path: Path) -> Non
         cluster.kill(dead)
         for number in range(PUTS):
             client.put("/a", str(number))
+        assert client.get("/a").version == 1 + PUTS
         # The others still know where it was, and it finds them with the first answers.
         cluster.file.write_text(known)
         cluster.start(dead)
