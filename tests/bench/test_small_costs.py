@@ -76,9 +76,18 @@ def test_a_small_run_of_commands(
 ) -> None:
     output = tmp_path / "rows.json"
     monkeypatch.setattr(command_line, "machine", lambda directory: "a machine")
+    seconds_of, measured_ms = command_line.seconds_of, {}
+
+    def remember(words: list[str]) -> tuple[float, str]:
+        seconds, printed = seconds_of(words)
+        measured_ms[words[-1]] = 1e3 * seconds
+        return seconds, printed
+
+    monkeypatch.setattr(command_line, "seconds_of", remember)
     command_line.main(["--calls", "1", "--directory", str(tmp_path), "--output", str(output)])
     rows = rows_in(output)
-    assert rows["command line, assent get"] > rows["command line, python alone"] > 0
+    for name, words in command_line.steps([]).items():  # each row has the last time of its own command
+        assert 0 < rows[f"command line, {name}"] == pytest.approx(measured_ms[words[-1]], abs=0.001)
     assert capsys.readouterr().out.count("command line, ") == len(rows) == 4
 
 
