@@ -11,18 +11,19 @@ from pathlib import Path
 
 from bench.process_cluster import ProcessCluster
 from kvstore.client import Client, Operation
-from tests.cluster.timed_node import longest_run
+from kvstore.protocol import MAX_DELETE_KEYS
+from tests.cluster.counted_node import BYTES, CALLS, largest_run
 
 LARGE_VALUES, LARGE_VALUE_BYTES = 80, 1 << 20
 SMALL_VALUES = 25_000  # more than one delete takes
 BATCH = 125  # small ones in a transaction
 WATCHERS = 6
-# A disk or a machine that has other work must not decide: a node that is busy for long in one turn is told by
-# its processor time, and by the term if it is for very long.
+# Nodes that count are several times slower, and elections would only delay the test.
 ARGUMENTS = ["--snapshot-interval-entries", "150", "--election-timeout-ms", "1333"]
-# Half the election timeout of a node as it comes. No step may take 100 ms of a quiet machine, and where all
-# else of the machine is busy, too, each takes up to twice as long.
-BOUND_MILLISECONDS = 200
+MOST_IN_A_RUN = {
+    CALLS: 12 * MAX_DELETE_KEYS,  # the largest delete is the longest step, with 7 calls for each key
+    BYTES: LARGE_VALUES * LARGE_VALUE_BYTES // 2,
+}
 WAIT_SECONDS = 20.0
 
 
@@ -48,11 +49,11 @@ def light_load(endpoints: list[str]) -> Iterator[Callable[[], int]]:
             putting.result()
 
 
-class TimedCluster(ProcessCluster):
-    """Its nodes write down how much processor time they take at a time."""
+class CountedCluster(ProcessCluster):
+    """Its nodes write down how much work they do at a time."""
 
     def module_of(self, name: str) -> str:
-        return "tests.cluster.timed_node"
+        return "tests.cluster.counted_node"
 
 
 def fill(client: Client) -> None:
@@ -83,13 +84,12 @@ def history(endpoint: str, prefix: str, revision: int, count: int) -> None:
 
 def test_i14_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> None:
     """Snapshots, deletes, their history for many watchers who come back, and a compaction, in a state of some
-    hundred megabytes, while others write: no run of an actor is long, so nobody is without a leader."""
+    hundred megabytes, while others write: no run of an actor does much, so no heartbeat waits long."""
     with (
-        TimedCluster(tmp_path, arguments=ARGUMENTS) as cluster,
+        CountedCluster(tmp_path, arguments=ARGUMENTS) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
     ):
         leader = cluster.wait_for_leader()
-        terms = cluster.terms()
         with light_load(cluster.endpoints) as done:
             fill(client)
             large = client.delete_prefix("/large/")
@@ -107,7 +107,7 @@ def test_i14_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> No
             client.compact(small.revision)
             for name in cluster.names:
                 cluster.wait_for(f"a snapshot of {name}", partial(has_snapshot, cluster, name), WAIT_SECONDS)
-        assert cluster.terms() == terms
-        longest = {name: longest_run(cluster.data_directory(name)) for name in cluster.names}
-        assert max(longest.values())[0] < BOUND_MILLISECONDS, longest
+        for measure, most in MOST_IN_A_RUN.items():
+            largest = {name: largest_run(cluster.data_directory(name), measure) for name in cluster.names}
+            assert max(largest.values())[0] < most, (measure, largest)
         assert done() > 50
