@@ -1,4 +1,4 @@
-"""The command line of a node that notes the time of each step that a put waits for.
+"""The command line of a node that notes the time of each step that a client waits for.
 
     TIMED_NODE_DIRECTORY=DIR python -m bench.timeline_node node --name n1 --data-dir DATA …
 
@@ -21,7 +21,7 @@ from kvstore.cli import main
 from raft.disk.wal import WriteAheadLog
 
 DIRECTORY = "TIMED_NODE_DIRECTORY"
-WOKE, WRITES, SYNCED, ANSWERS, TOLD = "woke", "writes", "synced", "answers", "told "
+WOKE, WRITES, SYNCED, ANSWERS, PUBLISHES, TOLD = "woke", "writes", "synced", "answers", "publishes", "told "
 MOST_NOTES = 200_000
 
 Notes = deque[tuple[float, str]]
@@ -60,6 +60,7 @@ def take_notes(notes: Notes) -> None:
         (ZeroMqTransport, "wait", noted_after(transport["wait"], WOKE, notes)),
         (ZeroMqTransport, "send_peer", noted_by_node(transport["send_peer"], notes)),
         (ZeroMqTransport, "send_frame", noted_before(transport["send_frame"], ANSWERS, notes)),
+        (ZeroMqTransport, "publish", noted_before(transport["publish"], PUBLISHES, notes)),
         (WriteAheadLog, "append", noted_before(log["append"], WRITES, notes)),
         (WriteAheadLog, "sync", noted_after(log["sync"], SYNCED, notes)),
     ):

@@ -123,27 +123,34 @@ class EtcdSource:
         return self._connection.messages()
 
 
-def measure(putter: Putter, watchers: Mapping[str, Source], puts: int) -> dict[str, float]:
-    """Returns the median milliseconds from a put to its event, by the name of each watcher."""
+def arrivals(
+    putter: Putter, watchers: Mapping[str, Source], puts: int
+) -> Iterator[tuple[float, dict[str, float]]]:
+    """Yields when each put was sent, and when its event came, by the name of each watcher."""
     poller = zmq.Poller()
     sources = {each.polled: (name, each) for name, each in (*watchers.items(), ("", putter))}
     for polled in sources:
         poller.register(polled, zmq.POLLIN)
-    seconds: dict[str, list[float]] = {name: [] for name in ("", *watchers)}
     for _ in range(puts):
         time.sleep(PAUSE_SECONDS)
-        missing, begun = set(seconds), time.perf_counter()
+        heard_at: dict[str, float] = {}
+        begun = time.perf_counter()
         putter.put()
-        while missing:
+        while len(heard_at) < len(sources):
             ready = poller.poll(int(1e3 * WAIT_SECONDS))
             if not ready:
-                raise Silent(", ".join(sorted(missing)))
+                raise Silent(", ".join(sorted({"", *watchers} - heard_at.keys())))
             for polled, _ in ready:
                 name, source = sources[polled]
                 if source.heard():
-                    seconds[name].append(time.perf_counter() - begun)
-                    missing.discard(name)
-    return {name: 1e3 * median(found) for name, found in seconds.items() if name}
+                    heard_at[name] = time.perf_counter()
+        yield begun, heard_at
+
+
+def measure(putter: Putter, watchers: Mapping[str, Source], puts: int) -> dict[str, float]:
+    """Returns the median milliseconds from a put to its event, by the name of each watcher."""
+    found = list(arrivals(putter, watchers, puts))
+    return {name: 1e3 * median(heard_at[name] - begun for begun, heard_at in found) for name in watchers}
 
 
 @contextmanager
