@@ -412,7 +412,7 @@ def test_a_judge_hears_its_leader_after_the_process_was_stopped(sockets: SocketW
 
 
 def test_attempts_to_reach_a_peer_that_is_down_grow_rare(sockets: SocketWorld) -> None:
-    """The pause between attempts doubles from 50 ms up to 2 s."""
+    """The pause between attempts doubles from 5 ms up to 2 s."""
     transport = ZeroMqTransport()
     node = Node(sockets, "n1")
     node.system.close()
@@ -420,12 +420,10 @@ def test_attempts_to_reach_a_peer_that_is_down_grow_rare(sockets: SocketWorld) -
     transport.connect_peer("n2", node.endpoint)
     monitor = transport._peers["n2"].ordinary.socket.get_monitor_socket(zmq.EVENT_CONNECT_RETRIED)
     pauses_ms: list[int] = []
-    ends_at = time.monotonic() + 1.0
-    while time.monotonic() < ends_at:
-        if monitor.poll(50):
-            pauses_ms.append(int.from_bytes(monitor.recv_multipart()[0][2:6], "little"))
-    assert 2 <= len(pauses_ms) <= 8
-    assert pauses_ms[-1] > 2 * pauses_ms[0]
+    for _ in range(4):  # the monitor may have missed the first attempts
+        assert monitor.poll(20_000), "no further attempt"
+        pauses_ms.append(int.from_bytes(monitor.recv_multipart()[0][2:6], "little"))
+    assert pauses_ms[1:] == [min(2 * pause, 2000) for pause in pauses_ms[:-1]]
     assert transport._peers["n2"].ordinary.socket.get(zmq.RECONNECT_IVL_MAX) == 2000
     transport._peers["n2"].ordinary.socket.disable_monitor()
     monitor.close()

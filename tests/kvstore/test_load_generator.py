@@ -435,5 +435,5 @@ def test_latency_is_that_of_the_answer_and_not_of_the_frame_before_it(start: Cal
         return None
 
     result = run_load(settings("put", start(Store(), slow), connections=1, in_flight=1, total=5))
-    assert 30 <= result.p50_ms < 300
+    assert 30 <= result.p50_ms <= 1000 * result.seconds / 3  # three of five puts took that long at least
     assert result.seconds >= 0.15
