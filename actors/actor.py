@@ -179,7 +179,7 @@ class Actor:
     def stay_awake(self) -> None:
         """Tell the loop that an urgent message is expected soon.
 
-        The loop polls for half a millisecond before it sleeps. That costs the same amount of processor time,
+        The loop polls for up to a millisecond before it sleeps. That costs as much processor time,
         unless another process needs the processor.
         """
         self._context.stay_awake()

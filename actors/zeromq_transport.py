@@ -42,7 +42,7 @@ _POLLIN = int(zmq.POLLIN)
 _DONTWAIT = int(zmq.DONTWAIT)
 _SENDMORE = int(zmq.DONTWAIT | zmq.SNDMORE)
 _SETTLE_SECONDS = 0.002
-_AWAKE_SECONDS = 0.0005
+_AWAKE_SECONDS = 0.0009  # less than the shortest timeout of a poll
 
 
 class Port:

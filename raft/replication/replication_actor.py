@@ -42,6 +42,7 @@ from raft.core.errors import NotLeader, Overloaded, Transferring
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
 from raft.core.thrifty_leader import awaits_few
 from raft.replication.admin_requests import AdminRequests
+from raft.replication.back_to_back import BackToBack
 from raft.replication.commit_notice_delay import CommitDelay, ReadRoundDelay
 from raft.replication.disk_space_check import DEFAULT_RESERVE_BYTES, DiskSpace
 from raft.replication.entry_arrival_times import ArrivalTimes
@@ -93,6 +94,7 @@ class ReplicationActor(Actor):
         self._arrivals = ArrivalTimes(core.last_index, inf)
         self._commit_delay = CommitDelay(core)
         self._read_round_delay = ReadRoundDelay(core)
+        self._back_to_back = BackToBack(core)
         self._reads = PendingReads(core, self._snapshot_manager, self.hand_over, self.now)
         self._contact_told_at = 0.0
         self._has_handed_over = False  # entries to the applier in this turn: a snapshot may be due
@@ -146,6 +148,8 @@ class ReplicationActor(Actor):
         self._drive()
         if core.role is Role.FOLLOWER and self._has_heard_leader(batch):
             self._tell_contact()  # after the answer to the leader has left
+        if len(local) < len(batch) and self._back_to_back.expects_next(self.now(), self._reads.count()):
+            self.stay_awake()
 
     def _has_heard_leader(self, batch: list[tuple[Address, object]]) -> bool:
         """Whether `batch` has a message from the leader of this term that only a leader sends."""
