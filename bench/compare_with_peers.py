@@ -23,7 +23,7 @@ from bench.machine_description import machine
 from bench.mixed_load import PUT_EVERY, mixed_load
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.peers.etcd_load import etcd_load, etcd_mixed_load
-from bench.peers.zookeeper_cluster import ZooKeeperCluster, zookeeper_version
+from bench.peers.zookeeper_cluster import ZooKeeperCluster, ZooKeeperFailed, ends_of_logs, zookeeper_version
 from bench.peers.zookeeper_load import zookeeper_load
 from bench.process_cluster import ProcessCluster
 from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
@@ -208,19 +208,30 @@ def measure_in_turns(
     results: dict[tuple[str, str], list[Measured]] = {}
     for number in range(1, rounds + 1):
         for side_name, side in sides.items():
-            with data_directory(directory) as data, side(data) as measure:
-                measure(WARM_UP)
-                for work in works:
-                    if not is_measured(side_name, work):
-                        continue
-                    result = measure(work)
-                    results.setdefault((side_name, work.name), []).append(result)
-                    rate, errors = result.ops_per_second, f", {result.errors} ERRORS" if result.errors else ""
-                    say(
-                        f"round {number}/{rounds} {side_name:9} {work.name:15} {rate:9.0f} ops/s, "
-                        f"p50 {result.p50_ms:.2f}, p99 {result.p99_ms:.2f} ms{errors}"
-                    )
+            title = f"round {number}/{rounds} {side_name:9}"
+            own = [work for work in works if is_measured(side_name, work)]
+            with data_directory(directory) as data:
+                try:
+                    for work, result in _one_round(side, own, data, title):
+                        results.setdefault((side_name, work.name), []).append(result)
+                except ZooKeeperFailed as failure:  # no goal depends on it, so the others go on
+                    say(f"{title} lacks the rest of this round: {failure}\n{ends_of_logs(data)}")
     return results
+
+
+def _one_round(
+    side: Side, works: Sequence[Workload], directory: Path, title: str
+) -> Iterator[tuple[Workload, Measured]]:
+    with side(directory) as measure:
+        measure(WARM_UP)
+        for work in works:
+            result = measure(work)
+            errors = f", {result.errors} ERRORS" if result.errors else ""
+            say(
+                f"{title} {work.name:15} {result.ops_per_second:9.0f} ops/s, "
+                f"p50 {result.p50_ms:.2f}, p99 {result.p99_ms:.2f} ms{errors}"
+            )
+            yield work, result
 
 
 def rows_of(

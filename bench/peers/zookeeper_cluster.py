@@ -20,6 +20,7 @@ from bench.ports import free_ports
 JARS = Path("/usr/share/java")
 START_SECONDS = 60.0
 STOP_SECONDS = 10.0
+SHOWN_LOG_LINES = 20
 _SETTINGS = """\
 tickTime=2000
 initLimit=10
@@ -43,6 +44,15 @@ def zookeeper_version() -> str | None:
     if not found or shutil.which("java") is None:
         return None
     return "ZooKeeper " + found[-1].stem.removeprefix("zookeeper-")
+
+
+def ends_of_logs(directory: Path) -> str:
+    """Returns the last lines that each server wrote, without the frames of Java's stack traces."""
+    shown = []
+    for log in sorted(directory.glob("*.log")):
+        lines = [line for line in log.read_text(errors="replace").splitlines() if not line.startswith("\t")]
+        shown += [f"{log.name}: {line}" for line in lines[-SHOWN_LOG_LINES:]]
+    return "\n".join(shown)
 
 
 class ZooKeeperCluster:

@@ -5,9 +5,11 @@ import struct
 import threading
 from collections import Counter
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from bench.compare_with_peers import Workload, measure_in_turns
 from bench.peers.zookeeper_cluster import ZooKeeperFailed
 from bench.peers.zookeeper_load import KEYS, Session, zookeeper_load
 
@@ -66,3 +68,25 @@ def test_a_server_that_falls_silent_ends_the_load(monkeypatch):
     monkeypatch.setattr("bench.peers.zookeeper_load.Session", lambda address, _: Session(address, 60))
     with stand_in(unanswered={SET}) as (address, _), pytest.raises(ZooKeeperFailed, match="no answer"):
         zookeeper_load("put", 1, 1, 1, address, timeout_seconds=0.01)
+
+
+def test_a_failure_of_zookeeper_is_shown_with_its_log_and_costs_only_its_own_round(tmp_path, capsys):
+    result, starts = SimpleNamespace(ops_per_second=1.0, p50_ms=1.0, p99_ms=1.0, errors=0), []
+
+    @contextmanager
+    def sound(directory):
+        yield lambda work: result
+
+    @contextmanager
+    def failing_at_first(directory):
+        starts.append(directory)
+        if len(starts) == 1:
+            (directory / "z1.log").write_text("no quorum\n\tat a frame\n")
+            raise ZooKeeperFailed("a server closed a connection")
+        yield lambda work: result
+
+    sides = {"ZooKeeper": failing_at_first, "assent": sound}
+    results = measure_in_turns(sides, [Workload("put", 1, 1, 1)], 3, tmp_path)
+    assert {side: len(found) for (side, _), found in results.items()} == {"assent": 3, "ZooKeeper": 2}
+    said = capsys.readouterr().err
+    assert "a server closed a connection\nz1.log: no quorum\n" in said and "a frame" not in said
