@@ -264,7 +264,11 @@ class ZeroMqTransport:
             timeout_seconds = self._end_rests(timeout_seconds)
         if self.mail or self.ready_ports or self._limit_is_due or self.peer_changes:
             timeout_seconds = 0.0
-        signalled = self._poll_awake() if self._stays_awake and timeout_seconds != 0.0 else []
+        signalled: list[tuple[int, int]] = []
+        if self._stays_awake and timeout_seconds != 0.0:
+            signalled = self._poll_awake()
+            if timeout_seconds is not None:
+                timeout_seconds = max(0.0, timeout_seconds - _AWAKE_SECONDS)
         # Python rounds up to milliseconds, so the wait does not end before its deadline.
         for descriptor, _ in signalled or self._poller.poll(
             None if timeout_seconds is None else timeout_seconds * 1000.0

@@ -1,8 +1,9 @@
 """Notices a client that makes one call right after the other, where all nodes share a machine.
 
 Such a client waits for every process on its way to wake up, and a processor that has gone idle wakes slowly.
-So the nodes on that way stay awake between its calls. Under more load they must not: it takes processor time
-that others need. May know the core, and the time as it is passed in.
+So the nodes on that way stay awake between its calls. With batches of entries or reads they do not, because
+it takes processor time that others need. A follower cannot tell how many reads it confirms, so it stays awake
+for all that come in quick succession. May know the core, and the time as it is passed in.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ LEAST_CALLS: Final = 8  # in a row; calls of unrelated clients seldom follow eac
 
 
 class BackToBack:
-    """Owned by one replication actor. Each call shows as a message from a peer, on leader and follower."""
+    """Owned by one replication actor. It counts turns with a message from a peer: each call causes one."""
 
     __slots__ = ("_calls", "_core", "_heard_at", "_last_index")
 
@@ -29,7 +30,10 @@ class BackToBack:
         self._last_index = core.last_index
 
     def expects_next(self, now: float, reads: int) -> bool:
-        """Notes a turn that heard a peer and left `reads` unconfirmed. True if the next call is near."""
+        """Counts such a turn, and tells whether another call is likely to follow at once.
+
+        `reads` is the number of frames with reads that wait, including those that this turn will confirm.
+        """
         core = self._core
         if core.config.thrifty_entries == 0:
             return False

@@ -145,11 +145,11 @@ class ReplicationActor(Actor):
             # A leader that was heard in this very turn is alive, whatever election thought before.
             if not (type(message) in _LEADER_IS_GONE and self._has_heard_leader(batch)):
                 self._local[type(message)](message)
+        if len(local) < len(batch) and self._back_to_back.expects_next(self.now(), self._reads.count()):
+            self.stay_awake()
         self._drive()
         if core.role is Role.FOLLOWER and self._has_heard_leader(batch):
             self._tell_contact()  # after the answer to the leader has left
-        if len(local) < len(batch) and self._back_to_back.expects_next(self.now(), self._reads.count()):
-            self.stay_awake()
 
     def _has_heard_leader(self, batch: list[tuple[Address, object]]) -> bool:
         """Whether `batch` has a message from the leader of this term that only a leader sends."""

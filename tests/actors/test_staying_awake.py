@@ -42,9 +42,15 @@ def test_what_comes_soon_finds_the_loop_awake(monkeypatch: pytest.MonkeyPatch) -
     assert looks(3, awake=False) == [1000.0]
 
 
-def test_what_does_not_come_is_waited_for_as_ever() -> None:
+def test_what_does_not_come_is_waited_for_during_the_rest_of_the_timeout() -> None:
     *first, last = looks(0, awake=True)
-    assert first and set(first) == {0} and last == 1000.0
+    assert (
+        first
+        and set(first) == {0}
+        and last == pytest.approx(1000.0 * (1.0 - zeromq_transport._AWAKE_SECONDS))
+    )
+    assert looks(0, awake=True, timeout_seconds=0.0001)[-1] == 0.0
+    assert looks(0, awake=True, timeout_seconds=None)[-1] is None
 
 
 def test_who_must_not_wait_looks_once() -> None:

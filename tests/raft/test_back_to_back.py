@@ -1,4 +1,4 @@
-"""Nodes that share a machine stay awake for a client that calls without a pause, and for no other load."""
+"""Nodes that share a machine stay awake for a client that calls without a pause, and not for batches."""
 
 import pytest
 
@@ -25,8 +25,8 @@ def put_on_leader(node, entries=1):
     return stays_awake(node, "b", AppendResponse(1, node.core.last_index))
 
 
-def get_on_leader(node):
-    node.hear("a", Read([1], [1], [b"q"]))
+def get_on_leader(node, frames=1):
+    node.hear("a", Read(list(range(frames)), [1] * frames, [b"q"] * frames))
     return stays_awake(node, "b", HeartbeatResponse(1, node.told(Heartbeat)[-1].round))
 
 
@@ -66,16 +66,9 @@ def test_a_node_on_a_machine_of_its_own_sleeps_between_calls(call):
     assert not any(awake_after(node_for(call, None), call, [SHORT] * 3 * LEAST_CALLS))
 
 
-@pytest.mark.parametrize("call", [put_on_leader, put_on_follower])
-def test_batches_of_puts_keep_nobody_awake(call):
+@pytest.mark.parametrize("call", [put_on_leader, put_on_follower, get_on_leader])
+def test_batches_keep_nobody_awake(call):
     assert not any(awake_after(node_for(call), call, [SHORT] * 3 * LEAST_CALLS, FEW + 1))
-
-
-def test_a_leader_with_many_reads_waiting_does_not_stay_awake():
-    node = node_for(get_on_leader)
-    node.hear("a", Read([1, 2, 3], [1] * 3, [b"q"] * 3))
-    answers = [stays_awake(node, "b", HeartbeatResponse(1, 0)) for _ in range(3 * LEAST_CALLS)]
-    assert not any(answers)
 
 
 def test_what_a_node_tells_itself_is_no_call():
