@@ -78,7 +78,7 @@ WORKS = {
         (
             *_TO_THE_COMMIT,
             "leader: commit, tell the followers",
-            "the hop to the slower follower",
+            "the hop to the slower follower, and the rest of its own sync",
             "follower: apply, publish",
             _TO_THE_WATCHER,
         ),
@@ -181,6 +181,10 @@ def main(arguments: Sequence[str]) -> int:
     with data_directory(chosen.directory) as directory:
         print(f"{machine(directory)}\n{chosen.work}, values of {VALUE_BYTES} bytes, median microseconds")
         whole, parts = measure(directory / "run", chosen.work, chosen.calls)
+    if len(parts) < len(whole):
+        print(f"{len(whole) - len(parts)} of {len(whole)} calls lack notes, and count for the whole only")
+    if not parts:
+        return 1
     for name, seconds in zip(WORKS[chosen.work].parts, zip(*parts, strict=True), strict=True):
         print(f"{1e6 * median(seconds):8.0f}  {name}")
     print(f"{1e6 * median(whole):8.0f}  the whole")

@@ -122,12 +122,15 @@ def zookeeper_load(
     timeout_seconds: float = 120.0,
 ) -> LoadResult:
     """Carries out `total` operations on the server at `address`, after every key was written once."""
-    sessions = [Session(address, timeout_seconds) for _ in range(connections)]
+    sessions: list[Session] = []
     try:
+        sessions.extend(Session(address, timeout_seconds) for _ in range(connections))
         value = b"v" * value_bytes
         _fill(sessions[0], value)
         operations = [KINDS[kind](number, value) for number in range(KEYS)]
         return _run(sessions, operations, in_flight, total, timeout_seconds)
+    except OSError as error:
+        raise ZooKeeperFailed(f"a connection failed: {error}") from error
     finally:
         for session in sessions:
             session.socket.close()

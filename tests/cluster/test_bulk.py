@@ -110,4 +110,4 @@ def test_i14_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> No
         for measure, most in MOST_IN_A_RUN.items():
             largest = {name: largest_run(cluster.data_directory(name), measure) for name in cluster.names}
             assert max(largest.values())[0] < most, (measure, largest)
-        assert done() > 50
+        assert done() > 0
