@@ -28,7 +28,8 @@ START_SECONDS = 20.0
 STOP_SECONDS = 5.0
 LOG_TAIL_LINES = 30
 _POLL_SECONDS = 0.02
-_STATUS_SECONDS = 0.3
+_STATUS_SECONDS = 3.0  # a node that runs answers within this time, even on a machine that stalls
+_GLANCE_SECONDS = 0.3  # for those who ask again and again
 
 
 class ClusterFailed(Exception):
@@ -188,9 +189,9 @@ class ProcessCluster:
 
     # ---- what the nodes say
 
-    def status(self, name: str) -> dict[str, Any] | None:
+    def status(self, name: str, timeout_seconds: float = _STATUS_SECONDS) -> dict[str, Any] | None:
         """The node's status, or None if it does not answer."""
-        return node_status(self.client_endpoints[name], _STATUS_SECONDS) if self.is_running(name) else None
+        return node_status(self.client_endpoints[name], timeout_seconds) if self.is_running(name) else None
 
     def leader(self) -> str | None:
         """The node that says it leads. If two do, the one with the higher term."""
@@ -206,7 +207,7 @@ class ProcessCluster:
         """Waits until a quorum answers and all that answer name the same leader. Returns its name."""
 
         def agreed() -> str | None:
-            answers = [status for name in self.names if (status := self.status(name))]
+            answers = [status for name in self.names if (status := self.status(name, _GLANCE_SECONDS))]
             leaders = {status["leader"] for status in answers}
             if 2 * len(answers) <= len(self.peer_endpoints) or len(leaders) != 1:
                 return None
