@@ -24,10 +24,10 @@ class KeyedCluster(ProcessCluster):
         directory.mkdir(parents=True, exist_ok=True)
         write_cluster_keys(self.file, self.keys)
 
-    def status(self, name: str) -> dict[str, Any] | None:
+    def status(self, name: str, timeout_seconds: float = _STATUS_SECONDS) -> dict[str, Any] | None:
         root = self.keys.root_client()
         return (
-            node_status(self.client_endpoints[name], _STATUS_SECONDS, root) if self.is_running(name) else None
+            node_status(self.client_endpoints[name], timeout_seconds, root) if self.is_running(name) else None
         )
 
     def rotate(self) -> None:
