@@ -5,13 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from bench.process_cluster import ProcessCluster
-from kvstore.client.node_statuses import node_status
-from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
-
-_STATUS_SECONDS = 0.5
+from kvstore.key_files import ClientKeys, ClusterKeys, new_pair, write_cluster_keys
 
 
 class KeyedCluster(ProcessCluster):
@@ -24,11 +20,8 @@ class KeyedCluster(ProcessCluster):
         directory.mkdir(parents=True, exist_ok=True)
         write_cluster_keys(self.file, self.keys)
 
-    def status(self, name: str, timeout_seconds: float = _STATUS_SECONDS) -> dict[str, Any] | None:
-        root = self.keys.root_client()
-        return (
-            node_status(self.client_endpoints[name], timeout_seconds, root) if self.is_running(name) else None
-        )
+    def client_keys(self) -> ClientKeys:
+        return self.keys.root_client()
 
     def rotate(self) -> None:
         """One of the three steps. Returns when all nodes have taken it."""

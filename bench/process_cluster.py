@@ -22,6 +22,7 @@ import psutil
 
 from bench.ports import free_ports
 from kvstore.client.node_statuses import node_status
+from kvstore.key_files import ClientKeys
 
 ROOT = Path(__file__).resolve().parent.parent
 START_SECONDS = 20.0
@@ -189,9 +190,15 @@ class ProcessCluster:
 
     # ---- what the nodes say
 
+    def client_keys(self) -> ClientKeys | None:
+        """What a client needs to be let in."""
+        return None
+
     def status(self, name: str, timeout_seconds: float = _STATUS_SECONDS) -> dict[str, Any] | None:
         """The node's status, or None if it does not answer."""
-        return node_status(self.client_endpoints[name], timeout_seconds) if self.is_running(name) else None
+        if not self.is_running(name):
+            return None
+        return node_status(self.client_endpoints[name], timeout_seconds, self.client_keys())
 
     def leader(self) -> str | None:
         """The node that says it leads. If two do, the one with the higher term."""

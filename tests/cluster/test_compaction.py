@@ -14,6 +14,8 @@ INTERVAL = 200
 LARGE_BYTES = 9_000_000
 KILLS = int(os.environ.get("ASSENT_KILLS", "8"))
 ARGUMENTS = ["--snapshot-interval-entries", str(INTERVAL), "--trailing-entries", "20"]
+# An election is to have no cause but the node that comes back, even on a machine that stalls.
+PATIENT = ["--election-timeout-ms", "1333"]
 
 
 def load(client: Client, count: int, size: int = 200) -> None:
@@ -25,7 +27,7 @@ def load(client: Client, count: int, size: int = 200) -> None:
 def test_a_node_that_was_away_catches_up_by_snapshot_under_load_without_an_election(tmp_path: Path) -> None:
     """It missed more than twice the interval, and the leader has compacted what it needs."""
     with (
-        ProcessCluster(tmp_path, arguments=ARGUMENTS) as cluster,
+        ProcessCluster(tmp_path, arguments=[*ARGUMENTS, *PATIENT]) as cluster,
         Client(cluster.endpoints, timeout_seconds=10) as client,
     ):
         leader = cluster.wait_for_leader()
