@@ -18,7 +18,7 @@ import socket as posix
 import time
 from collections import defaultdict
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 
 import zmq
@@ -169,26 +169,30 @@ class ZeroMqTransport:
 
     def connect_peer(self, node: str, endpoint: str) -> None:
         try:
-            ordinary, express = (sockets.peer_sender(self._context, self.limits) for _ in range(2))
+            peer = self._link_to(NamedEndpoint(endpoint))
         except zmq.ZMQError as error:  # no descriptor is left for now
             raise EndpointUnusable(endpoint, error.strerror) from error
-        named = NamedEndpoint(endpoint)
-        if named.host:
-            self._names.begin(named)
-        keys = None if self._guard is None else PeerKeys(self._context, (express, ordinary), self._guard)
-        peer = PeerLink(ordinary, express, named, keys)
-        try:
-            if named.numeric:
-                sockets.connect(ordinary, named.numeric)
-                sockets.connect(express, named.numeric)
-        except BaseException:
-            peer.close()
-            raise
         self.disconnect_peer(node)
         self._peers[node] = peer
         self._listen_to(peer.descriptor, partial(self._look_at_connection, node))
-        if keys is not None:
-            self._listen_to(keys.descriptor, partial(self._heed_handshakes, node, peer, keys))
+        if peer.keys is not None:
+            self._listen_to(peer.keys.descriptor, partial(self._heed_handshakes, node, peer, peer.keys))
+
+    def _link_to(self, endpoint: NamedEndpoint) -> PeerLink:
+        """Leaves no socket open if it fails: `close` would wait for that one forever."""
+        with ExitStack() as undo:
+            ordinary = undo.enter_context(sockets.peer_sender(self._context, self.limits))
+            express = undo.enter_context(sockets.peer_sender(self._context, self.limits))
+            keys = None
+            if self._guard is not None:
+                keys = undo.enter_context(closing(PeerKeys(self._context, (express, ordinary), self._guard)))
+            if endpoint.host:
+                self._names.begin(endpoint)
+            if endpoint.numeric:
+                sockets.connect(ordinary, endpoint.numeric)
+                sockets.connect(express, endpoint.numeric)
+            undo.pop_all()
+        return PeerLink(ordinary, express, endpoint, keys)
 
     def disconnect_peer(self, node: str) -> None:
         peer = self._peers.pop(node, None)

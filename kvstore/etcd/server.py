@@ -25,7 +25,7 @@ from kvstore.etcd.tls import Certificate
 
 log = logging.getLogger("assent.etcd")
 
-WAITING_CONNECTIONS: Final = 1024  # that the system has accepted, and the server has not
+WAITING_CONNECTIONS: Final = 4096  # that the system has accepted, and the server has not
 MOST_CONNECTIONS: Final = 16_384  # as at a node
 MOST_AT_ONCE: Final = 64  # accepted in a row, before other work gets its turn
 AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connection

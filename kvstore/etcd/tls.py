@@ -25,20 +25,26 @@ class Certificate:
         self._certificate = certificate
         self._key = key
         self._client_authority = client_authority
-        self._seen = self._look()
+        self._seen = self._look()  # the files from which `context` was made
+        self._refusal = ""  # why later ones cannot be used, as it was logged
         self.context = self._read()
 
     def renew(self) -> bool:
-        """Returns whether there is a new `context`. The old one stays while the files are wrong."""
+        """Returns whether there is a new `context`. The old one stays while the files cannot be used.
+
+        Such files are read again each time: their owner may be corrected, or descriptors may become free.
+        """
         seen = self._look()
         if seen == self._seen:
             return False
-        self._seen = seen
         try:
             self.context = self._read()
         except CertificateUnusable as error:
-            log.warning("event=certificate_refused reason=%r the former one stays in use", str(error))
+            if self._refusal != str(error):
+                self._refusal = str(error)
+                log.warning("event=certificate_refused reason=%r the former one stays in use", str(error))
             return False
+        self._seen, self._refusal = seen, ""
         log.info("event=certificate_renewed file=%s", self._certificate)
         return True
 

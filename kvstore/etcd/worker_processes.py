@@ -10,9 +10,9 @@ import logging
 import os
 import select
 import signal
-import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from time import monotonic
 from typing import Final
 
 log = logging.getLogger("assent.etcd")
@@ -33,6 +33,7 @@ class Processes:
         self._work = work
         self._ending_signals = ending_signals
         self._pids: dict[int, int] = {}  # numbers by process id
+        self._missing: dict[int, float] = {}  # the numbers without a process, and when to start one
         self._waited_for = [] if lifeline is None else [lifeline]
         self._is_stopping = False
         self._ends, self._held_open = os.pipe()
@@ -47,16 +48,21 @@ class Processes:
         for each in (*self._ending_signals, signal.SIGCHLD):
             signal.signal(each, lambda *_: None)  # the number arrives at the pipe
         self._reap()  # processes that ended before the handlers were set
-        while self._pids:
-            ready, _, _ = select.select([self._signals, *self._waited_for], [], [])
+        while self._pids or self._missing:
+            seconds = max(min(self._missing.values()) - monotonic(), 0.0) if self._missing else None
+            ready, _, _ = select.select([self._signals, *self._waited_for], [], [], seconds)
             came = os.read(self._signals, 64) if self._signals in ready else b""
             if set(ready) - {self._signals} or set(came) & set(self._ending_signals):
                 self._stop()
             self._reap()
+            for number in [number for number, at in self._missing.items() if at <= monotonic()]:
+                del self._missing[number]
+                self._start(number)
 
     def _stop(self) -> None:
         self._is_stopping = True
         self._waited_for.clear()
+        self._missing.clear()
         for pid in self._pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
@@ -70,11 +76,15 @@ class Processes:
             if not self._is_stopping:
                 code = os.waitstatus_to_exitcode(status)
                 log.error("event=process_ended pid=%d code=%d another one takes its place", pid, code)
-                time.sleep(AGAIN_SECONDS)
-                self._start(number)
+                self._missing[number] = monotonic() + AGAIN_SECONDS
 
     def _start(self, number: int) -> None:
-        pid = os.fork()
+        try:
+            pid = os.fork()
+        except OSError as error:  # a limit of processes or memory, which is no reason to end the others
+            log.error("event=process_not_started reason=%r it is tried again", error.strerror)
+            self._missing[number] = monotonic() + AGAIN_SECONDS
+            return
         if pid:
             self._pids[pid] = number
             return

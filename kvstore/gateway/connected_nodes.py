@@ -83,6 +83,7 @@ class Peers:
         self._news = 0, Configuration()
         self._frequent_until = 0.0
         self._guests: dict[str, float] = {}  # connected nodes that are no members; when each was heard last
+        self._unconnected: dict[str, str] = {}  # the addresses of members whose connection could not be made
 
     def follow(self, configuration: Configuration, index: int, now: float) -> None:
         """Connects to the members of a new configuration."""
@@ -123,7 +124,17 @@ class Peers:
         if index > self._index:
             addresses = {**addresses, **news.addresses}
         for node in sorted(self._members & addresses.keys()):
-            self._connect(node, *split_address(addresses[node]))
+            self._unconnected.pop(node, None)
+            if not self._connect(node, *split_address(addresses[node])):
+                self._unconnected[node] = addresses[node]
+
+    def _connect_again(self) -> None:
+        """The node may have descriptors again. A failure was logged the first time."""
+        for node, address in list(self._unconnected.items()):
+            with suppress(EndpointUnusable):
+                if node in self._members:
+                    self._host.connect_peer(node, *split_address(address))
+                del self._unconnected[node]
 
     def _connect(self, node: str, endpoint: str, storage_id: int = 0) -> bool:
         try:
@@ -156,7 +167,8 @@ class Peers:
         return True
 
     def sweep(self, now: float) -> None:
-        """Disconnects guests that have become silent, and forgets refusals that are not repeated."""
+        """Connects missing members, disconnects silent guests, and forgets refusals that are not repeated."""
+        self._connect_again()
         for node in [node for node in self.refused_by if now - self._refused_at[node] > REFUSED_SECONDS]:
             del self.refused_by[node]
         silent = [node for node, heard_at in self._guests.items() if now - heard_at > GUEST_EXPIRY_SECONDS]

@@ -28,10 +28,10 @@ class Check(NamedTuple):
 
 async def liveness(observer: Observer, endpoint: str, *, is_beside: bool) -> list[Check]:
     """`is_beside`: this process runs exactly as long as the node's. So a node that does not listen yet is
-    alive: it recovers its log, or waits for its own name."""
+    alive: it recovers its log, or waits for its own name. One that has answered before is past its start."""
     if observer.silent_seconds() <= LOOP_SECONDS or await observer.ask_own() is not None:
         return [Check("loop", "")]
-    if is_beside and not await _is_listening(endpoint):
+    if is_beside and not observer.has_heard_own and not await _is_listening(endpoint):
         return [Check("loop", "")]
     return [Check("loop", f"the node has not answered for {LOOP_SECONDS:.0f} s")]
 

@@ -55,6 +55,7 @@ class Observer:
         self._has_looked = False
         # Since when the node at the first endpoint has owed an answer. None: it answered the latest request.
         self._silent_since: float | None = float("-inf")
+        self.has_heard_own = False  # whether the node at the first endpoint has ever answered
         self.timeline = Timeline()
         self.rates = Rates()
         self.revision_times = RevisionTimes()
@@ -101,6 +102,7 @@ class Observer:
         status = await _answer(self._client.status(self._endpoints[0], timeout_seconds=seconds))
         if status is not None:
             self._silent_since = None
+            self.has_heard_own = True
         return status
 
     def committed(self, before_seconds: float) -> int | None:

@@ -1,7 +1,7 @@
 """Notices that the key file of a running node has changed, and gives the new keys to its guard.
 
 Knows the file and the guard. A thread looks at the file, so that a slow disk holds up no heartbeat. A file
-that cannot be used is logged, and the node keeps the keys that it has.
+that cannot be used is logged and read again, and meanwhile the node keeps the keys that it has.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ class KeyFileWatch(Actor):
         self._guard = guard
         self._keys = guard.keys  # as the thread read them last
         self._post = post
+        self._refusal: tuple[_Look, str] | None = None  # the last one that was logged
         self._is_ending = threading.Event()
 
     def on_start(self) -> None:
@@ -60,23 +61,25 @@ class KeyFileWatch(Actor):
         while not self._is_ending.wait(LOOK_SECONDS):
             found = _look_at(self._path)
             if found == before and found != read_at:  # nobody is writing it any more
-                read_at = found
-                self._read()
+                read_at = found if self._read(found) else None
             before = found
 
-    def _read(self) -> None:
+    def _read(self, found: _Look) -> bool:
+        """Returns False if the file cannot be used. The cause may pass, as a lack of descriptors does."""
         try:
             keys = read_cluster_keys(self._path)
         except KeyFileUnusable as error:
-            log.error(
-                "event=key_file_unusable reason=%r remedy='the node goes on with the keys it has'", str(error)
-            )
-            return
+            if self._refusal != (found, str(error)):
+                self._refusal = found, str(error)
+                remedy = "the node goes on with the keys it has"
+                log.error("event=key_file_unusable reason=%r remedy=%r", str(error), remedy)
+            return False
         if keys != self._keys:
             self._keys = keys
             for follow in self._guard.followers:
                 follow(keys)
             self._post(self.name, keys)
+        return True
 
 
 def join_guard(guard: NodeGuard | None, system: System, transport: Transport, settings: NodeSettings) -> None:

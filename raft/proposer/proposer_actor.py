@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
@@ -50,6 +51,8 @@ log = logging.getLogger("assent.proposer")
 DEADLINE_CHECK_SECONDS = 0.02
 # A removed member stays connected for this long, so that it learns of its removal.
 DISCONNECT_DELAY_SECONDS = 10.0
+# The pause after a member could not be connected, as when the process has no descriptor left.
+CONNECT_AGAIN_SECONDS = 1.0
 
 Request = Command | Query | Errand
 
@@ -81,6 +84,8 @@ class ProposerActor(Actor):
         self._is_leader = False
         self._members: frozenset[NodeId] = frozenset()  # the others in the configuration in force
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
+        self._unconnected: dict[NodeId, str] = {}  # the endpoints of members that could not be connected
+        self._connect_at = 0.0  # when these are tried next
         # The ticket of the transfer that a leader begins before it stops; None before that.
         self._last_transfer_ticket: int | None = None
         self._has_successor = True  # False: nobody could take over, so it stops as the leader
@@ -135,6 +140,8 @@ class ProposerActor(Actor):
         for node in [node for node, until in self._leaving.items() if until <= now]:
             del self._leaving[node]
             self.disconnect_peer(node)
+        if now >= self._connect_at:
+            self._connect_again(now)
         self._schedule(now)
 
     def may_stop(self) -> bool:
@@ -184,7 +191,8 @@ class ProposerActor(Actor):
                 self._check_deadlines_at = now + DEADLINE_CHECK_SECONDS
             self.set_deadline(self._check_deadlines_at)
         else:
-            self.set_deadline(min(self._leaving.values(), default=None))
+            connecting = [self._connect_at] if self._unconnected else []
+            self.set_deadline(min([*self._leaving.values(), *connecting], default=None))
 
     # -- messages from replication and applier ---------------------------------------------------------
 
@@ -252,6 +260,7 @@ class ProposerActor(Actor):
         now = self.now()
         for node in self._members - members:
             self._leaving[node] = now + DISCONNECT_DELAY_SECONDS
+        self._unconnected.clear()
         for node in members:
             self._leaving.pop(node, None)
             if node in configuration.addresses:
@@ -265,6 +274,14 @@ class ProposerActor(Actor):
             self.connect_peer(node, endpoint)
         except EndpointUnusable as error:
             log.error("event=member_unreachable node=%s reason=%s", node, error)
+            self._unconnected[node] = endpoint
+
+    def _connect_again(self, now: float) -> None:
+        self._connect_at = now + CONNECT_AGAIN_SECONDS
+        for node, endpoint in list(self._unconnected.items()):
+            with suppress(EndpointUnusable):  # it was logged the first time
+                self.connect_peer(node, endpoint)
+                del self._unconnected[node]
 
     def _on_configuration_changed(self, message: ConfigurationChanged) -> None:
         if message.is_complete:

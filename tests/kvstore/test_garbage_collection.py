@@ -124,8 +124,9 @@ def test_a_python_that_looks_at_old_objects_again_is_named(
     assert said is None if remedy is None else said is not None and remedy in said
 
 
+@pytest.mark.parametrize(("minor", "is_free_threaded"), [(14, False), (13, True)])
 def test_a_node_says_at_its_start_that_its_python_is_slow(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, minor: int, is_free_threaded: bool
 ) -> None:
     class GoesOn(Exception):
         """The start is as far as this test wants it."""
@@ -133,7 +134,8 @@ def test_a_node_says_at_its_start_that_its_python_is_slow(
     def go_on(_environment: object) -> None:
         raise GoesOn
 
-    monkeypatch.setattr(node, "sys", SimpleNamespace(version_info=(3, 14, 0, "final", 0)))
+    monkeypatch.setattr(node, "sys", SimpleNamespace(version_info=(3, minor, 0, "final", 0)))
+    monkeypatch.setattr(node, "sysconfig", SimpleNamespace(get_config_var=lambda name: is_free_threaded))
     monkeypatch.setattr(node, "ServiceManager", go_on)
     # These two change the process, which is that of all tests.
     monkeypatch.setattr(node, "within_open_files", lambda limits: limits)

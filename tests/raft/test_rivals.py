@@ -74,6 +74,13 @@ def test_the_answer_to_a_rival_is_that_of_any_node() -> None:
     assert outgoing(drain(core), PreVoteResponse) == answers
 
 
+def test_a_node_makes_way_for_a_newer_log_whatever_the_names() -> None:
+    core = make_core("b", log=[1])
+    core.campaign()
+    core.step("a", RequestPreVote(2, 2, 1))
+    assert core.role is Role.FOLLOWER
+
+
 def test_a_rival_that_reaches_no_quorum_keeps_nobody_from_leading() -> None:
     """Of five nodes two are down. Only a reaches the other two, which have higher names and campaign, too.
 

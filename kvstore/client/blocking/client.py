@@ -611,9 +611,9 @@ class Client(Requester):
             self._check_usable()
             if not self._listeners:
                 self._engine.take_state_changes()  # of the time before anybody listened
-            self._listeners.append(listener)
             if self._housekeeper is None:
                 self._start_housekeeper()
+            self._listeners.append(listener)
 
     def remove_listener(self, listener: StateListener) -> None:
         self._follow_fork()

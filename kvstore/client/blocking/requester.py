@@ -322,9 +322,9 @@ class Requester:
     # -- listeners -------------------------------------------------------------------------------------
 
     def _start_housekeeper(self) -> None:
-        name = "assent-client-housekeeper"
-        self._housekeeper = threading.Thread(target=self._keep_house, name=name, daemon=True)
-        self._housekeeper.start()
+        thread = threading.Thread(target=self._keep_house, name="assent-client-housekeeper", daemon=True)
+        thread.start()  # if this fails, nothing has changed
+        self._housekeeper = thread
 
     def _keep_house(self) -> None:
         """The background thread: it looks at the sockets now and then while no caller drives them."""

@@ -62,7 +62,7 @@ def test_both_versions_of_http_are_served_at_one_port_though_the_first_bytes_com
 
 def test_a_crowd_of_clients_finds_room():
     async def scenario(server: Server, port: int) -> None:
-        assert has_room_for(1024, server._listener)
+        assert has_room_for(4096, server._listener)
 
     with_server(scenario)
 

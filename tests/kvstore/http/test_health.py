@@ -74,6 +74,22 @@ def test_a_node_that_does_not_listen_yet_is_alive_if_this_process_is_its_own() -
     assert is_alive("ipc:///nowhere/client", is_beside=True)
 
 
+def test_a_node_that_has_answered_before_is_not_taken_for_one_that_starts() -> None:
+    """That no connection can be made has many causes: a full queue of connections, or a name server."""
+    nodes: Any = FakeNodes()
+    observer = Observer(nodes, ENDPOINTS, now=lambda: nodes.now)
+
+    async def ask() -> None:
+        assert await observer.ask_own()
+        nodes.statuses = {}
+        await observer.ask_own()
+        nodes.now += 11.0
+        [check] = await liveness(observer, "ipc:///nowhere/client", is_beside=True)
+        assert check.problem
+
+    asyncio.run(ask())
+
+
 def test_a_busy_node_may_take_ten_seconds_for_an_answer() -> None:
     """Otherwise it would be restarted when it has most to do."""
     nodes: Any = FakeNodes()
