@@ -92,12 +92,15 @@ def bound_address(host: str) -> str:
     if _is_localhost(host):
         return LOOPBACK
     address = _address_of_name(host)
-    if host in _loopback_only:
-        import ipaddress  # programs that only connect need not load it
-
-        if not ipaddress.ip_address(address.partition("%")[0]).is_loopback:
-            raise OSError(f"{host} is {address} now, which other machines can reach")
+    if host in _loopback_only and not is_loopback(address):
+        raise OSError(f"{host} is {address} now, which other machines can reach")
     return address
+
+
+def is_loopback(address: str) -> bool:
+    import ipaddress  # programs that only connect need not load it
+
+    return ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
 def bind_on_loopback_only(host: str) -> None:
@@ -108,7 +111,8 @@ def bind_on_loopback_only(host: str) -> None:
 def _address_of_name(host: str) -> str:
     known = _own_addresses.get(host)
     try:
-        addresses = look_up(host)
+        # Debian gives a machine's name the address 127.0.1.1, too, which no other machine reaches.
+        addresses = sorted(look_up(host), key=is_loopback)
     except (OSError, UnicodeError) as error:
         if known is not None and is_own_address(known):
             return known
@@ -216,6 +220,10 @@ class Names:
             endpoint.heed(known.addresses, is_connected=False)
             endpoint.is_fresh = False
         self.seek(endpoint.host)
+
+    def lacks_address(self, host: str) -> bool:
+        """Tells whether a host was sought, and no look-up has ever found it."""
+        return host in self._hosts and not self._hosts[host].addresses
 
     def seek(self, host: str) -> None:
         """Begins to look up a host that has no connection; `take` will return the answer.

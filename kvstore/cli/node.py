@@ -59,6 +59,7 @@ _FLAGS = (
     ("--log-level", "LEVEL", "What to log: debug, info, warning or error.  [default: info]"),
 )
 
+LOOK_UP_SECONDS = 1.0  # for a host name, when no node has answered
 STATUS_HEADER = ("NODE", "ROLE", "MEMBER", "TERM", "COMMIT", "APPLIED", "REVISION", "ENDPOINT")
 # Only in JSON: with them, the table would be wider than a terminal.
 _MORE = (
@@ -196,7 +197,16 @@ def status(ctx: click.Context) -> None:
         click.echo(line, err=True)
     if all(row["role"] == "unreachable" for row in rows):
         output.flush()
-        raise Unreachable(invocation.endpoints)
+        raise Unreachable(invocation.endpoints, _why_unknown(invocation.endpoints))
+
+
+def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
+    """Names the first host for which no address is found, if there is one."""
+    from kvstore.client.host_lookup import numeric_endpoint
+    from kvstore.protocol.endpoints import parse_endpoint
+
+    unknown = next((each for each in endpoints if not numeric_endpoint(each, LOOK_UP_SECONDS)), None)
+    return unknown and f"no address is found for {parse_endpoint(unknown).host}"
 
 
 def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:

@@ -144,7 +144,7 @@ class ClientCore:
 
     def _submit_pinned(self, call: Call, link: Link, now: float) -> None:
         if link.state is LinkState.OPENING and link.refused:
-            self._finish(call, error=errors.Unreachable((link.endpoint,)))
+            self._finish(call, error=self.links.unreachable(link.endpoint))
             return
         self._pending_calls.queue(call, link.waiting)
         self._has_pinned = True
@@ -433,7 +433,7 @@ class ClientCore:
             self.links.search_now(now)
             self._end_if_rejected()
         for call in link.take_waiting():
-            self._finish(call, error=errors.Unreachable((link.endpoint,)))
+            self._finish(call, error=self.links.unreachable(link.endpoint))
         if self.links.search_at is None and not link.waiting:
             self.links.close(link)  # there is no search for a leader that would need it
 
@@ -471,7 +471,7 @@ class ClientCore:
         """Closes a link. Its calls go to other nodes, except pinned ones, which end."""
         self._reclaim(link)
         for call in link.take_waiting():
-            self._finish(call, error=why or errors.Unreachable((link.endpoint,), self.links.local_error))
+            self._finish(call, error=why or self.links.unreachable(link.endpoint))
         self.links.close(link)
 
     def _reclaim(self, link: Link, *, is_connected: bool = False) -> None:

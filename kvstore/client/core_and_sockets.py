@@ -42,6 +42,7 @@ class Engine:
         self.core = ClientCore(
             endpoints, self.connections, rng=random.SystemRandom(), max_outstanding=max_outstanding
         )
+        self.core.links.why_unknown = self.connections.why_unknown
         self.watches = Watches(self.core, self.connections, has_keys=keys is not None)
         self.looked_at = 0.0  # when the sockets were last looked at
         self._reports_seen = 0  # how many reports the sockets had made when it last sent

@@ -8,7 +8,7 @@ would take a good part of a short command's time.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 import zmq
@@ -57,6 +57,16 @@ class NamedHosts:
                 self._on_descriptor(self.descriptor, True)
             self._names.begin(named)
         return named
+
+    def why_unknown(self, endpoints: Iterable[str]) -> str | None:
+        """Names the hosts of these endpoints for which no address was found, if there are any."""
+        if self._names is None:
+            return None
+        from actors.host_lookup import NamedEndpoint
+
+        hosts = dict.fromkeys(NamedEndpoint(endpoint).host for endpoint in endpoints)
+        unknown = [host for host in hosts if self._names.lacks_address(host)]
+        return f"no address is found for {', '.join(unknown)}" if unknown else None
 
     def __contains__(self, connection: int) -> bool:
         return connection in self._sought

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -212,6 +212,7 @@ class Links:
         self.cluster_id: str | None = None  # that of the first node that answered
         self._mismatch: tuple[str, str, str] | None = None  # endpoint, expected and found cluster
         self.local_error: str | None = None  # why this process itself cannot connect now
+        self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
         self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = ExtraWait()
@@ -595,14 +596,17 @@ class Links:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
                 self.open(link, now)
 
+    def unreachable(self, *endpoints: str) -> Unreachable:
+        return Unreachable(endpoints, self.local_error or self.why_unknown(endpoints))
+
     def why_unserved(self, kind: int = protocol.STALE_READ) -> AssentError:
         """Returns the error for a caller that waited for a node in vain."""
         if self.local_error is not None:
-            return Unreachable(self.configured, self.local_error)
+            return self.unreachable(*self.configured)
         if self.first_ready() is None:
             if any(link.state is LinkState.READY for link in self.all):
                 return NotMember("every node that answers is fenced, was removed, or waits to be added")
-            return self.rejection or Unreachable(self.configured)
+            return self.rejection or self.unreachable(*self.configured)
         if self.for_kind(kind) is None:
             if self._mismatch is not None and self.leader_term == 0:
                 return ClusterMismatch(*self._mismatch)  # the node that answered first may be the wrong one

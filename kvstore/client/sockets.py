@@ -180,6 +180,7 @@ class Connections:
         self.on_descriptor: Callable[[int, bool], None] = _ignore
         self.linger_seconds = 0.0  # a closed connection may still send for this long
         self._named_hosts = NamedHosts(lambda *change: self.on_descriptor(*change))
+        self.why_unknown = self._named_hosts.why_unknown
 
     # -- the wire, as the core and the watches see it ----------------------------------------------------
 

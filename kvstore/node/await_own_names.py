@@ -10,12 +10,14 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from actors.host_lookup import (
     NamedEndpoint,
     bind_on_loopback_only,
     bound_address,
+    is_loopback,
     is_own_address,
     network_interfaces,
 )
@@ -61,7 +63,19 @@ def await_own_names(
     if not await_hosts(endpoints, is_stopping, only_loopback=only_loopback, clock=clock, sleep=sleep):
         return False
     refuse_open_names(settings)
+    _warn_of_loopback(endpoints)
     return True
+
+
+def _warn_of_loopback(endpoints: Iterable[str]) -> None:
+    """Who gives a machine's name mostly expects other machines to reach it there."""
+    hosts = {NamedEndpoint(endpoint).host for endpoint in endpoints} - {""} - network_interfaces()
+    for host in sorted(hosts):
+        with suppress(OSError):  # it is reported when the port is opened
+            address = bound_address(host)
+            if is_loopback(address):
+                remedy = f"if other machines must reach this node, correct the line of {host} in /etc/hosts"
+                log.warning("event=own_name_is_loopback host=%s address=%s remedy=%r", host, address, remedy)
 
 
 def await_hosts(

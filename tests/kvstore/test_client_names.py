@@ -9,8 +9,10 @@ from collections.abc import Iterator
 
 import pytest
 import zmq
+from click.testing import CliRunner
 
 from kvstore import errors
+from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
 from kvstore.client.host_lookup import NamedHosts
 from tests.actors.name_server import NameServer, name_server
@@ -131,6 +133,24 @@ def test_a_name_that_is_not_known_is_unreachable_at_once(server: NameServer) -> 
     endpoint = "tcp://nowhere.test:7001"
     with Client(endpoint, timeout_seconds=1000.0) as client, pytest.raises(errors.Unreachable):
         client.status(endpoint)
+
+
+def test_the_error_names_the_hosts_that_have_no_address(cluster: FakeCluster, server: NameServer) -> None:
+    known = by_name(cluster, server)[0]
+    server.silent = {"stuck.test"}
+    with Client([known, "tcp://nowhere.test:7001", "tcp://stuck.test:7001"]) as client:
+        client.status(known, timeout_seconds=SECONDS)
+        with pytest.raises(errors.Unreachable, match=r"7001: no address is found for nowhere\.test$"):
+            client.status("tcp://nowhere.test:7001", timeout_seconds=SECONDS)
+        reason = client._engine.core.links.unreachable(*client._engine.core.links.configured).reason
+        assert "nowhere.test" in reason and "n1.test" not in reason
+
+
+@pytest.mark.parametrize("command", [["get", "/a"], ["status"]])
+def test_so_does_the_command_line(server: NameServer, command: list[str]) -> None:
+    options = ["--endpoints", "tcp://nowhere.test:7001", "--timeout", "0.2"]
+    ended = CliRunner().invoke(cli, [*options, *command])
+    assert ended.exit_code == 3 and "no address is found for nowhere.test" in ended.output
 
 
 def test_a_name_that_is_known_late_is_connected_to(cluster: FakeCluster, server: NameServer) -> None:

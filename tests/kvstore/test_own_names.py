@@ -87,9 +87,9 @@ def test_a_node_waits_for_its_own_name_and_says_so_once(
     with caplog.at_level(logging.WARNING):
         assert names.wait(settings)
     assert names.now == 3.0
-    assert [record.getMessage() for record in caplog.records] == [
-        "event=waiting_for_own_name host=store-0 endpoint=tcp://store-0:7101"
-    ]
+    waiting, loopback = caplog.messages
+    assert waiting == "event=waiting_for_own_name host=store-0 endpoint=tcp://store-0:7101"
+    assert loopback.startswith("event=own_name_is_loopback ")
 
 
 def test_a_node_opens_its_ports_though_the_name_server_has_fallen_silent_meanwhile(
@@ -168,3 +168,19 @@ def test_a_node_without_keys_never_listens_where_its_name_leads_later(
     monkeypatch.setattr(host_lookup, "is_own_address", lambda address: True)
     with pytest.raises(OSError, match=f"store-0 is {OPEN_ADDRESS} now, which other machines can reach"):
         host_lookup.bound_address("store-0")
+
+
+@pytest.mark.parametrize(
+    ("addresses", "bound", "warnings"),
+    [(("127.0.1.1",), "127.0.1.1", 1), (("127.0.1.1", "10.0.0.3"), "10.0.0.3", 0)],
+)
+def test_a_name_is_bound_where_others_reach_it_or_the_node_warns(
+    monkeypatch, settings, caplog, addresses, bound, warnings
+) -> None:
+    """Debian writes the first address into /etc/hosts."""
+    monkeypatch.setattr(host_lookup, "look_up", lambda host: addresses)
+    monkeypatch.setattr(host_lookup, "is_own_address", lambda address: True)
+    monkeypatch.setattr("kvstore.node.await_own_names.is_own_address", lambda address: True)
+    assert Names(monkeypatch, known_at=0.0).wait(settings)
+    assert host_lookup.bound_address("store-0") == bound
+    assert caplog.text.count("event=own_name_is_loopback host=store-0 address=127.0.1.1") == warnings

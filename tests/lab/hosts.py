@@ -37,6 +37,7 @@ from tests.lab.name_server import NameServer
 from tests.lab.switch import Switch
 
 ROOT = Path(__file__).resolve().parents[2]
+WITHOUT_NAMESPACES = "namespaces are not allowed here, so all hosts share the loopback interface"
 DISK_BYTES = 256 << 20  # room for the log of a node that is not low on space
 FILLER = ".full"
 
@@ -142,7 +143,7 @@ class Lab:
             )
         answer = json.loads(self._control.recv(1 << 16) or '{"error": "the network did not start"}')
         if "error" in answer:
-            self.is_isolated, self.reason = False, f"no hosts of their own here: {answer['error']}"
+            self.is_isolated, self.reason = False, f"{WITHOUT_NAMESPACES} ({answer['error']})"
             return
         for name, pid in answer.items():
             self.hosts[name].pid = pid

@@ -224,4 +224,4 @@ def test_the_output_of_pytest_says_once_that_hosts_of_their_own_are_not_allowed(
     command = [sys.executable, "-c", FORBID_HOSTS, "tests/lab/test_hosts.py", *options]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert result.stdout.count("UserWarning: no hosts of their own here: ") == 1, result.stdout
+    assert result.stdout.count("UserWarning: namespaces are not allowed here") == 1, result.stdout
