@@ -1,9 +1,39 @@
-"""For all tests: Ctrl-C works in them, and in what they start."""
+"""For all tests: Ctrl-C works in them, and in what they start. Fixtures for tests of several folders."""
 
 from __future__ import annotations
 
 import signal
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from tests.kvstore.client_clock import ClientClock
 
 # A shell ignores SIGINT for what a script runs in the background, and that is inherited.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture
+def sighup() -> Iterator[None]:
+    """Lets SIGHUP reach the programs that a test starts, even under nohup.
+
+    A program inherits that a signal is ignored, but not a handler. So pytest itself still outlives a hangup.
+    """
+    before = signal.getsignal(signal.SIGHUP)
+    if before is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)
+    yield
+    signal.signal(signal.SIGHUP, before)
+
+
+@pytest.fixture
+def client_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[ClientClock]:
+    """Keeps a stall of the machine from using up the deadline of a call."""
+    from tests.kvstore.client_clock import ClientClock  # here, because most tests need no client
+
+    clock = ClientClock(monkeypatch)
+    yield clock
+    assert not clock.has_given_up(), "the clock stood for an answer that never came"

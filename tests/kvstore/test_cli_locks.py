@@ -91,7 +91,7 @@ def test_of_several_commands_one_runs_at_a_time(cluster: FakeCluster, tmp_path: 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_is_the_commands_and_the_lock_is_free_when_that_has_ended(
-    cluster: FakeCluster, client: Client, number: signal.Signals
+    cluster: FakeCluster, client: Client, number: signal.Signals, sighup: None
 ) -> None:
     with started(cluster.endpoints, "lock", "/lock", "--", "sh", "-c", "echo $$; exec sleep 60") as process:
         line_of(process)

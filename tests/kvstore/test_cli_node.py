@@ -115,7 +115,7 @@ def test_a_signal_for_other_purposes_is_logged_and_the_node_runs_on(node: Node) 
     assert [said.count(f"signal={number.name} ignored") for number in others] == [1, 1, 1]
 
 
-def test_a_node_stops_cleanly_with_its_terminal(node: Node) -> None:
+def test_a_node_stops_cleanly_with_its_terminal(node: Node, sighup: None) -> None:
     ours, node.terminal = os.openpty()
     process = node.serve()
     os.close(node.terminal)
