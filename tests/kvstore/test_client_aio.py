@@ -12,6 +12,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, AsyncWatch, PutResult, State, WatchBatch
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, Plan
 
 
@@ -137,7 +138,7 @@ def test_each_call_has_its_own_deadline(cluster: FakeCluster) -> None:
     run(cluster, scenario, timeout_seconds=3600.0)  # a call with the client's deadline would outlast the run
 
 
-def test_no_leader_is_an_error_after_the_deadline(cluster: FakeCluster) -> None:
+def test_no_leader_is_an_error_after_the_deadline(cluster: FakeCluster, client_clock: ClientClock) -> None:
     async def scenario(client: AsyncClient) -> None:
         cluster.lead(None)
         answers = await asyncio.gather(

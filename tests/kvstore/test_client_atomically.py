@@ -147,10 +147,11 @@ def test_what_it_raises_is_raised_and_nothing_is_written(client):
     assert client.get("/a") is None
 
 
-def test_one_that_never_succeeds_ends_at_its_deadline(client, other):
+def test_one_that_never_succeeds_ends_at_its_deadline(client, other, client_clock):
     def function(store):
         increment(store)
         other.atomically(increment)
+        client_clock.advance(0.06)
 
     with pytest.raises(Contended, match=r"at each of \d+ attempts") as caught:
         client.atomically(function, timeout_seconds=0.2)
@@ -271,7 +272,7 @@ def test_something_else_than_a_function_is_refused(client):
         client.atomically(function)
 
 
-def test_the_asyncio_face_does_the_same(cluster):
+def test_the_asyncio_face_does_the_same(cluster, client_clock):
     async def add(store):
         total = number_of(await store.get("/n")) + 1
         store.put("/n", str(total))
@@ -296,6 +297,7 @@ def test_the_asyncio_face_does_the_same(cluster):
     async def spoil(store, other):
         await add(store)
         await other.atomically(add)
+        client_clock.advance(0.06)
 
     asyncio.run(run())
 

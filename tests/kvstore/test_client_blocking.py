@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +12,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import Client, ClusterMismatch, RevisionWentBack, State, paging
 from kvstore.state_machine import state_machine
+from tests.kvstore.client_clock import ClientClock, wait_for_end_of_connection
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
 from tests.nobody import nobody
 
@@ -233,10 +233,13 @@ def test_a_refused_write_is_sent_again_with_its_sequence(cluster: FakeCluster, c
         assert cluster.applied(b"/a") == 2
 
 
-def test_a_deadline_that_passes_with_the_write_sent_leaves_its_outcome_unknown(cluster: FakeCluster) -> None:
+def test_a_deadline_that_passes_with_the_write_sent_leaves_its_outcome_unknown(
+    cluster: FakeCluster, client_clock: ClientClock
+) -> None:
     with Client(cluster.endpoints) as client:
         client.put("/a", "1")
         cluster.nodes["n1"].plan.append(Plan.COMMIT_ONLY)
+        client_clock.advance_when(lambda: not cluster.nodes["n1"].plan, 0.1)
         with pytest.raises(errors.OutcomeUnknown):
             client.put("/a", "2", timeout_seconds=0.1)
         assert client.put("/a", "3").revision == 4
@@ -251,9 +254,12 @@ def test_a_read_that_is_not_answered_exceeds_its_deadline(cluster: FakeCluster) 
             client.get("/a", timeout_seconds=0.1)
 
 
-def test_no_leader_and_nobody_there_are_told_apart(cluster: FakeCluster) -> None:
+def test_no_leader_and_nobody_there_are_told_apart(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster.lead(None)
-    with Client(cluster.endpoints) as client:
+    with monkeypatch.context() as patch, Client(cluster.endpoints) as client:
+        ClientClock(patch)
         with pytest.raises(errors.NoLeader):
             client.put("/a", "1", timeout_seconds=0.15)
         assert client.prefix("", consistency="local").count == 0
@@ -269,7 +275,9 @@ def test_no_leader_and_nobody_there_are_told_apart(cluster: FakeCluster) -> None
         assert set(client.status_all(timeout_seconds=0.3).values()) == {None}
 
 
-def test_an_overloaded_cluster_is_what_the_caller_hears_of(cluster: FakeCluster) -> None:
+def test_an_overloaded_cluster_is_what_the_caller_hears_of(
+    cluster: FakeCluster, client_clock: ClientClock
+) -> None:
     with Client(cluster.endpoints) as client:
         client.put("/a", "1")
         cluster.nodes["n1"].plan.extend([protocol.OVERLOADED] * 1000)
@@ -311,13 +319,14 @@ def test_local_reads_are_of_the_first_endpoint_given(cluster: FakeCluster) -> No
         assert (local.value, current.value) == (b"1", b"2")
 
 
-def test_a_node_of_another_cluster_is_not_spoken_to(cluster: FakeCluster) -> None:
+def test_a_node_of_another_cluster_is_not_spoken_to(cluster: FakeCluster, client_clock: ClientClock) -> None:
     with FakeCluster(1) as other:
         other.nodes["n1"].cluster_id = "other"
         with Client([cluster.endpoints[0], other.endpoints[0]]) as client:
             client.put("/a", "1")
             cluster.kill("n1")
-            time.sleep(0.05)  # so that the client notices before it sends
+            wait_for_end_of_connection(client)
+            client_clock.advance(0.05)  # so that the client notices before it sends
             with pytest.raises(ClusterMismatch) as caught:
                 client.put("/a", "2", timeout_seconds=0.4)
             assert caught.value.found_cluster_id == "other"
@@ -421,7 +430,9 @@ def test_eight_threads_share_a_client_and_a_leader_dies(cluster: FakeCluster) ->
         assert client.prefix("/", count_only=True).count == 8 * rounds
 
 
-def test_a_thread_that_waits_longer_than_the_driving_one_gets_its_answer(cluster: FakeCluster) -> None:
+def test_a_thread_that_waits_longer_than_the_driving_one_gets_its_answer(
+    cluster: FakeCluster, client_clock: ClientClock
+) -> None:
     """The thread that drives ends with an error; the others must not be left asleep."""
     with Client(cluster.endpoints) as client, ThreadPoolExecutor(3) as threads:
         client.put("/a", "1")
@@ -430,6 +441,8 @@ def test_a_thread_that_waits_longer_than_the_driving_one_gets_its_answer(cluster
         wait_for(lambda: not cluster.nodes["n1"].plan)
         cluster.lead(None)
         patient = [threads.submit(client.put, f"/p{number}", "3") for number in range(2)]
+        wait_for(lambda: client._engine.core.outstanding == 3)
+        client_clock.advance(0.1)
         with pytest.raises(errors.OutcomeUnknown):
             short.result(2.0)
         cluster.lead("n1")

@@ -16,6 +16,7 @@ import zmq
 
 from kvstore import errors
 from kvstore.client import AsyncClient, Client
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster
 
 WHY = "Too many open files"
@@ -61,7 +62,7 @@ def cluster() -> Iterator[FakeCluster]:
 
 @pytest.mark.parametrize("is_monitor", [False, True])
 def test_a_call_without_a_socket_says_why_and_the_next_one_succeeds(
-    cluster: FakeCluster, descriptors: Descriptors, is_monitor: bool
+    cluster: FakeCluster, descriptors: Descriptors, is_monitor: bool, client_clock: ClientClock
 ) -> None:
     with Client(cluster.endpoints, timeout_seconds=0.3) as client:
         descriptors.refuses, descriptors.refuses_monitors = set() if is_monitor else {zmq.DEALER}, is_monitor

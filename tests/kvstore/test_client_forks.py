@@ -15,6 +15,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, Lock, State
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, wait_for
 from tests.project.tree import ROOT
 
@@ -121,7 +122,7 @@ def test_a_lock_that_was_made_before_the_fork_is_for_each_process(cluster: FakeC
         assert told_by_child(lambda: acquired(lock)) == "True"
 
 
-def test_a_childs_client_is_told_of_another_cluster(cluster: FakeCluster) -> None:
+def test_a_childs_client_is_told_of_another_cluster(cluster: FakeCluster, client_clock: ClientClock) -> None:
     """It goes on with what its parent knew."""
     with Client(cluster.endpoints, timeout_seconds=0.5) as client:
         client.put("/a", "1")

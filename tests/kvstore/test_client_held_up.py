@@ -13,6 +13,7 @@ from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.requester import HELD_UP_SECONDS
 from kvstore.client.calls import status_call
 from kvstore.client.core_and_sockets import Engine
+from tests.kvstore.client_clock import wait_for_end_of_connection
 from tests.kvstore.fake_server import FakeCluster
 from tests.nobody import nobody
 
@@ -86,15 +87,18 @@ def test_nothing_is_sent_into_a_connection_whose_end_is_reported(asks_at_once: b
     """Else nobody could say whether it was applied."""
 
     async def scenario(cluster: FakeCluster) -> errors.AssentError:
-        async with AsyncClient(cluster.endpoints, timeout_seconds=0.5) as client:
+        async with AsyncClient(cluster.endpoints) as client:
             await client.put("/a", "1")
-            await asyncio.sleep(0.05)
+            async with asyncio.timeout(10.0):
+                while client._is_pump_due or client._timer is not None:  # the client has more to do
+                    await asyncio.sleep(0.01)
             cluster.kill("n1")
+            wait_for_end_of_connection(client)
             time.sleep(0.2)  # the loop is held up, and the end of the connection waits to be read
             if not asks_at_once:
                 await asyncio.sleep(0)
             with pytest.raises(errors.AssentError) as caught:
-                await client.put("/a", "2")
+                await client.put("/a", "2", timeout_seconds=0.5)
             return caught.value
 
     with FakeCluster(1) as cluster:

@@ -22,6 +22,7 @@ from kvstore.client.results import (
     decode_leases_renewed,
 )
 from kvstore.protocol import MalformedFrame, leases
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
 
 
@@ -340,7 +341,9 @@ def test_the_client_for_asyncio_keeps_leases_too(cluster: FakeCluster) -> None:
     asyncio.run(scenario())
 
 
-def test_an_asyncio_lease_that_was_not_granted_may_be_awaited_again(cluster: FakeCluster) -> None:
+def test_an_asyncio_lease_that_was_not_granted_may_be_awaited_again(
+    cluster: FakeCluster, client_clock: ClientClock
+) -> None:
     """It waited for an answer that had come already, and for ever."""
 
     async def scenario() -> None:

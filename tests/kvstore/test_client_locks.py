@@ -6,7 +6,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,6 +14,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import Client, HeldByAnother, KeyValue, NotHeld, Operation
 from kvstore.client.lock_queue import Place, Steps
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
 from tests.project.tree import ROOT
 
@@ -354,7 +354,7 @@ def test_a_put_whose_answer_is_lost_is_one_key(cluster: FakeCluster, client: Cli
 
 
 def test_a_cluster_without_a_leader_costs_nobody_its_place_before_its_lease_is_over(
-    cluster: FakeCluster, client: Client
+    cluster: FakeCluster, client: Client, client_clock: ClientClock
 ) -> None:
     """The first has gone, and nobody leads for longer than the client of the next one waits for answers."""
 
@@ -367,7 +367,8 @@ def test_a_cluster_without_a_leader_costs_nobody_its_place_before_its_lease_is_o
         waiting = pool.submit(hasty.lock("/lock", ttl_seconds=60).acquire)
         wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
         cluster.do(end_and_lead_no_more)
-        time.sleep(0.5)
+        until = client_clock.now() + 0.5
+        wait_for(lambda: client_clock.now() >= until or waiting.done(), WAIT_SECONDS)
         assert not waiting.done()
         cluster.lead("n2")
         second = waiting.result(WAIT_SECONDS)

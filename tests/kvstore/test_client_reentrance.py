@@ -17,6 +17,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import Client
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, wait_for
 from tests.project.tree import ROOT
 
@@ -77,7 +78,9 @@ def test_calls_in_the_middle_of_the_engine_take_another_connection(
     assert cluster.nodes["n1"].machine.status()["sessions"] == 0
 
 
-def test_the_other_connection_refuses_another_cluster_too(cluster: FakeCluster) -> None:
+def test_the_other_connection_refuses_another_cluster_too(
+    cluster: FakeCluster, client_clock: ClientClock
+) -> None:
     with Client(cluster.endpoints, timeout_seconds=0.5) as client:
         client.put("/a", "1")
         for node in cluster.nodes.values():

@@ -116,10 +116,11 @@ def test_the_body_of_its_block_goes_on_after_a_lost_lease(face, other):
     assert registered(other) == {}
 
 
-def test_it_goes_on_trying_while_the_cluster_is_away(face, cluster, other, monkeypatch, caplog):
+def test_it_goes_on_trying_while_the_cluster_is_away(face, cluster, other, monkeypatch, caplog, client_clock):
     monkeypatch.setattr(registry, "AGAIN_SECONDS", 0.01)
-    client = face.client(timeout_seconds=0.05)
+    client = face.client()
     instance = face.do(Registry(client, "/services").register, "web", "h1:80")
+    client._timeout_seconds = 0.05  # only now: with asyncio, a watch begins by the loop's clock
     cluster.lead(None)
     instance._lease._held.expires_at = float("-inf")  # as when no renewal was answered in time
     face.do(instance._lease._lose)
@@ -143,7 +144,9 @@ def test_the_loss_of_a_former_lease_does_not_count_when_it_is_reported_late(face
     face.do(instance.deregister)
 
 
-def test_a_slow_question_about_its_health_does_not_bring_it_back_when_it_has_left(face, other, monkeypatch):
+def test_a_slow_question_about_its_health_does_not_bring_it_back_when_it_has_left(
+    face, other, monkeypatch, client_clock
+):
     monkeypatch.setattr(registry, "CHECK_SECONDS", 0.01)
     asked, answers = threading.Event(), threading.Event()
 
@@ -156,10 +159,12 @@ def test_a_slow_question_about_its_health_does_not_bring_it_back_when_it_has_lef
             answers.wait(WAIT_SECONDS)
         return True
 
-    instances, services = [], Registry(face.client(timeout_seconds=0.1), "/services")
+    client = face.client()
+    instances, services = [], Registry(client, "/services")
     function = is_healthy if face.is_awaited else is_healthy_now
     instances.append(face.do(services.register, "web", "h1:80", is_healthy=function))
     assert asked.wait(WAIT_SECONDS)
+    client._timeout_seconds = 0.1  # only now: with asyncio, a watch begins by the loop's clock
     face.do(instances[0].deregister)
     assert registered(other) == {}
     answers.set()

@@ -30,6 +30,7 @@ from kvstore.etcd.messages import (
 from kvstore.etcd.method import Caller
 from kvstore.etcd.shared_client_and_header import MOST_UNSENT, member_number
 from kvstore.state_machine import state_machine
+from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.etcd.called_front import CLUSTER_ID, CalledFront, with_front
 from tests.kvstore.fake_server import Plan
 
@@ -350,7 +351,7 @@ def test_a_compacted_revision_is_refused() -> None:
     with_front(scenario)
 
 
-def test_a_read_that_may_be_old_needs_no_leader() -> None:
+def test_a_read_that_may_be_old_needs_no_leader(client_clock: ClientClock) -> None:
     async def scenario(front: CalledFront) -> None:
         await put(front, "a", "b")
         front.cluster.lead(None)
@@ -362,10 +363,13 @@ def test_a_read_that_may_be_old_needs_no_leader() -> None:
     with_front(scenario)
 
 
-def test_a_put_without_a_leader_was_not_applied_and_one_without_an_answer_may_have_been() -> None:
+def test_a_put_without_a_leader_was_not_applied_and_one_without_an_answer_may_have_been(
+    client_clock: ClientClock,
+) -> None:
     async def scenario(front: CalledFront) -> None:
         await put(front, "a")
         front.cluster.nodes["n1"].plan.extend([Plan.LOSE] * 50)
+        client_clock.advance_when(lambda: len(front.cluster.nodes["n1"].plan) < 50, 0.2)
         lost = await front.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.2)
         assert lost == (UNAVAILABLE, "etcdserver: request timed out")
         front.cluster.lead(None)
