@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import msgpack
@@ -20,6 +21,7 @@ from kvstore.client import load_generator
 from kvstore.client.load_generator import LoadFailed, LoadRefused, LoadSettings, run_load
 from kvstore.client.node_statuses import node_status
 from tests.actors.name_server import name_server
+from tests.kvstore.client_clock import StandingClock
 from tests.kvstore.pretended_nodes import (
     DEADLINE_SECONDS,
     Answer,
@@ -43,6 +45,28 @@ def start() -> Iterator[Callable[..., Node]]:
     for node in nodes:
         node.stop()
     assert [problem for node in nodes for problem in node.problems] == []
+
+
+@pytest.fixture
+def load_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gives loads a clock that moves only while they pause after refusals, and not while an answer is due."""
+    clock, run = StandingClock(), load_generator._Load._run
+    for name in ("load_generator", "node_statuses"):
+        monkeypatch.setattr(f"kvstore.client.{name}.time", SimpleNamespace(perf_counter=clock.now))
+
+    def run_and_move(load: Any) -> None:
+        poller = load._poller
+
+        def poll(milliseconds: int) -> Any:
+            if all(connection.resend for connection in load._connections if connection.outstanding):
+                clock.advance(milliseconds / 1e3)
+            return poller.poll(milliseconds)
+
+        load._poller = SimpleNamespace(poll=poll, register=poller.register, unregister=poller.unregister)
+        run(load)
+        load._poller = poller
+
+    monkeypatch.setattr(load_generator._Load, "_run", run_and_move)
 
 
 def settings(kind: load_generator.LoadKind, *nodes: Node, **changes: Any) -> LoadSettings:
@@ -360,7 +384,9 @@ def test_many_connections_may_move_at_once_and_again(start: Callable[..., Node])
     assert result.refusals["shutting_down"] == 600
 
 
-def test_two_nodes_that_point_at_each_other_are_not_hammered(start: Callable[..., Node]) -> None:
+def test_two_nodes_that_point_at_each_other_are_not_hammered(
+    start: Callable[..., Node], load_clock: None
+) -> None:
     store = Store()
     nodes: list[Node] = []
 
@@ -394,7 +420,7 @@ def test_without_any_node_the_load_fails_and_names_the_endpoints() -> None:
     assert endpoint in str(failed.value)
 
 
-def test_without_sessions_the_load_fails_and_says_why(start: Callable[..., Node]) -> None:
+def test_without_sessions_the_load_fails_and_says_why(start: Callable[..., Node], load_clock: None) -> None:
     node = start(Store(), lambda _, request: [refusal_frame(request, protocol.NO_LEADER)])
     node.leader_endpoint = node.endpoint
     with pytest.raises(LoadFailed, match="no_leader"):
