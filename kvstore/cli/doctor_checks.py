@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvstore.cli.status_alarms import ToldAlarm, merged
 from kvstore.http.problems_and_remedies import REMEDIES
 from kvstore.http.rates import quantile
+from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
@@ -76,6 +77,18 @@ class SeenCluster(NamedTuple):
     def statuses(self) -> list[NodeStatus]:
         return [node.status for node in self.nodes if node.status is not None]
 
+    @property
+    def newest(self) -> NodeStatus:
+        """The status that knows the present leader and members best: the leader's own, if it answers."""
+        return max(self.statuses, key=lambda each: (bool(each.leader), each.term, each.role == "leader"))
+
+
+class Absence(NamedTuple):
+    """Why a member takes no part in the cluster although it answers clients, and what to do."""
+
+    why: str
+    remedy: str
+
 
 def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     """Yields all findings, ordered so that a cause comes before its effects."""
@@ -83,14 +96,17 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     if not cluster.statuses:
         return
     yield from _versions(cluster)
-    yield from _quorum(cluster)
+    absent = _absent_members(cluster)
+    for name, absence in sorted(absent.items()):
+        yield CheckResult(WARNING, "members", f"{name} takes no part: {absence.why}", absence.remedy)
+    yield from _quorum(cluster, absent)
     yield from _lag(cluster)
     yield from _round_trips(cluster)
     yield from _syncs(cluster)
     yield from _disks(cluster)
     yield from _open_files(cluster)
     yield from _frames(cluster)
-    yield from _alarms(cluster)
+    yield from _alarms(cluster, absent)
 
 
 def _listed(names: Iterable[str]) -> str:
@@ -139,8 +155,58 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(WARNING, "versions", found, remedy)
 
 
-def _quorum(cluster: SeenCluster) -> Iterator[CheckResult]:
-    newest = max(cluster.statuses, key=lambda status: status.term)
+# ---------------------------------------------------------------- who takes part
+
+
+def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
+    """Returns the members that answer clients but take no part, by name."""
+    newest = cluster.newest
+    leader_hears: Mapping[str, int] = next(
+        (node.metrics.get("peer_reachable", {}) for node in cluster.nodes if node.name == newest.leader), {}
+    )
+    return {
+        status.node: absence
+        for status in cluster.statuses
+        if newest.members.get(status.node) not in (None, "leaving")
+        and (absence := _data_fault(status) or _link_fault(status, newest, leader_hears))
+    }
+
+
+def _data_fault(status: NodeStatus) -> Absence | None:
+    """Finds what is wrong with a member's data directory."""
+    if status.fenced is not None:
+        return Absence(f"it is fenced: {status.fenced.get('reason')}", _advice("fenced", status.node))
+    if status.refused_by:
+        why = f"it is refused by {_listed(status.refused_by)}"
+        return Absence(why, _advice("refused", status.node))
+    if status.member == "waiting":
+        remedy = (
+            "If it was added just now, wait. Otherwise start it on its old data directory. If that is lost: "
+            f"`assent member replace {status.node}`"
+        )
+        return Absence("it does not know that it is a member", remedy)
+    return None
+
+
+def _link_fault(status: NodeStatus, newest: NodeStatus, leader_hears: Mapping[str, int]) -> Absence | None:
+    """Finds a cut between a member and the leader, in either direction."""
+    if newest.leader is None:
+        return None
+    if (status.leader, status.term) != (newest.leader, newest.term):
+        why = f"it does not follow {newest.leader}, the leader of term {newest.term}"
+    elif not leader_hears.get(status.node, 1):
+        why = f"the leader {newest.leader} does not hear it"
+    else:
+        return None
+    remedy = (
+        "After a start or an election, look again. If this lasts, check the network, and that the address of "
+        f"{status.node} in `assent member list` leads to its peer endpoint, {status.peer_endpoint}."
+    )
+    return Absence(why, remedy)
+
+
+def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
+    newest = cluster.newest
     voters = {name for name, role in newest.members.items() if role == "voter"}
     heard = voters & {status.node for status in cluster.statuses}
     if cluster.read_error is not None:
@@ -152,9 +218,16 @@ def _quorum(cluster: SeenCluster) -> Iterator[CheckResult]:
             remedy = "Begin a cluster with `assent cluster init`, or add the node: `assent member add`."
         yield CheckResult(ERROR, "quorum", f"no majority answers: {cluster.read_error}", remedy)
         return
-    found = f"{newest.leader} leads, and {len(heard)} of {len(voters)} voters answer"
-    if len(heard) <= len(voters) // 2 + 1 and heard != voters:
-        remedy = "Start the others soon. If one is lost, replace it: `assent member replace`."
+    if newest.leader is None:
+        found = "a majority answers now, but the nodes knew no leader a moment ago"
+        yield CheckResult(WARNING, "quorum", found, "Look again: an election was under way.")
+        return
+    active = heard - absent.keys()
+    found = f"{newest.leader} leads, and {len(active)} of {len(voters)} voters take part"
+    if len(active) <= len(voters) // 2 + 1 and active != voters:
+        remedy = f"Bring back {_listed(voters - active)} before you restart another node."
+        if heard != voters:
+            remedy += " If a node is lost, replace it: `assent member replace`."
         yield CheckResult(WARNING, "quorum", f"{found}: if one more fails, the cluster stops", remedy)
     else:
         yield CheckResult(OK, "quorum", found)
@@ -193,11 +266,18 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
     if slowest is None or not known:
         return
     where, seconds = slowest
+    # A histogram tells only the bucket of a time. The rule is surely broken if the bucket's bottom breaks it.
+    least = max((bound for bound in BOUNDS_SECONDS if bound < seconds), default=0.0)
+    most = min(bound for bound in BOUNDS_SECONDS if bound > least)
     found = (
-        f"99 % take at most about {_milliseconds(seconds)} {where}; the election timeout is {min(known)} ms"
+        f"the 99th percentile {where} is between {_milliseconds(least)} and {_milliseconds(most)}; "
+        f"the election timeout is {min(known)} ms"
     )
-    if seconds * 1000 * ROUND_TRIPS_IN_ELECTION > min(known):
-        remedy = "Give all nodes an --election-timeout-ms of three round trips, or look why these are slow."
+    if least * 1000 * ROUND_TRIPS_IN_ELECTION > min(known):
+        remedy = (
+            "Give all nodes an --election-timeout-ms of three round trips, as far as its limit allows, or "
+            "look why these are slow."
+        )
         yield CheckResult(WARNING, "round trips", found, remedy)
     else:
         yield CheckResult(OK, "round trips", found)
@@ -224,7 +304,7 @@ def _slowest(times: Iterable[tuple[str, Sequence[float] | None]]) -> tuple[str, 
 
 
 def _milliseconds(seconds: float) -> str:
-    return f"{seconds * 1000:.3g} ms"
+    return f"{seconds * 1000:{'.3g' if seconds < 0.1 else '.0f'}} ms"
 
 
 # ---------------------------------------------------------------- what may run out
@@ -264,16 +344,25 @@ def _open_files(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(OK, "open files", found)
 
 
-def _remedy(alarm: ToldAlarm, revision: int) -> tuple[str, str]:
-    """Returns an alarm's severity and remedy, the same as on the cluster's web page."""
-    known = REMEDIES.get(alarm.name)
-    if known is None:
-        return WARNING, "This alarm is of a later version. See its docs/operations.md."
+def _advice(name: str, subject: str, revision: int = 0) -> str:
+    """Returns what to do about a row of REMEDIES, the same as on the cluster's web page."""
+    known = REMEDIES[name]
     what_to_do = f"{known.advice} `{known.command}`" if known.command else known.advice
     if known.command == "assent doctor":
         what_to_do = known.advice.rpartition(". ")[0] + "."  # the last sentence refers to this command
-    what_to_do = what_to_do.format(subject=alarm.subject, peer="ENDPOINT", revision=revision)
-    return ERROR if known.level == "bad" else WARNING, what_to_do
+    return what_to_do.format(subject=subject, peer="ENDPOINT", revision=revision)
+
+
+def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence]) -> tuple[str, str]:
+    """Returns an alarm's severity and remedy."""
+    if alarm.name not in REMEDIES:
+        return WARNING, "This alarm is of a later version. See its docs/operations.md."
+    result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
+    if alarm.name in ("member_silent", "no_leader") and alarm.subject in absent:
+        return result, absent[alarm.subject].remedy
+    if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
+        return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
+    return result, _advice(alarm.name, alarm.subject, max(status.revision for status in cluster.statuses))
 
 
 def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
@@ -289,11 +378,16 @@ def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(OK, "dropped frames", "none that matter")
 
 
-def _alarms(cluster: SeenCluster) -> Iterator[CheckResult]:
-    alarms = merged((status.node, status.alarms) for status in cluster.statuses)
-    revision = max(status.revision for status in cluster.statuses)
+def _alarms(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
+    # A member that takes no part misses the healthy nodes, too. The fault is its own, and is named already.
+    alarms = merged(
+        (status.node, [alarm])
+        for status in cluster.statuses
+        for alarm in status.alarms
+        if not (alarm.name == "member_silent" and status.node in absent)
+    )
     for alarm in alarms:
-        result, remedy = _remedy(alarm, revision)
+        result, remedy = _remedy(alarm, cluster, absent)
         yield CheckResult(result, "alarm", alarm.sentence(), remedy)
     if not alarms:
         yield CheckResult(OK, "alarms", "none")

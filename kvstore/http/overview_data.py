@@ -38,6 +38,7 @@ _SHOWN: Final = (
     "watchers",
 )
 _MEASURED: Final = ("sync_seconds", "lost_share")  # fields of SeenNode, in the same way
+_ABSENT: Final = (*CUT, "fenced", "refused", "waiting")  # findings: the node answers, but takes no part
 
 
 def overview(
@@ -62,7 +63,7 @@ def overview(
         "at": now,
         "level": level,
         "headline": headline,
-        "summary": _summary(nodes, {each.subject for each in found if each.name in CUT}, now),
+        "summary": _summary(nodes, {each.subject for each in found if each.name in _ABSENT}, now),
         "findings": [each._asdict() for each in found],
         "nodes": _node_rows(nodes, found, now),
         "happenings": [each._asdict() for each in recent],
@@ -72,7 +73,7 @@ def overview(
     }
 
 
-def _summary(nodes: Sequence[SeenNode], cut_off: set[str], now: float) -> str:
+def _summary(nodes: Sequence[SeenNode], absent: set[str], now: float) -> str:
     if not nodes:
         return ""
     heard = {node.name for node in nodes if is_heard(node, now)}
@@ -82,7 +83,7 @@ def _summary(nodes: Sequence[SeenNode], cut_off: set[str], now: float) -> str:
         return f"{leader.node} leads. It is the only node."
     if leader:
         voters = {name for name, role in leader.members.items() if role == "voter"}
-        may_fail = len(voters & heard - cut_off) - len(voters) // 2 - 1
+        may_fail = len(voters & heard - absent) - len(voters) // 2 - 1
         if may_fail > 0:
             says.append(f"Any {may_fail if may_fail > 1 else 'one'} of them may fail.")
         elif len(voters) > 1:

@@ -89,11 +89,12 @@ def test_what_is_wrong_on_one_node_is_found(changes: dict[str, Any], expected: t
 
 
 def test_round_trips_are_judged_by_the_election_timeout() -> None:
-    slow = {"peer_round_trip_seconds": {"n2": histogram(11), "n3": histogram(1)}}
+    """A round trip of 300 ms is in the bucket from 205 to 410 ms. It needs a timeout of 900 ms."""
+    slow = {"peer_round_trip_seconds": {"n2": histogram(12), "n3": histogram(1)}}
     nodes = [seen(number, slow if number == 1 else None) for number in (1, 2, 3)]
     assert troubles(*nodes) == [(WARNING, "round trips")]
     patient = [
-        node._replace(status=node.status._replace(election_timeout_ms=1300)) for node in nodes if node.status
+        node._replace(status=node.status._replace(election_timeout_ms=900)) for node in nodes if node.status
     ]
     assert troubles(*patient) == []
 
@@ -106,6 +107,78 @@ def test_a_lost_member_is_a_warning_and_a_lost_majority_an_error() -> None:
     alone = findings(seen(1), *silent, read_error=errors.NoLeader("no leader is known"))
     [quorum] = [each for each in alone if each.check == "quorum"]
     assert quorum.result == ERROR and "n2, n3" in quorum.remedy
+
+
+LEADERLESS: dict[str, Any] = {"leader": None, "role": "pre-candidate"}
+
+
+def only(check_name: str, *nodes: AskedNode, read_error: errors.AssentError | None = None) -> CheckResult:
+    [found] = [each for each in findings(*nodes, read_error=read_error) if each.check == check_name]
+    return found
+
+
+def misses(*names: str) -> tuple[Alarm, ...]:
+    return tuple(Alarm("member_silent", name, f"nothing is heard from {name}", 5) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("changes", "why", "remedy"),
+    [
+        ({"refused_by": {"n1": "another directory"}}, "refused by n1", "member replace n3"),
+        ({"fenced": {"reason": "its state differs"}}, "its state differs", "member replace n3"),
+        ({"member": "waiting", "members": {}, "term": 0, **LEADERLESS}, "a member", "member replace n3"),
+        (LEADERLESS, "does not follow n1", "peer endpoint"),
+        ({"term": 9, **LEADERLESS}, "does not follow n1", "peer endpoint"),
+        ({"term": 3}, "does not follow n1", "peer endpoint"),
+        ({"term": 3, "leader": "n3", "role": "leader"}, "does not follow n1", "peer endpoint"),
+    ],
+)
+def test_a_voter_that_answers_but_takes_no_part_is_named_and_not_counted(
+    changes: dict[str, Any], why: str, remedy: str
+) -> None:
+    nodes = seen(1), seen(2), seen(3, **changes)
+    assert troubles(*nodes) == [(WARNING, "members"), (WARNING, "quorum")]
+    member, quorum = only("members", *nodes), only("quorum", *nodes)
+    assert member.found.startswith("n3 takes no part") and why in member.found and remedy in member.remedy
+    assert "n1 leads, and 2 of 3 voters take part" in quorum.found and "n3" in quorum.remedy
+
+
+def test_a_voter_that_the_leader_does_not_hear_is_not_counted() -> None:
+    nodes = seen(1, {"peer_reachable": {"n2": 1, "n3": 0}}), seen(2), seen(3)
+    assert troubles(*nodes) == [(WARNING, "members"), (WARNING, "quorum")]
+    assert only("members", *nodes).found == "n3 takes no part: the leader n1 does not hear it"
+
+
+def test_a_node_that_is_no_voter_does_not_put_the_quorum_at_risk() -> None:
+    def with_third(members: dict[str, str]) -> list[tuple[str, str]]:
+        return troubles(seen(1, members=members), seen(2, members=members), seen(3, **LEADERLESS))
+
+    two = {"n1": "voter", "n2": "voter"}
+    assert with_third(two) == with_third({**two, "n3": "leaving"}) == []
+    assert with_third({**two, "n3": "learner"}) == [(WARNING, "members")]
+
+
+def test_no_node_is_blamed_for_an_election() -> None:
+    nodes = [seen(number, leader=None, term=number) for number in (1, 2, 3)]
+    assert troubles(*nodes) == [(WARNING, "quorum")]
+    assert "election" in only("quorum", *nodes).remedy
+
+
+def test_a_refused_voter_is_named_while_no_majority_answers() -> None:
+    nodes = seen(2, **LEADERLESS), seen(3, refused_by={"n2": "another directory"}, **LEADERLESS)
+    assert only("members", *nodes, read_error=errors.NoLeader("none")).found.startswith("n3 ")
+
+
+def test_a_node_that_misses_all_others_is_blamed_and_not_the_others() -> None:
+    alarms = (*misses("n1", "n2"), Alarm("no_leader", "n3", "n3 knows no leader", 5))
+    alarm = only("alarm", seen(1), seen(2), seen(3, alarms=alarms, **LEADERLESS))
+    assert alarm.result == ERROR and "n3 knows no leader" in alarm.found
+    assert "network" in alarm.remedy and "address of n3" in alarm.remedy
+
+
+def test_only_a_silent_member_that_does_not_answer_is_to_be_started() -> None:
+    assert "network" in only("alarm", seen(1), seen(2, alarms=misses("n3")), seen(3)).remedy
+    assert "Start it" in only("alarm", seen(1), seen(2, alarms=misses("n3"))).remedy
 
 
 def test_a_node_of_an_earlier_version_is_judged_by_what_it_tells() -> None:

@@ -245,3 +245,13 @@ def test_every_remedy_names_a_command_that_exists():
             program, name, *_ = remedy.command.split()
             assert program == "assent"
             assert name in COMMANDS, remedy.command
+
+
+def test_a_voter_that_answers_but_takes_no_part_is_no_reserve():
+    for changes in (
+        {"fenced": {"reason": "its state differs"}},
+        {"member": "waiting", "leader": None},
+        {"alarms": (Alarm("refused", "n3", "n1 ignores n3", 5),)},
+    ):
+        nodes = [node("n1", NOW), node("n2", NOW), node("n3", NOW, **changes)]
+        assert overview(nodes, [], [], NOW)["summary"].endswith("3 nodes answer. None of them may fail.")
