@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -17,7 +18,7 @@ from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, BadRequest, ChangeRefused, OutcomeUnknown, Unreachable
 
 if TYPE_CHECKING:
-    from kvstore.client import Client, Membership, NodeStatus
+    from kvstore.client import Client, Member, Membership, NodeStatus
 
 HEADER = ("NAME", "ROLE", "LEADS", "PEER ENDPOINT", "CLIENT ENDPOINT")
 _ENDPOINT = "tcp://HOST:PORT"
@@ -26,6 +27,8 @@ _FORCE = (
     "or for good. So remove or replace dead nodes first."
 )
 INITIALISE_AGAIN_SECONDS = 0.1
+# A question that only serves a note on standard error may take this share of --timeout.
+NOTE_TIMEOUT_SHARE = 0.2
 
 
 class InitRefused(AssentError):
@@ -83,8 +86,12 @@ def add(ctx: click.Context, name: str, endpoint: str, learner: bool, spare: bool
     nodes. The name of that voter can never be used again.
     """
     with ctx.obj.client() as client, Progress("changing members"):
+        before = _find_member(ctx.obj, client, name)
         changed = client.cluster.add_member(name, endpoint, learner=learner, spare=spare)
     _show(ctx.obj, changed)
+    if before is not None and _place(before) in map(_place, changed.members):
+        remedy = f"If it has lost its disk, run `assent member replace {name}`"
+        click.echo(f"assent: nothing was added: {name} is a {before.role} already. {remedy}", err=True)
 
 
 @member.command("promote")
@@ -159,7 +166,8 @@ def replace(ctx: click.Context, old: str, new: str, endpoint: str) -> None:
     """Replace a member that is lost, or that has lost its disk.
 
     With OLD alone, the member comes back under its name: start it with its usual settings on an empty data
-    directory, and then run this command. It is a learner until it has caught up.
+    directory, and then run this command. It is a learner until it has caught up. At another address, start it
+    with --peer and without --cluster, and run `assent member update` first.
 
     With NEW, that node takes the place of OLD, whose name can never be used again.
 
@@ -167,8 +175,39 @@ def replace(ctx: click.Context, old: str, new: str, endpoint: str) -> None:
     and waits to be added. For such a node, give its peer endpoint tcp://HOST:PORT.
     """
     with ctx.obj.client() as client, Progress("changing members"):
+        has_data = new in ("", old) and _runs_with_its_data(ctx.obj, client, old)
         changed = client.cluster.replace_member(old, new, endpoint)
     _show(ctx.obj, changed)
+    if has_data:
+        click.echo(f"assent: nothing was replaced: {old} runs with the data that the cluster knows", err=True)
+
+
+def _find_member(invocation: Invocation, client: Client, name: str) -> Member | None:
+    """Returns the member of this name, or None if there is none or the cluster does not answer.
+
+    The answer to a change is the same whether or not anything changed. So a command looks first.
+    """
+    with suppress(AssentError):  # the change itself reports what is wrong
+        membership = client.cluster.members(timeout_seconds=invocation.timeout_seconds * NOTE_TIMEOUT_SHARE)
+        return next((one for one in membership.members if one.name == name), None)
+    return None
+
+
+def _place(one: Member) -> tuple[str, str, str]:
+    """Returns what `member add` can change of a member."""
+    return one.name, one.role, one.peer_endpoint
+
+
+def _runs_with_its_data(invocation: Invocation, client: Client, name: str) -> bool:
+    """True if the member answers, has a log, and is refused by no other member."""
+    found = _find_member(invocation, client, name)
+    if found is None or not found.client_endpoint:
+        return False
+    seconds = invocation.timeout_seconds * NOTE_TIMEOUT_SHARE
+    with suppress(AssentError):
+        status = client.status(found.client_endpoint, timeout_seconds=seconds)
+        return status.node == name and status.last_index > 0 and not status.refused_by
+    return False
 
 
 @click.command("change-membership")

@@ -72,7 +72,8 @@ _TEMPORARY: Final = frozenset(
 )
 # The remedy that the operator is given for a node with one of these roles.
 _WITHOUT_CLUSTER: Final = {
-    "waiting": "run `assent member add {node} ENDPOINT` at the cluster, with the peer endpoint of this node",
+    "waiting": "if {node} is new, run `assent member add {node} ENDPOINT` at the cluster, with the peer "
+    "endpoint of this node. If it is a member that lost its disk, run `assent member replace {node}`",
     "removed": "stop {node}. Its name cannot be used again; a node with a new name and directory can join",
 }
 _REMEDIES: Final = {
@@ -381,10 +382,11 @@ class MembershipRequests:
         self.is_committed = is_committed
         self.is_removed = is_removed
         role = self.role_of(self._node)
-        if role != self._told_role:
-            self._told_role = role
-            if remedy := _WITHOUT_CLUSTER.get(role):
-                log.warning("event=%s remedy=%r", role, remedy.format(node=self._node))
+        # A voter forgets all members when it learns that its disk was lost. Replication logs the remedy.
+        has_lost_disk = self._told_role == "voter" and not configuration.members
+        if role != self._told_role and role in _WITHOUT_CLUSTER and not has_lost_disk:
+            log.warning("event=%s remedy=%r", role, _WITHOUT_CLUSTER[role].format(node=self._node))
+        self._told_role = role
 
     def on_changed(self, message: ConfigurationChanged) -> None:
         """The first step is committed. The membership shows when all steps are."""

@@ -90,7 +90,11 @@ def _renew(core: Core, message: ChangeConfiguration, newcomer: int, *, is_connec
     if newcomer in (0, storage_id):
         if is_there:
             raise ConfigurationRefused(Because.UNCHANGED, f"{name} runs with the data that the cluster knows")
-        text = f"no node {name} with an empty data directory has called: start it with its usual settings"
+        text = (
+            f"no node {name} with an empty data directory has called: start it with its usual settings. "
+            "At another address, start it with --peer and without --cluster, and run `assent member update "
+            f"{name} ENDPOINT` first. If it was started with a changed --cluster, empty its directory again"
+        )
         raise ConfigurationRefused(Because.NOT_HEARD, text)
     if is_there:
         text = f"two nodes {name} run, one with the data that the cluster knows: stop the one that is wrong"

@@ -40,6 +40,12 @@ log = logging.getLogger("assent.waiting_room")
 CLIENT_PORT = "client"
 STOP_CHECK_SECONDS = 0.1
 MEMBER_NEWS_TAG = FIRST_FREE_TAG + 4  # 3 had another meaning in version 0.1.0
+# Until a cluster calls, the node cannot know whether it is new or has lost its disk.
+_REMEDY = (
+    "if {name} is new, run `assent cluster init` to begin a cluster, or `assent member add {name} {peer}` at "
+    "one that runs. If it is a member that lost its disk, run `assent member replace {name}`; if it has also "
+    "moved, first `assent member update {name} {peer}`"
+)
 
 MakeDirectory = Callable[[int, dict[str, str]], DataDirectory]
 """Makes the data directory for a cluster id and its first members. It is durable when the call returns."""
@@ -170,11 +176,7 @@ def wait_to_be_added(
     log.info(
         "waiting name=%s client=%s peer=%s", settings.name, system.endpoint("client"), system.endpoint("peer")
     )
-    log.warning(
-        "event=waiting remedy=%r",
-        "run `assent cluster init` to begin a cluster, or "
-        f"`assent member add {settings.name} {settings.peer}` at one that runs",
-    )
+    log.warning("event=waiting remedy=%r", _REMEDY.format(name=settings.name, peer=settings.peer))
     if manager is not None:
         manager.tell_ready(system, "waits to be added to a cluster")
     try:

@@ -535,7 +535,11 @@ def _check_membership(values: dict[str, object], sources: dict[str, str], proble
         values["peer"], sources["peer"] = cluster[name], f"{name} in {sources['cluster']}"
     elif "peer" in values and values["peer"] != cluster[name]:
         wrong = f"{values['peer']!r} is not what the cluster has for {name}"
-        problems.append(Problem("peer", wrong, f"{cluster[name]!r}, or none at all", sources["peer"]))
+        expected = (
+            f"{cluster[name]!r}, or none at all. If {name} is a member that has moved, keep --peer and leave "
+            "out --cluster: a changed list is that of another cluster"
+        )
+        problems.append(Problem("peer", wrong, expected, sources["peer"]))
 
 
 def _check_waiting(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:

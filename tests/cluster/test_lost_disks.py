@@ -64,12 +64,47 @@ def test_a_member_moves_loses_its_disk_and_is_back_after_one_command_each(tmp_pa
         asked = f"assent member replace {name}"
         for _ in range(2):  # a supervisor starts it again
             cluster.start(name)
-            cluster.wait_for("the command", lambda: asked in cluster.log_tail(name, 3))
+            cluster.wait_for("the command", lambda: "disk_lost" in cluster.log_tail(name, 3))
             cluster.terminate(name)
         cluster.start(name)
         assert f"{name}\tvoter" in assent(cluster, *asked.split()[1:]).stdout
         cluster.wait_until_caught_up(name)
         client.put("/a", "2")
+
+
+def lose_disk_of_a_follower(cluster: ProcessCluster) -> str:
+    cluster.wait_for_storage_ids()
+    name = next(name for name in cluster.names if name != cluster.wait_for_leader())
+    cluster.kill(name)
+    shutil.rmtree(cluster.data_directory(name))
+    return name
+
+
+def test_a_member_that_lost_its_disk_is_led_to_the_one_command_that_helps(tmp_path: Path) -> None:
+    with ProcessCluster(tmp_path) as cluster:
+        name = lose_disk_of_a_follower(cluster)
+        cluster.start(name)
+        cluster.wait_for("the refusal", lambda: (cluster.status(name) or {}).get("member") == "waiting")
+        added = assent(cluster, "member", "add", name, cluster.peer_endpoints[name])
+        assert f"`assent member replace {name}`" in added.stderr
+        assert "nothing" not in assent(cluster, "member", "replace", name).stderr
+        cluster.wait_until_caught_up(name)
+        logged = cluster.log(name).read_text()
+        assert f"`assent member replace {name}`" in logged and "member add" not in logged
+        assert "nothing was replaced" in assent(cluster, "member", "replace", name).stderr
+
+
+def test_a_member_that_lost_its_disk_comes_back_at_another_address(tmp_path: Path) -> None:
+    with ProcessCluster(tmp_path) as cluster:
+        name = lose_disk_of_a_follower(cluster)
+        peer = cluster.peer_endpoints[name] = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+        cluster.membership_flags = dict  # type: ignore[method-assign]  # no --cluster
+        cluster.start(name)
+        update = f"assent member update {name} {peer}"
+        cluster.wait_for("the command", lambda: update in cluster.log_tail(name))
+        assent(cluster, *update.split()[1:])
+        assert "nothing" not in assent(cluster, "member", "replace", name).stderr
+        cluster.wait_until_caught_up(name)
 
 
 def test_members_that_were_not_restored_begin_nothing_beside_one_that_was(tmp_path: Path) -> None:

@@ -66,6 +66,11 @@ class Pretended:
 
         return answer
 
+    def status(self, endpoint: str, *, timeout_seconds: float) -> NodeStatus:
+        if (status := self.statuses.get(endpoint)) is None:
+            raise Unreachable(endpoint)
+        return status
+
     def status_all(self, *, timeout_seconds: float) -> dict[str, NodeStatus | None]:
         return {endpoint: self.statuses.get(endpoint) for endpoint in self.endpoints}
 
@@ -109,8 +114,62 @@ def test_each_command_asks_for_what_it_says_and_shows_the_members(
     cluster: Pretended, words: str, asked: tuple[Any, ...]
 ) -> None:
     shown = run(cluster, *words.split())
-    assert cluster.asked == [asked]
+    assert cluster.asked == ([("members",), asked] if asked[0] == "add_member" else [asked])
+    assert shown.stderr == ""
     assert shown.stdout == f"n1\tvoter\tleads\t{PEERS[0]}\t{ENDPOINTS[0]}\nn2\tlearner\t-\t{PEERS[1]}\t-\n"
+
+
+def test_adding_a_member_again_names_the_command_for_a_lost_disk(cluster: Pretended) -> None:
+    shown = run(cluster, "member", "add", "n1", PEERS[0])
+    assert shown.stdout == run(cluster, "member", "list").stdout
+    assert shown.stderr == (
+        "assent: nothing was added: n1 is a voter already. "
+        "If it has lost its disk, run `assent member replace n1`\n"
+    )
+
+
+@pytest.mark.parametrize("change", [{"role": "voter"}, {"peer_endpoint": "tcp://h:1"}])
+def test_adding_that_changes_a_learner_has_no_note(
+    cluster: Pretended, monkeypatch: pytest.MonkeyPatch, change: dict[str, str]
+) -> None:
+    changed = FOUND._replace(members=[FOUND.members[0], FOUND.members[1]._replace(**change)])
+    monkeypatch.setattr(cluster, "add_member", lambda *_, **__: changed)
+    assert run(cluster, "member", "add", "n2", changed.members[1].peer_endpoint).stderr == ""
+
+
+@pytest.mark.parametrize("words", [f"add n1 {PEERS[0]}", "replace n1"])
+def test_a_change_is_made_though_the_look_before_it_fails(cluster: Pretended, words: str) -> None:
+    cluster.failures = [Unreachable("nobody answers")]
+    assert run(cluster, "member", *words.split()).stderr == ""
+    assert len(cluster.asked) == 2
+
+
+HEALTHY = status_of(1, "voter", "00ff")._replace(last_index=9)
+
+
+@pytest.mark.parametrize("names", ["n1", "n1 n1"])
+def test_replacing_a_member_that_has_its_data_says_that_nothing_was_replaced(
+    cluster: Pretended, names: str
+) -> None:
+    cluster.statuses[ENDPOINTS[0]] = HEALTHY
+    shown = run(cluster, "member", "replace", *names.split())
+    assert shown.stdout == run(cluster, "member", "list").stdout
+    assert shown.stderr == "assent: nothing was replaced: n1 runs with the data that the cluster knows\n"
+
+
+@pytest.mark.parametrize(
+    ("names", "status"),
+    [
+        pytest.param("n1", HEALTHY._replace(last_index=0), id="empty directory"),
+        pytest.param("n1", HEALTHY._replace(refused_by={"n2": "another directory"}), id="other directory"),
+        pytest.param("n1", HEALTHY._replace(node="n3"), id="another node answers"),
+        pytest.param("n1", None, id="no answer"),
+        pytest.param("n1 n2", HEALTHY, id="by another node"),
+    ],
+)
+def test_a_real_replacement_has_no_note(cluster: Pretended, names: str, status: NodeStatus | None) -> None:
+    cluster.statuses[ENDPOINTS[0]] = status
+    assert run(cluster, "member", "replace", *names.split()).stderr == ""
 
 
 def test_members_as_a_table_and_as_json(cluster: Pretended) -> None:

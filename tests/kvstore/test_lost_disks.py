@@ -205,8 +205,9 @@ def test_a_member_that_has_its_data_stays_as_it_is_and_one_that_is_down_is_waite
     assert cluster.status(other)["last_index"] == before
     cluster.crash(lost)
     cluster.run(4.0)
-    code, _, reason = cluster.admin(ReplaceMember(lost, lost, ""))
+    code, text, reason = cluster.admin(ReplaceMember(lost, lost, ""))
     assert (code, reason) == (protocol.CHANGE_REFUSED, "not_heard")
+    assert "with --peer and without --cluster" in text and "empty its directory again" in text
 
 
 def test_another_leader_finishes_what_was_begun() -> None:

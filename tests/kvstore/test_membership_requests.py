@@ -72,3 +72,25 @@ def test_a_change_that_nobody_confirms_says_that_it_takes_a_majority() -> None:
     [[code, text]] = asked.answers
     assert code == protocol.CHANGE_UNFINISHED
     assert "(its last step is not committed, which takes a majority)" in str(text)
+
+
+def test_a_voter_that_learns_of_its_lost_disk_is_not_told_to_be_added(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    asked = Asked(MoveLeader("n2"))
+    asked.follow(Configuration())
+    assert asked.membership.role_of("n1") == "waiting"
+    assert "member add" not in caplog.text
+
+
+def test_a_node_that_starts_without_members_is_told_once_which_command_is_for_which_case(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    membership = MembershipRequests(
+        "n1", 7, send=lambda _: None, answer=lambda *_: None, client_endpoint=lambda _: None
+    )
+    for _ in range(2):
+        membership.follow(Configuration(), is_committed=True, is_removed=False)
+    [said] = caplog.messages
+    assert "if n1 is new, run `assent member add n1 ENDPOINT`" in said
+    assert "lost its disk, run `assent member replace n1`" in said

@@ -320,6 +320,7 @@ def test_a_node_must_be_in_its_cluster_at_its_own_endpoint() -> None:
     said = refused({**ENOUGH, "peer": "tcp://127.0.0.1:9999"})
     assert "peer: 'tcp://127.0.0.1:9999' is not what the cluster has for n1 (from --peer)" in said
     assert "expected 'tcp://127.0.0.1:7101'" in said
+    assert "keep --peer and leave out --cluster" in said
 
 
 def test_two_planes_cannot_share_an_endpoint() -> None:
