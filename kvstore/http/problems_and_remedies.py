@@ -218,7 +218,7 @@ def _seen(
     if len(waiting) == len(heard):
         yield "no_cluster", "", "", 0.0
         return
-    yield from (("waiting", name, "", 0.0) for name in waiting)
+    yield from (("refused" if heard[name].refused_by else "waiting", name, "", 0.0) for name in waiting)
     leaderless = [name for name, status in heard.items() if not status.leader and name not in waiting]
     if len(leaderless) + len(waiting) == len(heard):
         yield "no_leader", "", "", led_until

@@ -180,7 +180,8 @@ class StoreReplication(ReplicationActor):
                 ",".join(silent),
                 "this node has no data, and a running member that may have some does not answer it",
                 "if that member was restored from a backup, restore this node too, into an empty directory; "
-                "otherwise start all members with the same --cluster",
+                "otherwise check that the others reach this node's --peer, and that all began with the same "
+                "--cluster; if this node did not, empty its directory",
             )
 
     def _let_through(self, batch: list[tuple[Address, object]]) -> list[tuple[Address, object]]:

@@ -167,6 +167,13 @@ def test_nodes_without_a_cluster_wait_to_be_added_or_for_all():
     assert found.command == "assent member add n4 tcp://10.0.0.4:7101"
 
 
+@pytest.mark.parametrize("alarms", [(), (Alarm("refused", "n3", "n1 ignores n3", 5),)])
+def test_a_member_that_lost_its_disk_is_to_be_replaced_not_added(alarms):
+    lost = node("n3", NOW, leader=None, member="waiting", refused_by={"n1": "another disk"}, alarms=alarms)
+    [found] = findings([node("n1", NOW), node("n2", NOW), lost], NOW)
+    assert found.command == "assent member replace n3"
+
+
 def test_an_endpoint_that_never_answered_is_named_by_its_address():
     unnamed = SeenNode("", "tcp://10.0.0.9:7001")
     assert names([*all_well(NOW).nodes, unnamed]) == [("member_silent", "tcp://10.0.0.9:7001")]
