@@ -111,8 +111,7 @@ def bind_on_loopback_only(host: str) -> None:
 def _address_of_name(host: str) -> str:
     known = _own_addresses.get(host)
     try:
-        # Debian gives a machine's name the address 127.0.1.1, too, which no other machine reaches.
-        addresses = sorted(look_up(host), key=is_loopback)
+        addresses = look_up(host)
     except (OSError, UnicodeError) as error:
         if known is not None and is_own_address(known):
             return known

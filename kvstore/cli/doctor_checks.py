@@ -178,7 +178,7 @@ def _data_fault(status: NodeStatus) -> Absence | None:
         return Absence(f"it is fenced: {status.fenced.get('reason')}", _advice("fenced", status.node))
     if status.refused_by:
         why = f"it is refused by {_listed(status.refused_by)}"
-        return Absence(why, _advice("refused", status.node))
+        return Absence(why, f"If it was replaced just now, wait. {_advice('refused', status.node)}")
     if status.member == "waiting":
         remedy = (
             "If it was added just now, wait. Otherwise start it on its old data directory. If that is lost: "

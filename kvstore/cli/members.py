@@ -175,10 +175,11 @@ def replace(ctx: click.Context, old: str, new: str, endpoint: str) -> None:
     and waits to be added. For such a node, give its peer endpoint tcp://HOST:PORT.
     """
     with ctx.obj.client() as client, Progress("changing members"):
-        has_data = new in ("", old) and _runs_with_its_data(ctx.obj, client, old)
+        before = _role_and_storage(ctx.obj, client, old) if new in ("", old) else None
         changed = client.cluster.replace_member(old, new, endpoint)
+        is_unchanged = before is not None and before == _role_and_storage(ctx.obj, client, old)
     _show(ctx.obj, changed)
-    if has_data:
+    if is_unchanged:
         click.echo(f"assent: nothing was replaced: {old} runs with the data that the cluster knows", err=True)
 
 
@@ -198,16 +199,17 @@ def _place(one: Member) -> tuple[str, str, str]:
     return one.name, one.role, one.peer_endpoint
 
 
-def _runs_with_its_data(invocation: Invocation, client: Client, name: str) -> bool:
-    """True if the member answers, has a log, and is refused by no other member."""
+def _role_and_storage(invocation: Invocation, client: Client, name: str) -> tuple[str, str] | None:
+    """Returns None unless the member answers, has a log, and is refused by no other member."""
     found = _find_member(invocation, client, name)
     if found is None or not found.client_endpoint:
-        return False
+        return None
     seconds = invocation.timeout_seconds * NOTE_TIMEOUT_SHARE
     with suppress(AssentError):
         status = client.status(found.client_endpoint, timeout_seconds=seconds)
-        return status.node == name and status.last_index > 0 and not status.refused_by
-    return False
+        if status.node == name and status.last_index > 0 and not status.refused_by:
+            return found.role, status.storage_id
+    return None
 
 
 @click.command("change-membership")

@@ -172,6 +172,18 @@ def test_a_real_replacement_has_no_note(cluster: Pretended, names: str, status: 
     assert run(cluster, "member", "replace", *names.split()).stderr == ""
 
 
+def test_nor_has_one_whose_directory_is_emptied_while_the_command_waits(
+    cluster: Pretended, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def replace_member(*_: object) -> object:
+        cluster.statuses[ENDPOINTS[0]] = HEALTHY._replace(storage_id="another")
+        return FOUND
+
+    cluster.statuses[ENDPOINTS[0]] = HEALTHY
+    monkeypatch.setattr(cluster, "replace_member", replace_member)
+    assert run(cluster, "member", "replace", "n1").stderr == ""
+
+
 def test_members_as_a_table_and_as_json(cluster: Pretended) -> None:
     table = run(cluster, "member", "list", "-w", "table").stdout.splitlines()
     assert table[0].split() == ["NAME", "ROLE", "LEADS", "PEER", "ENDPOINT", "CLIENT", "ENDPOINT"]

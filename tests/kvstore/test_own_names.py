@@ -172,12 +172,12 @@ def test_a_node_without_keys_never_listens_where_its_name_leads_later(
 
 @pytest.mark.parametrize(
     ("addresses", "bound", "warnings"),
-    [(("127.0.1.1",), "127.0.1.1", 1), (("127.0.1.1", "10.0.0.3"), "10.0.0.3", 0)],
+    [(("127.0.1.1", "10.0.0.3"), "127.0.1.1", 1), (("10.0.0.3",), "10.0.0.3", 0)],
 )
-def test_a_name_is_bound_where_others_reach_it_or_the_node_warns(
+def test_a_node_warns_if_it_binds_its_name_where_no_other_machine_reaches_it(
     monkeypatch, settings, caplog, addresses, bound, warnings
 ) -> None:
-    """Debian writes the first address into /etc/hosts."""
+    """Debian writes 127.0.1.1 into /etc/hosts."""
     monkeypatch.setattr(host_lookup, "look_up", lambda host: addresses)
     monkeypatch.setattr(host_lookup, "is_own_address", lambda address: True)
     monkeypatch.setattr("kvstore.node.await_own_names.is_own_address", lambda address: True)
