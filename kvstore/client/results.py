@@ -190,6 +190,7 @@ class NodeStatus(NamedTuple):
     election_timeout_ms: int = 0  # 0: not reported
     # The peer endpoints of nodes that were started with --join, by name. They wait for `assent member add`.
     waiting: Mapping[str, str] = MappingProxyType({})
+    peer_endpoints: Mapping[str, str] = MappingProxyType({})  # of all members, by name; empty: not reported
 
 
 class State(Enum):
@@ -370,7 +371,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["quota_exceeded"] = bool(fields.get("quota_exceeded", False))
     known["is_joint"] = bool(fields.get("is_joint", False))
     known["watch_trees"] = bool(fields.get("watch_trees", False))
-    for name in ("members", "refused_by", "waiting"):
+    for name in ("members", "refused_by", "waiting", "peer_endpoints"):
         known[name] = _strings(fields.get(name))
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))

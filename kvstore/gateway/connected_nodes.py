@@ -106,7 +106,7 @@ class Peers:
         They can then report which node waits, and where. They are guests here, for as long as they answer.
         """
         for node, endpoint in members.items():
-            if node not in self._members and self._connect(node, endpoint):
+            if node not in {*self._members, self._host.node} and self._connect(node, endpoint):
                 self._guests[node] = now
 
     def hear_news(self, node: str, news: MemberNews) -> None:

@@ -453,6 +453,7 @@ class GatewayActor(Actor):
             "member": (role := membership.role_of(self.node)),
             "waiting": {} if role in ("waiting", "removed") else peers.waiting(),
             "members": membership.members(),
+            "peer_endpoints": membership.peer_endpoints(),
             "is_joint": membership.is_joint,
             "storages_known": membership.knows_storages(),
             **peers.status(),

@@ -159,6 +159,9 @@ class MembershipRequests:
     def members(self) -> dict[str, str]:
         return {node: self.role_of(node) for node in sorted(self.configuration.members)}
 
+    def peer_endpoints(self) -> dict[str, str]:
+        return {node: split_address(address)[0] for node, address in self.configuration.addresses.items()}
+
     def membership(self) -> Membership:
         addresses = self.configuration.addresses
         members = [

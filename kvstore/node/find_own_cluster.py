@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from typing import TYPE_CHECKING
 
 from actors import ZeroMqTransport
 from kvstore.errors import AssentError
@@ -26,6 +27,9 @@ from raft import Configuration
 from raft.disk.data_directory import IDENTITY_NAME, DataDirectory, Founding, read_founding
 from raft.disk.file_system import failure_of
 from raft.storage import DamagedIdentity
+
+if TYPE_CHECKING:
+    from kvstore.client import Client, NodeStatus
 
 log = logging.getLogger("assent.founding")
 
@@ -145,7 +149,7 @@ def _ask_cluster(
 ) -> str | None:
     """Asks these client endpoints until a member answers, and returns the id of its cluster.
 
-    `hosts` gets the peer endpoints of all members that answer.
+    `hosts` gets the peer endpoints of its members.
     """
     from kvstore.client import Client  # slow to load, and most nodes ask nobody
 
@@ -164,11 +168,7 @@ def _ask_cluster(
                     answers[endpoint] = str(error) or type(error).__name__
                     continue
                 if status.member not in _OF_NO_CLUSTER:
-                    hosts[status.node] = status.peer_endpoint
-                    for other in status.peers.values():
-                        with suppress(AssentError):
-                            status = client.status(other)
-                            hosts[status.node] = status.peer_endpoint
+                    hosts.update(_peer_endpoints(client, status))
                     return status.cluster_id
                 answers[endpoint] = f"{status.node} {_OF_NO_CLUSTER[status.member]}"
             if time.monotonic() >= warn_at:
@@ -177,3 +177,13 @@ def _ask_cluster(
                     log.warning("event=no_cluster_to_join endpoint=%s reason=%r", endpoint, answer)
             time.sleep(PAUSE_SECONDS)
     return None
+
+
+def _peer_endpoints(client: Client, status: NodeStatus) -> dict[str, str]:
+    """A node of 0.1.0 reports only its own, so the others are asked. That takes five round trips for each."""
+    found = {status.node: status.peer_endpoint, **status.peer_endpoints}
+    for name, endpoint in status.peers.items():
+        if name not in found:
+            with suppress(AssentError):
+                found[name] = client.status(endpoint).peer_endpoint
+    return found

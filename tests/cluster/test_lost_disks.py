@@ -72,6 +72,20 @@ def test_a_member_moves_loses_its_disk_and_is_back_after_one_command_each(tmp_pa
         client.put("/a", "2")
 
 
+def test_a_member_that_lost_its_disk_may_join_though_the_cluster_names_it(tmp_path: Path) -> None:
+    with ProcessCluster(tmp_path) as cluster:
+        cluster.wait_for_storage_ids()
+        leader = cluster.wait_for_leader()
+        name = next(name for name in cluster.names if name != leader)
+        cluster.kill(name)
+        shutil.rmtree(cluster.data_directory(name))
+        cluster.membership_flags = lambda: {"--join": cluster.client_endpoints[leader]}  # type: ignore[method-assign]
+        cluster.start(name)
+        cluster.wait_for("the advice", lambda: "disk_lost" in cluster.log(name).read_text())
+        assert f"{name}\tvoter" in assent(cluster, "member", "replace", name).stdout
+        cluster.wait_until_caught_up(name)
+
+
 def lose_disk_of_a_follower(cluster: ProcessCluster) -> str:
     cluster.wait_for_storage_ids()
     name = next(name for name in cluster.names if name != cluster.wait_for_leader())

@@ -73,6 +73,7 @@ class Answers:
         self, monkeypatch: pytest.MonkeyPatch, answers: dict[str, str], connected_at: float = 0.0
     ) -> None:
         self.answers = answers
+        self.fields: dict[str, dict[str, object]] = {}  # what else a status has, by endpoint
         self.asked: list[str] = []
         self.now = 0.0
         self.connected_at = connected_at
@@ -88,9 +89,9 @@ class Answers:
         if endpoint not in self.answers or self.now + find_own_cluster.ASK_SECONDS < self.connected_at:
             self.now += find_own_cluster.ASK_SECONDS
             raise Unreachable((endpoint,))
-        return SimpleNamespace(
-            node="n2", member=self.answers[endpoint], cluster_id="c1", peer_endpoint=MEMBERS["n2"], peers={}
-        )
+        status = {"node": "n2", "cluster_id": "c1", "peer_endpoint": MEMBERS["n2"], "peers": {}}
+        status |= {"member": self.answers[endpoint], "peer_endpoints": {}}
+        return SimpleNamespace(**status | self.fields.get(endpoint, {}))
 
 
 def test_who_finds_no_cluster_to_join_says_what_each_endpoint_answers(
@@ -123,3 +124,20 @@ def test_who_joins_a_cluster_far_away_is_not_told_that_there_is_none(
     with caplog.at_level(logging.WARNING):
         assert open_directory(load_settings(flags, {}), lambda: False) == "c1"
     assert not caplog.records
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_who_joins_asks_the_other_members_only_if_the_first_does_not_say_where_they_are(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
+) -> None:
+    first, other = "tcp://127.0.0.1:1", "tcp://127.0.0.1:2"
+    members = {"n2": MEMBERS["n2"], "n3": "tcp://127.0.0.1:7103"}
+    cluster = Answers(monkeypatch, {first: "voter", other: "voter"})
+    cluster.fields[first] = {"peers": {"n3": other}, "peer_endpoints": {} if is_old else members}
+    cluster.fields[other] = {"node": "n3", "peer_endpoint": members["n3"]}
+    flags = {"name": "n1", "data_dir": str(tmp_path / "n1"), "peer": MEMBERS["n1"], "join": first}
+    monkeypatch.setattr(find_own_cluster, "_open", lambda *_: None)
+    hosts: dict[str, str] = {}
+    open_directory(load_settings(flags, {}), lambda: False, hosts=hosts)
+    assert hosts == members
+    assert cluster.asked == ([first, other] if is_old else [first])

@@ -462,3 +462,10 @@ def test_a_move_that_could_stop_the_cluster_is_refused() -> None:
     assert refused(cluster, UpdateMember(follower, MOVED, False)) == "loses_quorum"
     assert cluster.change(ListMembers()).leader == leader
     assert cluster.change(UpdateMember(other, MOVED, False))  # that one is away anyway
+
+
+def test_a_status_says_where_the_members_are() -> None:
+    cluster = MemoryCluster(seed=1)
+    cluster.leader()
+    cluster.run(3.0)  # the addresses get storage ids
+    assert cluster.status("n2")["peer_endpoints"] == {name: peer_of(name) for name in cluster.names}
