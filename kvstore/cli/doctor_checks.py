@@ -155,7 +155,7 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(WARNING, "versions", found, remedy)
 
 
-# ---------------------------------------------------------------- who takes part
+# ---------------------------------------------------------------- member participation
 
 
 def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:

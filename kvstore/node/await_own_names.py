@@ -68,7 +68,7 @@ def await_own_names(
 
 
 def _warn_of_loopback(endpoints: Iterable[str]) -> None:
-    """Who gives a machine's name mostly expects other machines to reach it there."""
+    """A host name usually means that other machines should reach the node, which loopback prevents."""
     hosts = {NamedEndpoint(endpoint).host for endpoint in endpoints} - {""} - network_interfaces()
     for host in sorted(hosts):
         with suppress(OSError):  # it is reported when the port is opened

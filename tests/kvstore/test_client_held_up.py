@@ -72,7 +72,7 @@ def test_a_loop_whose_every_round_is_long_still_gets_answers() -> None:
         async with AsyncClient(cluster.endpoints, timeout_seconds=60) as client:
             asking, rounds = asyncio.ensure_future(client.put("/a", "1")), 0
             while not asking.done() and rounds < 40:
-                time.sleep(1.5 * HELD_UP_SECONDS)
+                time.sleep(1.5 * HELD_UP_SECONDS)  # blocks the loop, as a computation would
                 await asyncio.sleep(0)
                 rounds += 1
             asking.cancel()
