@@ -49,7 +49,7 @@ _REFUSED: Final = {
 
 async def member_list(front: Front, request: MemberListRequest, caller: Caller) -> MemberListResponse:
     if request.linearizable:
-        members = (await front.client.cluster.members(timeout_seconds=caller.timeout_seconds)).members
+        members = (await front.client.cluster.members(timeout_seconds=caller.wait_seconds)).members
     else:
         members = await _members_as_known(front, caller)
     return MemberListResponse(header=_header(front), members=await _described(front, members))
@@ -59,7 +59,7 @@ async def member_add(front: Front, request: MemberAddRequest, caller: Caller) ->
     """Answers as soon as the node is a member. Unless it is a learner, it gets its vote automatically."""
     place = _place(request.peerURLs)
     cluster = front.client_of(caller).cluster
-    members = (await cluster.members(timeout_seconds=caller.timeout_seconds)).members
+    members = (await cluster.members(timeout_seconds=caller.wait_seconds)).members
     if any(member.peer_endpoint == place.endpoint for member in members):
         raise Refusal(*_URL_EXISTS)
     name = place.name or await _waiting_at(front, members, place)
@@ -67,7 +67,7 @@ async def member_add(front: Front, request: MemberAddRequest, caller: Caller) ->
     try:
         found = await _changed(front, adding)
     except assent.ChangeUnfinished:
-        members = (await cluster.members(timeout_seconds=caller.timeout_seconds)).members
+        members = (await cluster.members(timeout_seconds=caller.wait_seconds)).members
         found = await _described(front, members)
     added = next(member for member in found if member.name == name)
     return MemberAddResponse(header=_header(front), member=added, members=found)
@@ -87,9 +87,7 @@ async def _waiting_at(front: Front, members: Iterable[assent.Member], place: _Pl
 
 async def member_remove(front: Front, request: MemberRemoveRequest, caller: Caller) -> MemberRemoveResponse:
     member = await _member(front, request.ID, caller)
-    change = front.client_of(caller).cluster.remove_member(
-        member.name, timeout_seconds=caller.timeout_seconds
-    )
+    change = front.client_of(caller).cluster.remove_member(member.name, timeout_seconds=caller.wait_seconds)
     return MemberRemoveResponse(header=_header(front), members=await _changed(front, change))
 
 
@@ -98,7 +96,7 @@ async def member_update(front: Front, request: MemberUpdateRequest, caller: Call
     place = _place(request.peerURLs)
     try:
         change = front.client_of(caller).cluster.update_member(
-            member.name, place.endpoint, timeout_seconds=caller.timeout_seconds
+            member.name, place.endpoint, timeout_seconds=caller.wait_seconds
         )
     except assent.BadRequest:
         raise Refusal(*_BAD_URLS) from None
@@ -111,9 +109,7 @@ async def member_promote(
     member = await _member(front, request.ID, caller)
     if member.role not in LEARNERS:
         raise Refusal(FAILED_PRECONDITION, "etcdserver: can only promote a learner member")
-    change = front.client_of(caller).cluster.promote_member(
-        member.name, timeout_seconds=caller.timeout_seconds
-    )
+    change = front.client_of(caller).cluster.promote_member(member.name, timeout_seconds=caller.wait_seconds)
     return MemberPromoteResponse(header=_header(front), members=await _changed(front, change))
 
 
@@ -148,7 +144,7 @@ def _header(front: Front) -> ResponseHeader:
 
 
 async def _member(front: Front, number: int, caller: Caller) -> assent.Member:
-    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.timeout_seconds)
+    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
     for member in membership.members:
         if member_number(member.name) == number:
             return member
@@ -169,7 +165,7 @@ async def _changed(front: Front, change: Awaitable[Membership]) -> list[Member]:
 
 async def _members_as_known(front: Front, caller: Caller) -> list[assent.Member]:
     """Returns the members as any one node knows them, so no leader is needed."""
-    status = await front.client.status(timeout_seconds=caller.timeout_seconds)
+    status = await front.client.status(timeout_seconds=caller.wait_seconds)
     clients = client_endpoints(status)
     return [assent.Member(name, role, "", clients[name]) for name, role in status.members.items()]
 

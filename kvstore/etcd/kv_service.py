@@ -159,7 +159,7 @@ async def _pages(
 
     All pages carry the first page's count and revision. `has_begun`: part of the answer is already sent."""
     first = _next_page(front, request, caller, has_begun=True) if has_begun else None
-    page: RangeResult = await (first or front.ask(_first_page(request), caller))
+    page: RangeResult = await (first or front.ask_page(_first_page(request), caller))
     revision, count = page.revision, page.count
     while True:
         page.revision, page.count = revision, count
@@ -178,7 +178,7 @@ async def _next_page(front: Front, request: RangeRequest, caller: Caller, *, has
     until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
     while True:
         try:
-            page: RangeResult = await front.ask(_first_page(request, uncounted=True), caller)
+            page: RangeResult = await front.ask_page(_first_page(request, uncounted=True), caller)
             return page
         except passing:
             if monotonic() > until:
@@ -240,7 +240,7 @@ def _range_options(request: RangeRequest) -> dict[str, Any]:
 async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
     """Reads a sorted range. The node sorts what fits into one answer; larger results are sorted here."""
     try:
-        found: RangeResult = await front.ask(_first_page(request), caller)
+        found: RangeResult = await front.ask_page(_first_page(request), caller)
         if not found.more or 0 < request.limit <= len(found.items):
             return found
     except client.TooLarge:
@@ -295,9 +295,7 @@ async def delete_range(
     except client.TooLarge:
         if request.prev_kv:
             raise
-        gone = await front.client_of(caller)._carry_out(
-            tree_calls.delete_steps([span]), caller.timeout_seconds
-        )
+        gone = await front.client_of(caller)._carry_out(tree_calls.delete_steps([span]), caller.wait_seconds)
         done = DeleteResult(gone.revision, gone.deleted, [])
     return _delete_response(done, front.header(done.revision))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import wraps
 from typing import Any, Final
 
@@ -38,6 +38,7 @@ from kvstore.etcd.shared_client_and_header import Front, lease_number, record
 
 TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
 LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended
+OBSERVE_SECONDS: Final = 4.0  # until an observer reads again: perhaps no node serves its watch
 
 TIMED_OUT: Final = DEADLINE_EXCEEDED, "context deadline exceeded"
 LEASE_NOT_FOUND: Final = UNKNOWN, "etcdserver: requested lease not found"
@@ -83,7 +84,7 @@ async def _lease_of(front: Front, number: int, caller: Caller) -> AsyncIterator[
         yield _LeaseOfClient(lease_number(number))
         return
     client = front.client_of(caller)
-    lease = await client.lease(TTL_SECONDS, timeout_seconds=caller.timeout_seconds)
+    lease = await client.lease(TTL_SECONDS, timeout_seconds=caller.wait_seconds)
     try:
         yield lease
         await client.keep_alive(lease)
@@ -179,7 +180,7 @@ async def resign(front: Front, request: ResignRequest, caller: Caller) -> Resign
 
 @_with_unknown_code
 async def leader(front: Front, request: LeaderRequest, caller: Caller) -> LeaderResponse:
-    found = await _first_of_queue(front.client_of(caller), request.name, caller.timeout_seconds)
+    found = await _first_of_queue(front.client_of(caller), request.name, caller.wait_seconds)
     first = lock_queue.first_of(found)
     if first is None:
         raise Refusal(*NO_LEADER)
@@ -202,7 +203,9 @@ async def observe(
         if first is not None and first != told:
             told = first
             await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
-        await wait_for(client, lock_queue.change_of_leader(request.name, first, found.revision))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):
+                await wait_for(client, lock_queue.change_of_leader(request.name, first, found.revision))
 
 
 def _first_of_queue(

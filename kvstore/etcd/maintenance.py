@@ -70,7 +70,7 @@ async def status(front: Front, request: StatusRequest, caller: Caller) -> Status
 
 async def own_status(front: Front, caller: Caller) -> NodeStatus:
     """Returns the status of the node beside this front, or of any other node if that one is silent."""
-    node = await front.client.status(timeout_seconds=caller.timeout_seconds)
+    node = await front.client.status(timeout_seconds=caller.wait_seconds)
     if node.node != front.node and (endpoint := node.peers.get(front.node)):
         with suppress(assent.AssentError):
             return await front.client.status(endpoint, timeout_seconds=NODE_SECONDS)
@@ -134,7 +134,7 @@ async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, i
     The checksum depends only on the records, so all fronts get the same. Computing it reads the whole store.
     """
     checksum = now = 0
-    pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.timeout_seconds)
+    pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
     async for page in pages:
         now = page.revision
         checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
@@ -168,14 +168,14 @@ async def snapshot(
 
 
 async def move_leader(front: Front, request: MoveLeaderRequest, caller: Caller) -> MoveLeaderResponse:
-    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.timeout_seconds)
+    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
     for member in membership.members:
         if member_number(member.name) == request.targetID:
             break
     else:
         raise Refusal(FAILED_PRECONDITION, "etcdserver: bad leader transferee")
     try:
-        await front.client_of(caller).cluster.move_leader(member.name, timeout_seconds=caller.timeout_seconds)
+        await front.client_of(caller).cluster.move_leader(member.name, timeout_seconds=caller.wait_seconds)
     except assent.ChangeRefused as error:
         raise Refusal(FAILED_PRECONDITION, f"etcdserver: bad leader transferee: {error}") from None
     return MoveLeaderResponse(header=front.header())

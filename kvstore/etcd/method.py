@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
@@ -10,6 +11,10 @@ from kvstore.client.calls import Call
 
 if TYPE_CHECKING:
     from kvstore.etcd.shared_client_and_header import Front
+
+# How long one request to the cluster may take, whatever the client's deadline, as in etcd. After the refusal,
+# the client can try another front.
+LEADER_SECONDS: Final = 7.0
 
 
 @dataclass(slots=True)
@@ -22,6 +27,18 @@ class Caller:
     takes_old: bool = False  # the request accepts stale data
     user: int | None = None  # the number of its user; 0: nobody has to log in; None: Logins was not asked
     user_name: str = ""  # empty if nobody has to log in
+    guard: asyncio.Timeout | None = None  # ends a stream that requires a leader: see Contact
+
+    @property
+    def wait_seconds(self) -> float | None:
+        """How long one request to the cluster may take. None: as long as the front's client allows."""
+        seconds = self.timeout_seconds
+        return seconds if seconds is None or seconds < LEADER_SECONDS else LEADER_SECONDS
+
+    @property
+    def requires_leader(self) -> bool:
+        """Whether the client prefers a refusal to a front that is cut off (`WithRequireLeader` in Go)."""
+        return self.metadata.get("hasleader") == "true"
 
     @property
     def token(self) -> str:

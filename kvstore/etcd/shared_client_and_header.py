@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from time import monotonic
 from typing import Any, Final
 
@@ -14,12 +14,13 @@ from kvstore.client.calls import Call
 from kvstore.etcd.activated_alarms import Alarms
 from kvstore.etcd.call_counters import CallCounters
 from kvstore.etcd.caller_identity import Logins
+from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.fast_encoders import EventWriter, HeaderWriter
 from kvstore.etcd.grpc_errors import NO_LEADER, Refusal
 from kvstore.etcd.messages import KeyValue, ResponseHeader
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.passwords import PasswordThreads
-from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.protocol_codes import MAX_INTEGER, READ
 
 # Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
 # progress notifications for its watches, and then answers lists from its own memory.
@@ -75,6 +76,7 @@ class Front:
         self.client = client  # has all rights, so only calls that are open to everybody use it
         client._most_unsent = MOST_UNSENT
         self.logins = Logins(client, needs_login=needs_login)
+        self.contact = Contact(client)
         self.passwords = PasswordThreads()
         self.node = node
         self.url = url
@@ -92,6 +94,7 @@ class Front:
 
     async def start(self) -> None:
         """Returns when a node has answered."""
+        self._following.append(asyncio.create_task(self.contact.follow()))
         while True:
             try:
                 status = await self.client.status()
@@ -103,7 +106,8 @@ class Front:
         self.cluster_id = int(status.cluster_id, 16)
         self._learn_term(status.term)
         self.revision = max(self.revision, status.revision)
-        self._following = [
+        self.contact.election_seconds = status.election_timeout_ms / 1000
+        self._following += [
             asyncio.create_task(self._follow_terms()),
             asyncio.create_task(self._hear_each_node()),
             asyncio.create_task(self.alarms.follow()),
@@ -163,6 +167,7 @@ class Front:
         """As answer(), but may return a call that is not sent yet: see submit()."""
         assert method.answer is not None
         method.check(request)
+        self.contact.check(caller)
         if not self.member_id and method.needs_cluster:
             return self._answer_after_start(method, request, caller)
         if self.alarms.active:
@@ -187,7 +192,7 @@ class Front:
                     raise
 
     async def _answer_after_start(self, method: Method, request: Any, caller: Caller) -> Any:
-        await self._await_start(caller.timeout_seconds or self.client._timeout_seconds)
+        await self._await_start(caller.wait_seconds or self.client._timeout_seconds)
         return await self.answer(method, request, caller)
 
     async def _answer_later(self, method: Method, request: Any, caller: Caller) -> Any:
@@ -211,7 +216,9 @@ class Front:
         error, if it happens while a value with thousands of nested brackets is being parsed.
         """
         assert method.converse is not None
-        async with aclosing(requests):
+        guard = self.contact.guard() if caller.requires_leader else nullcontext()
+        async with aclosing(requests), guard as caller.guard:
+            self.contact.check(caller)
             if method.needs_cluster:
                 await self._await_start(caller.timeout_seconds)  # clients give up a watch that is refused
             if not method.is_open:
@@ -222,7 +229,7 @@ class Front:
         """As identify() of Logins, but asks the cluster if it has to.
 
         With `may_wait_long`, it waits through an outage."""
-        most_seconds = caller.timeout_seconds or self.client._timeout_seconds
+        most_seconds = caller.wait_seconds or self.client._timeout_seconds
         try:
             async with asyncio.timeout(None if may_wait_long else most_seconds):
                 while not self.logins.identify(caller, any_age=any_age):
@@ -236,11 +243,23 @@ class Front:
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Sends any Call through the client: the services need some calls that it has no methods for."""
-        return self.logins.client_of(caller)._ask(call, caller.timeout_seconds)
+        return self.logins.client_of(caller)._ask(call, caller.wait_seconds)
+
+    async def ask_page(self, call: Call, caller: Caller) -> Any:
+        """Like ask(), for a read that may wait behind other large ones: it has the client's whole deadline,
+        as long as a leader is in reach."""
+        if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
+            page = await self.ask(call, caller)
+        else:
+            async with self.contact.guard():
+                page = await self.client_of(caller)._ask(call, caller.timeout_seconds)
+        if call.kind == READ:
+            self.contact.confirm()
+        return page
 
     def submit(self, call: Call, caller: Caller) -> None:
         """Like ask(), for a call that has a callback. If this raises, the callback is not called."""
-        self.logins.client_of(caller)._submit(call, caller.timeout_seconds)
+        self.logins.client_of(caller)._submit(call, caller.wait_seconds)
 
     async def newest_revision(self) -> int:
         """Asks the cluster for its revision, because clients may have seen a newer one at another front.
@@ -248,7 +267,7 @@ class Front:
         Without a leader, returns the newest revision that this front knows.
         """
         with suppress(assent.AssentError):
-            nothing = await self.client.range(b"\0", b"\0\0", count_only=True)
+            nothing = await self.client._ask(revision_call(), None)
             self.revision = max(self.revision, nothing.revision)
         return self.revision
 

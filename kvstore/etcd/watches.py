@@ -95,7 +95,7 @@ class _Stream:
             users_revision = front.logins.revision
             await _check_right(front, self._caller, request)
             number = self._take_id(request.watch_id)
-            watching, is_wider = await _begin(front, request)
+            watching, is_wider = await _begin(front, request, self._caller)
         except (client.RequestFailed, Refusal, ValueError) as error:
             await self._send(
                 WatchResponse(
@@ -199,7 +199,7 @@ def _reason(error: BaseException) -> str:
     return refusal.text if name is None else f"rpc error: code = {name} desc = {refusal.text}"
 
 
-async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.AsyncWatch, bool]:
+async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> tuple[client.AsyncWatch, bool]:
     """Returns an established watch, and whether its range is wider than the requested one.
 
     A node limits the number of ranges that are neither a key nor a prefix. The excess is watched by prefix.
@@ -215,7 +215,7 @@ async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.Asyn
         "deletes": FilterType.NODELETE not in request.filters,
         "timeout_seconds": NO_DEADLINE,  # an error would end all watches of the stream
     }
-    watching = front.client.watch(key, end=end, **options)
+    watching = front.contact.tie(front.client.watch(key, end=end, **options), caller)
     try:
         with suppress(client.Compacted):  # follow() reports it, after the "created" response
             await watching
@@ -224,7 +224,7 @@ async def _begin(front: Front, request: WatchCreateRequest) -> tuple[client.Asyn
             raise
         common = takewhile(lambda pair: pair[0] == pair[1], zip(key, end))
         prefix = b"" if end == ALL_FROM_KEY else bytes(byte for byte, _ in common)
-        return await front.client.watch(prefix, prefix=True, **options), True
+        return await front.contact.tie(front.client.watch(prefix, prefix=True, **options), caller), True
     return watching, False
 
 

@@ -32,6 +32,12 @@ class Conversation:
         self._requests: asyncio.Queue[Message | None] = asyncio.Queue()
         self.running = asyncio.ensure_future(front.converse(method, self._read(), self._send, caller))
 
+    async def refusal(self) -> tuple[int, str]:
+        """The code and the text with which the stream ends."""
+        await asyncio.wait([self.running], timeout=3 * WAIT_SECONDS)
+        refusal = refusal_of(self.running.exception())
+        return refusal.code, refusal.text
+
     async def _read(self) -> AsyncGenerator[Message]:
         while (request := await self._requests.get()) is not None:
             yield request

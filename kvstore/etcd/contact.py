@@ -1,0 +1,140 @@
+"""Whether the front is in touch with its cluster, and what becomes of calls and streams if it is not.
+
+What a node says of its leader may be out of date: the node may hang, be cut off one way, or be a deposed
+leader. So the front makes a linearizable read twice a second, which only a majority can answer. The revision
+of that read also shows the watches that stand still at a node which lags.
+
+Time is counted in beats, and not read from a clock. So a front that was held up does not blame its cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from time import monotonic
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from kvstore import client as assent
+from kvstore.client.calls import Call
+from kvstore.client.transactions import Tree, transaction_call
+from kvstore.client.watch_state import ClusterWatch, Phase, Watch
+from kvstore.etcd.grpc_errors import NO_LEADER, Refusal
+from kvstore.etcd.method import LEADER_SECONDS, Caller
+
+log = logging.getLogger("assent.etcd")
+
+BEAT_SECONDS: Final = 0.5
+LOST_BEATS: Final = 6  # without an answer of the majority; longer than an election, and as long as in etcd
+ELECTIONS: Final = 4  # the same in election timeouts, if that is longer
+MOVE_BEATS: Final = 4  # a watch that is behind, and stands still for so long, goes to another node
+STALLED_BEATS: Final = 10  # and after so long, its stream ends if that requires a leader
+
+
+def revision_call() -> Call:
+    """A linearizable read that tells only the revision. It names no key, and so needs no right."""
+    call = transaction_call(Tree((), (), ()))
+    call.is_internal = True  # also if the client takes no more calls
+    return call
+
+
+class Contact:
+    """Owned by the front, which runs follow()."""
+
+    def __init__(self, client: assent.AsyncClient) -> None:
+        self.is_lost = False
+        self.election_seconds = 0.0  # the election timeout of the nodes, once it is known
+        self._client = client
+        self._silent_beats = 0  # since a majority has answered
+        self._revision = 0  # the highest that a majority had answered with at the last beat
+        self._guards: set[asyncio.Timeout] = set()
+        self._guard_of: WeakKeyDictionary[Watch, asyncio.Timeout] = WeakKeyDictionary()
+        self._standing: dict[Watch, tuple[int, int]] = {}  # the revision that it waits for, and the beats
+
+    async def follow(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._ask_majority())
+            while True:
+                await asyncio.sleep(BEAT_SECONDS)
+                self._beat()
+
+    def confirm(self) -> None:
+        """Notes that a majority has answered."""
+        self._silent_beats = 0
+        if self.is_lost:
+            self.is_lost = False
+            log.info("event=leader_reached")
+
+    def check(self, caller: Caller) -> None:
+        """Raises Refusal if the caller requires a leader, and none is in reach."""
+        if self.is_lost and caller.requires_leader:
+            raise Refusal(*NO_LEADER)
+
+    @asynccontextmanager
+    async def guard(self) -> AsyncIterator[asyncio.Timeout]:
+        """Ends the block with Refusal when no leader is in reach. It must not contain a write."""
+        try:
+            async with asyncio.timeout(None) as guard:
+                self._guards.add(guard)
+                try:
+                    yield guard
+                finally:
+                    self._guards.discard(guard)
+        except TimeoutError:
+            if guard.expired():
+                raise Refusal(*NO_LEADER) from None
+            raise
+
+    def tie(self, watching: assent.AsyncWatch, caller: Caller) -> assent.AsyncWatch:
+        """Lets the caller's stream end if it requires a leader, and no node serves this watch."""
+        if caller.guard is not None:
+            self._guard_of[watching._watch] = caller.guard
+        return watching
+
+    async def _ask_majority(self) -> None:
+        while True:
+            try:
+                await self._client._ask(revision_call(), LEADER_SECONDS)
+                self.confirm()
+            except assent.AssentError:
+                pass  # the beats count how long this lasts
+            await asyncio.sleep(BEAT_SECONDS)
+
+    def _beat(self) -> None:
+        self._silent_beats += 1
+        self._find_stalled()
+        revision = self._client._engine.core.revision
+        if revision > self._revision:  # a busy front may have that from other calls, long before its own read
+            self._revision = revision
+            self.confirm()
+        if self._silent_beats <= max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS):
+            return
+        if not self.is_lost:
+            self.is_lost = True
+            log.warning("event=no_leader calls and streams that require a leader are refused")
+        for guard in list(self._guards):
+            self._end(guard)
+
+    def _find_stalled(self) -> None:
+        """A node that serves a watch tells its revision twice a second, even if the range has no changes."""
+        watches = self._client._engine.watches
+        before, self._standing = self._standing, {}
+        for watch in list(watches._watches):
+            is_behind = watch.next_revision <= self._revision or not watch.is_established
+            if not is_behind or watch.queue or isinstance(watch, ClusterWatch):
+                continue  # with a queue, it is the watch's client that is slow
+            awaited, beats = before.get(watch, (0, 0))
+            beats = beats + 1 if awaited == watch.next_revision else 1
+            self._standing[watch] = watch.next_revision, beats
+            if beats % MOVE_BEATS == 0 and watch.phase is Phase.STREAMING:
+                watches.leave_node(watch, monotonic())
+                self._client._pump_soon()
+            if beats >= STALLED_BEATS and watch in self._guard_of:
+                self._end(self._guard_of[watch])
+
+    def _end(self, guard: asyncio.Timeout) -> None:
+        if guard in self._guards:
+            self._guards.remove(guard)
+            guard.reschedule(0)
