@@ -60,8 +60,6 @@ class SettingsError(Exception):
 # Room for ten minutes of history. Kubernetes compacts every five minutes, up to the revision of five minutes
 # ago.
 RECENT_HISTORY_MIB = 512
-# On a shared machine, a leader may hold back this many entries from a follower that no commit needs.
-THRIFTY_ENTRIES = 8
 
 
 @dataclass(slots=True, frozen=True)
@@ -106,17 +104,11 @@ class NodeSettings:
     @property
     def raft_config(self) -> RaftConfig:
         return RaftConfig(
-            thrifty_entries=THRIFTY_ENTRIES if self.is_local else 0,
             snapshot_interval_entries=self.snapshot_interval_entries,
             trailing_entries=self.trailing_entries,
             max_log_bytes=self.max_log_mib * MEBIBYTE,
             priority=self.priority,
         )
-
-    @property
-    def is_local(self) -> bool:
-        """True if only this machine can reach the peer endpoint. Then all nodes share its processors."""
-        return endpoints.reach(endpoints.parse_endpoint(self.peer)) is None
 
     @property
     def is_open(self) -> bool:

@@ -289,11 +289,11 @@ class Core:
             self._role.ask(node_id)
 
     def is_commit_untold(self) -> bool:
-        """True if this leader could send some peer a newer commit index now, or holds entries back."""
+        """True if this leader could send some peer a newer commit index now."""
         return isinstance(self._role, Leader) and self._role.is_commit_untold()
 
     def tell_all(self) -> None:
-        """Send all peers the entries that are held back, and the commit index even without entries.
+        """Send all peers the commit index, even without entries.
 
         The owner decides when, because the core has no clock. A later call saves messages; an earlier call
         keeps the followers more up to date.
@@ -303,13 +303,11 @@ class Core:
 
     @property
     def spared_round(self) -> int:
-        """The round of reads under way, if some peers were not asked to confirm it, and 0 otherwise."""
-        return self._role.spared_round if isinstance(self._role, Leader) else 0
+        """Always 0, because all peers are asked to confirm reads. Kept for programs of earlier releases."""
+        return 0
 
     def ask_all(self) -> None:
-        """Ask the other peers, too, to confirm that round. The owner decides when, as in tell_all()."""
-        if isinstance(self._role, Leader):
-            self._role.ask_all()
+        """Does nothing, because all peers are asked already. Kept for programs of earlier releases."""
 
     def check_quorum(self) -> None:
         """To be called once in each election timeout. A leader that heard no quorum since then steps down."""

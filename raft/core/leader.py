@@ -38,7 +38,6 @@ from raft.core.read_index import ReadRounds
 from raft.core.ready import Role
 from raft.core.reconfiguration import Reconfiguration
 from raft.core.snapshot_sender import BURST_CHUNKS, SnapshotSender
-from raft.core.thrifty_leader import delay_others
 
 if TYPE_CHECKING:
     from raft.core.core import Core
@@ -242,8 +241,6 @@ class Leader:
 
     def tell_all(self) -> None:
         self._commit_index_to_tell = self._core.commit_index
-        for progress in self.progress.values():
-            progress.send_delay_entries = 0
         self.has_sent_all = False
 
     def _build_append(self, progress: Progress, appends: dict[Index, Append]) -> Append | None:
@@ -324,8 +321,6 @@ class Leader:
         core.commit_to(index)
         if self._has_attended:
             self.has_sent_all = False
-        if core.config.thrifty_entries:
-            delay_others(self.progress.values(), index, core.config)
         if index >= self.reconfiguration.attention_index:
             self.reconfiguration.on_commit()
 
@@ -339,12 +334,6 @@ class Leader:
             self.heartbeat([node_id])
         else:
             progress.ask()
-            self.has_sent_all = False
-
-    def send_rest_to(self, node_id: NodeId) -> None:
-        """Entries that are held back for this peer leave in this turn."""
-        if node_id in self.progress:  # it may have left
-            self.progress[node_id].send_delay_entries = 0
             self.has_sent_all = False
 
     # -- membership ------------------------------------------------------------------------------------
@@ -363,7 +352,7 @@ class Leader:
         self._matches = {node_id: progress.match_index for node_id, progress in self.progress.items()}
         if self.transfer is not None and self.transfer.target not in core.configuration.voters:
             self.transfer = None
-        self._reads.follow_configuration()
+        self._reads.confirm()  # the remaining members may all have answered already
 
     def resign(self) -> None:
         """This leader's removal as a voter is committed: tell the best successor to campaign; step down."""
@@ -420,8 +409,7 @@ class Leader:
             self._reads.confirm()
 
     def on_attended(self, sender: NodeId, message: FollowerAttended) -> None:
-        progress = self.progress[sender]
-        progress.is_attended, progress.send_delay_entries = message.is_attended, 0
+        self.progress[sender].is_attended = message.is_attended
         self._has_attended = any(each.is_attended for each in self.progress.values())
         self.has_sent_all = False
 
@@ -451,13 +439,6 @@ class Leader:
 
     def read_index(self, context: int) -> None:
         self._reads.ask(context)
-
-    @property
-    def spared_round(self) -> int:
-        return self._reads.spared_round
-
-    def ask_all(self) -> None:
-        self._reads.ask_all()
 
     def on_read_index_request(self, sender: NodeId, message: ReadIndexRequest) -> None:
         self._reads.on_request(sender, message)

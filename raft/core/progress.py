@@ -81,7 +81,6 @@ class Progress:
         "next_index",
         "priority",
         "read_round",
-        "send_delay_entries",
         "sender",
         "state",
         "verify_due",
@@ -92,7 +91,6 @@ class Progress:
         self.state = ProgressState.PROBE
         self.match_index: Index = 0  # the peer has all entries up to here on disk; never decreases
         self.next_index: Index = next_index  # always > match_index
-        self.send_delay_entries = 0  # REPLICATE only: this many entries may wait, to be sent as one append
         self.inflights = Inflights(config.max_inflight_messages, config.max_inflight_bytes)
         self.verify_due = False  # not SNAPSHOT: send an append, even an empty one, to detect lost ones
         self.commit_index_sent: Index = 0  # the highest sent in an append, which may have been lost
@@ -117,15 +115,13 @@ class Progress:
         if not self.inflights.has_room:
             return False
         if self.state is ProgressState.REPLICATE:
-            has_entries = self.next_index + self.send_delay_entries <= last_index
-            return has_entries or self.commit_index_sent < commit_index
+            return self.next_index <= last_index or self.commit_index_sent < commit_index
         return self.state is ProgressState.PROBE
 
     def note_sent(self, last_index: Index, size_bytes: int, commit_index: Index) -> None:
         """An append that ends at `last_index` leaves. An empty one ends at its previous index."""
         self.verify_due = False
         self.commit_index_sent = commit_index  # a leader's never decreases
-        self.send_delay_entries = 0
         if self.state is ProgressState.PROBE:
             self.inflights.close()
         elif last_index >= self.next_index:
@@ -210,7 +206,6 @@ class Progress:
 
     def become_probe(self, next_index: Index) -> None:
         self.state = ProgressState.PROBE
-        self.send_delay_entries = 0
         self.next_index = next_index
         self.verify_due = False
         self.sender = None

@@ -19,9 +19,7 @@ class RaftConfig:
     # twice what a peer takes in one turn, so that one half is written while the other is on its way.
     max_inflight_messages: int = 64
     max_inflight_bytes: int = 8 * MEBIBYTE
-    # This many entries may be held back from a follower that the quorum does not need
-    # (raft/core/thrifty_leader.py). They leave together with one more, or with Core.tell_all(). 0: each
-    # entry is sent to all peers at once.
+    # Has no effect: each entry is sent to all peers at once. Kept for programs of earlier releases.
     thrifty_entries: int = 0
     # Proposals of this leader that are not committed yet. Beyond this limit propose() raises Overloaded.
     max_uncommitted_bytes: int = 64 * MEBIBYTE

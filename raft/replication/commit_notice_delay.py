@@ -1,7 +1,5 @@
 """How long a commit may wait: before a leader announces it to its peers, or a follower applies it.
 
-Also how long a round of reads waits before more peers are asked to confirm it.
-
 The next append announces a commit at no cost, and entries that are applied together cost much less than one
 by one. Meanwhile the processor is free for what a client waits for. May know the core, and the time as it is
 passed in.
@@ -20,7 +18,6 @@ from raft.core.ready import Role
 
 # Announcing it at once would wake two followers for each lone put, just when its client is to be answered.
 TELL_DELAY_SECONDS: Final = 0.002
-ASK_DELAY_SECONDS: Final = 0.002
 APPLY_DELAY_SECONDS: Final = 0.02
 MAX_APPLY_DELAY_ENTRIES: Final = 64  # a larger batch would save hardly more
 
@@ -76,28 +73,3 @@ class CommitDelay:
         self.due_at = inf
         self._core.apply_delay_entries = 0
         self._core.tell_all()
-
-
-class ReadRoundDelay:
-    """How long a thrifty leader waits for the few peers that it asked to confirm a round of reads.
-
-    Owned by one replication actor.
-    """
-
-    __slots__ = ("_core", "_round", "due_at")
-
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._round = 0
-        self.due_at = inf  # when end() is to be called; inf while no such round is under way
-
-    def begin_if_due(self, now: Callable[[], float]) -> None:
-        """To be called at the end of each turn."""
-        number = self._core.spared_round
-        if number != self._round:
-            self._round = number
-            self.due_at = now() + ASK_DELAY_SECONDS if number else inf
-
-    def end(self) -> None:
-        self.due_at = inf
-        self._core.ask_all()

@@ -61,10 +61,6 @@ class PendingReads:
             self._pending[context] = times_out_at, message
             self.due_at = min(self.due_at, times_out_at)
 
-    def count(self) -> int:
-        """Returns how many client frames have reads that are not confirmed."""
-        return sum(len(message.tickets) for _, message in self._pending.values())
-
     def confirm(self, context: int, read_index: Index) -> None:
         """The read is confirmed: an answer that reflects all entries up to `read_index` is linearizable."""
         _, message = self._pending.pop(context, (0.0, None))

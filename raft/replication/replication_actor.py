@@ -40,10 +40,8 @@ from raft.core import Core, Ready, Role, RoleChange
 from raft.core.entries import EntryBatch, EntryKind
 from raft.core.errors import NotLeader, Overloaded, Transferring
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
-from raft.core.thrifty_leader import awaits_few
 from raft.replication.admin_requests import AdminRequests
-from raft.replication.back_to_back import BackToBack
-from raft.replication.commit_notice_delay import CommitDelay, ReadRoundDelay
+from raft.replication.commit_notice_delay import CommitDelay
 from raft.replication.disk_space_check import DEFAULT_RESERVE_BYTES, DiskSpace
 from raft.replication.entry_arrival_times import ArrivalTimes
 from raft.replication.measurements import Measurements
@@ -93,8 +91,6 @@ class ReplicationActor(Actor):
         self._health = SilentMembers()
         self._arrivals = ArrivalTimes(core.last_index, inf)
         self._commit_delay = CommitDelay(core)
-        self._read_round_delay = ReadRoundDelay(core)
-        self._back_to_back = BackToBack(core)
         self._reads = PendingReads(core, self._snapshot_manager, self.hand_over, self.now)
         self._contact_told_at = 0.0
         self._has_handed_over = False  # entries to the applier in this turn: a snapshot may be due
@@ -145,8 +141,6 @@ class ReplicationActor(Actor):
             # A leader that was heard in this very turn is alive, whatever election thought before.
             if not (type(message) in _LEADER_IS_GONE and self._has_heard_leader(batch)):
                 self._local[type(message)](message)
-        if len(local) < len(batch) and self._back_to_back.expects_next(self.now(), self._reads.count()):
-            self.stay_awake()
         self._drive()
         if core.role is Role.FOLLOWER and self._has_heard_leader(batch):
             self._tell_contact()  # after the answer to the leader has left
@@ -167,16 +161,12 @@ class ReplicationActor(Actor):
             self._has_handed_over = False
             self._snapshot_manager.take_if_due()
         self._commit_delay.begin_if_due(self.now)
-        self._read_round_delay.begin_if_due(self.now)
-        if awaits_few(core, self._reads.count()):
-            self.stay_awake()
         self.set_deadline(self.now() if core.has_ready() else self._next_due())
 
     def _next_due(self) -> float:
         """Returns the earliest due time of these parts. on_deadline() calls them in the same order."""
         return min(
             self._commit_delay.due_at,  # announces a commit to peers, or applies it
-            self._read_round_delay.due_at,  # asks more peers to confirm a round of reads
             self._reads.due_at,  # refuses reads that no quorum has confirmed
             self._snapshot_manager.due_at,  # goes on with a snapshot or a compaction, step by step
             self._snapshot_manager.exports.due_at(),  # goes on with snapshots that clients read
@@ -187,8 +177,6 @@ class ReplicationActor(Actor):
         now, snapshots = self.now(), self._snapshot_manager
         if now >= self._commit_delay.due_at:
             self._commit_delay.end()
-        if now >= self._read_round_delay.due_at:
-            self._read_round_delay.end()
         if now >= self._reads.due_at:
             self._reads.refuse_overdue(now)
         snapshots.on_time(now)

@@ -446,11 +446,10 @@ def test_priority_comes_from_flag_environment_and_file_and_reaches_raft(tmp_path
     assert load_settings({**ENOUGH, "priority": str(MAX_PRIORITY)}, {}).priority == MAX_PRIORITY
 
 
-def test_a_leader_is_thrifty_only_where_all_nodes_are_on_one_machine() -> None:
+def test_nodes_on_one_machine_run_the_same_raft_as_nodes_on_several() -> None:
     cluster = {"n1": "tcp://10.0.0.1:7101", "n2": "tcp://10.0.0.2:7101"}
     apart = {**ENOUGH, "peer": cluster["n1"], "cluster": cluster, "insecure": True}
-    assert load_settings(ENOUGH, {}).raft_config.thrifty_entries > 0
-    assert load_settings(apart, {}).raft_config.thrifty_entries == 0
+    assert load_settings(ENOUGH, {}).raft_config == load_settings(apart, {}).raft_config
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raft.actor_messages import ApplierAttended
 from raft.core import Core
-from raft.core.messages import AppendEntries, AppendResponse, FollowerAttended
+from raft.core.messages import AppendEntries, AppendResponse, FollowerAttended, Heartbeat
 from raft.core.raft_config import RaftConfig
 from tests.raft.cores import settled_leader
 from tests.raft.network import drain
@@ -47,13 +47,15 @@ def test_it_hears_no_sooner_than_others_when_nobody_watches_there_any_more() -> 
     assert told(core) == []
 
 
-def test_a_thrifty_leader_sends_it_each_entry_at_once() -> None:
+def test_the_names_of_the_thrifty_mode_of_earlier_releases_have_no_effect() -> None:
     core = leader(RaftConfig(thrifty_entries=3))
-    for index in (2, 3, 4):
-        core.step("b", AppendResponse(1, index))
-        assert told(core) == [("c", 0, index)]
-        core.propose([b"x"])
-        assert told(core) == [("b", 1, index), ("c", 1, index)]
+    core.step("c", AppendResponse(1, 2))
+    core.propose([b"x"])
+    core.read_index(1)
+    sent = [(to, type(message)) for to, message in drain(core).messages]
+    assert sent == [(peer, kind) for kind in (AppendEntries, Heartbeat) for peer in "bc"]
+    core.ask_all()
+    assert core.spared_round == 0 and not core.has_ready()
 
 
 def news(node: Node) -> list[tuple[str, bool]]:

@@ -32,7 +32,6 @@ def tight(rng: random.Random) -> RaftConfig:
         max_committed_entries_per_ready=rng.choice([2, 9]),
         max_committed_bytes_per_ready=rng.choice([30, 90]),
         max_uncommitted_bytes=rng.choice([200, 800]),
-        thrifty_entries=rng.choice([0, 2]),
     )
 
 

@@ -24,6 +24,8 @@ from raft.core.ready import Ready
 from raft.disk.wal import WriteAheadLog
 from tests.simulator.run import first_failure
 
+# A stale read misses a write, or does not know the revision of one that it asks for.
+STALE_READ = "had been told to somebody before it began|is a future revision"
 MOST_SEEDS = 150
 SECONDS = 6.0
 
@@ -117,11 +119,8 @@ def sessions_that_remember_nothing(patch: pytest.MonkeyPatch) -> None:
             r"acknowledges \d+; on its disk is \d+|removes (the committed )?entry \d+",
         ),
         (match_that_goes_back_with_a_late_answer, "goes back from match"),
-        (reads_without_a_round, "had been told to somebody before it began"),
-        (
-            followers_that_answer_before_they_have_applied,
-            "had been told to somebody before it began|is a future revision",
-        ),
+        (reads_without_a_round, STALE_READ),
+        (followers_that_answer_before_they_have_applied, STALE_READ),
         (sessions_that_remember_nothing, r"answers .* at \d+, expected"),
     ],
 )
