@@ -253,10 +253,18 @@ class WholeRestorer:
         self._restore(bytes(self._content))
 
 
-def restore_all(machine: Restorable, slices: Iterable[bytes]) -> None:
-    """Restore a snapshot in one go, for a program that does nothing else meanwhile."""
+def restore_all(
+    machine: Restorable, slices: Iterable[bytes] | None = None, *, chunks: Iterable[bytes] | None = None
+) -> None:
+    """Restore a snapshot in one go, for a program that does nothing else meanwhile.
+
+    `chunks` is the name that `slices` had in 0.1.0.
+    """
+    content = chunks if slices is None else slices
+    if content is None or (slices is not None and chunks is not None):
+        raise TypeError("restore_all() needs the content of the snapshot once: give `slices`")
     restorer = machine.restorer()
-    for data in slices:
+    for data in content:
         restorer.feed(data)
     restorer.finish()
 

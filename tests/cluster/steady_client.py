@@ -1,8 +1,8 @@
 """A client of any release: it writes, reads, watches, and holds a lease and locks, until it is told to end.
 
-    PYTHONPATH=DIRECTORY python steady_client.py ENDPOINTS NAME OTHER
+    PYTHONPATH=DIRECTORY python steady_client.py ENDPOINTS KEY_FILE NAME OTHER
 
-DIRECTORY has the packages of the release. The program uses only what the docs of release 0.1.0 describe.
+DIRECTORY has the packages of the release. The program uses only what the docs of release 0.2.0 describe.
 It runs together with a client that has the name OTHER, until the key /over exists. Then it prints in JSON
 what it wrote and what its watch saw, each as [revision, key, value]. A failed call ends it with a traceback.
 """
@@ -70,9 +70,9 @@ def watch(client: Client, ends: set[bytes], saw: list[tuple[int, str, str]]) -> 
                 return
 
 
-def main(endpoints: str, name: str, other: str) -> None:
+def main(endpoints: str, key_file: str, name: str, other: str) -> None:
     saw: list[tuple[int, str, str]] = []
-    with Client(endpoints, timeout_seconds=TIMEOUT_SECONDS) as client:
+    with Client(endpoints, keys=key_file, timeout_seconds=TIMEOUT_SECONDS) as client:
         writer = Writer(client, name)
         ends = {f"/load/{each}".encode() for each in (name, other)}
         watcher = threading.Thread(target=watch, args=(client, ends, saw), daemon=True)

@@ -1,6 +1,7 @@
 """Nodes of the last release and of this version are one cluster, in which clients of both notice nothing.
 
-`tests/golden/program-VERSION.zip` has the packages of the last release.
+`tests/golden/program-VERSION.zip` has the packages of the last release. The cluster has keys, and each client
+is a user, whom the last release added.
 """
 
 from __future__ import annotations
@@ -12,23 +13,23 @@ import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
-from shutil import unpack_archive
 from typing import Any
 
 import pytest
 
-from bench.process_cluster import ROOT, ProcessCluster
-from kvstore.client import BadFrame, Client, UsersUnsupported
+from bench.encrypted_cluster import KeyedCluster
+from bench.process_cluster import ROOT
+from kvstore.client import Client, PermissionDenied
 from tests.cluster import steady_client
-from tests.cluster.growing import local_read
+from tests.golden.releases import unpack_program
 
-[RELEASED] = (ROOT / "tests/golden").glob("program-*.zip")
 CLIENTS = "released", "present"
+PATHS = "/load", "/locks", "/alive", "/over"
 WAIT_SECONDS = 60.0
 SNAPSHOTS = ["--snapshot-interval-entries", "50", "--trailing-entries", "0"]
 
 
-class MixedCluster(ProcessCluster):
+class MixedCluster(KeyedCluster):
     """Its nodes run the last release until `replace` gives them another program."""
 
     def __init__(self, directory: Path, released: Path) -> None:
@@ -60,9 +61,27 @@ class MixedCluster(ProcessCluster):
         self.wait_until_caught_up(name, WAIT_SECONDS)
 
 
-def start_client(program: Path, endpoints: str, *names: str) -> subprocess.Popen[str]:
+def run_command(program: Path, cluster: MixedCluster, *words: str) -> None:
+    """Runs the command line of this program, beside the cluster's key files."""
+    subprocess.run(
+        [sys.executable, "-P", "-m", "kvstore.cli", *words],
+        env={**os.environ, "PYTHONPATH": str(program), "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)},
+        cwd=cluster.directory,
+        check=True,
+        timeout=WAIT_SECONDS,
+    )
+
+
+def add_user(program: Path, cluster: MixedCluster, name: str, *paths: str) -> Path:
+    """Returns the user's key file."""
+    rights = [word for path in paths for word in ("--write", path)]
+    run_command(program, cluster, "--keys", "root.key", "--timeout", "30", "user", "add", name, *rights)
+    return cluster.directory / f"{name}.key"
+
+
+def start_client(program: Path, endpoints: str, key_file: Path, *names: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-P", steady_client.__file__, endpoints, *names],
+        [sys.executable, "-P", steady_client.__file__, endpoints, str(key_file), *names],
         env={**os.environ, "PYTHONPATH": str(program)},
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -97,43 +116,47 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
     tmp_path: Path,
 ) -> None:
     """Upgraded, taken back, and upgraded again, on the same data. Nodes of both versions lead and follow."""
-    released = tmp_path / "released"
-    unpack_archive(RELEASED, released)
+    released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
         cluster = stack.enter_context(MixedCluster(tmp_path / "nodes", released))
-        client = stack.enter_context(Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS))
+        client = stack.enter_context(
+            Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS, keys=cluster.client_keys())
+        )
+        run_command(released, cluster, "keys", "root", "cluster.key")
+        key_files = {name: add_user(released, cluster, name, *PATHS) for name in CLIENTS}
         load = {
-            name: start_client(program, ",".join(cluster.endpoints), name, other)
+            name: start_client(program, ",".join(cluster.endpoints), key_files[name], name, other)
             for program, name, other in ((released, *CLIENTS), (ROOT, *reversed(CLIENTS)))
         }
         for process in load.values():
             stack.callback(process.kill)
-        for program in (ROOT, released, ROOT):
+        for round_number, program in enumerate((ROOT, released, ROOT)):
             leader = cluster.wait_for_leader()
             for name in sorted(cluster.names, key=lambda name: name != leader):
                 cluster.replace(name, program)
                 client.cluster.move_leader(name)
                 wait_for_more(client, load)
-                check_metrics(client, cluster, released)
-                if released in cluster.programs.values():
-                    with pytest.raises(UsersUnsupported, match="update it first"):
-                        client.users.add("web")
-        client.users.add("web")
+                check_metrics(client, cluster)
+                if name == leader:  # nodes of both versions run
+                    check_new_user(program, cluster, f"user{round_number}")
         client.put("/over", "")
         results = [finish(process) for process in load.values()]
         check_results(client, results)
         check_states(cluster)
 
 
-def check_metrics(client: Client, cluster: MixedCluster, released: Path) -> None:
-    """Present nodes tell what they have measured. Those of the last release refuse, and nobody waits."""
-    for name, program in cluster.programs.items():
-        endpoint = cluster.client_endpoints[name]
-        if program == released:
-            with pytest.raises(BadFrame):
-                client.metrics(endpoint)
-        else:
-            assert client.metrics(endpoint)["peer_reachable"].keys() == {*cluster.names} - {name}
+def check_metrics(client: Client, cluster: MixedCluster) -> None:
+    for name, endpoint in cluster.client_endpoints.items():
+        assert client.metrics(endpoint)["peer_reachable"].keys() == {*cluster.names} - {name}
+
+
+def check_new_user(program: Path, cluster: MixedCluster, name: str) -> None:
+    """A user whom either version adds has its rights and no others, with a client of either version."""
+    key_file = add_user(program, cluster, name, f"/{name}")
+    for each in set(cluster.programs.values()):
+        run_command(each, cluster, "--keys", str(key_file), "--timeout", "30", "put", f"/{name}/key", "")
+    with Client(keys=key_file, timeout_seconds=WAIT_SECONDS) as user, pytest.raises(PermissionDenied):
+        user.put("/load/locked", "0")
 
 
 def check_results(client: Client, results: list[dict[str, Any]]) -> None:
@@ -147,12 +170,13 @@ def check_results(client: Client, results: list[dict[str, Any]]) -> None:
         assert item and int(item.value) == item.version == len(values)
 
 
-def check_states(cluster: ProcessCluster) -> None:
+def check_states(cluster: MixedCluster) -> None:
     """All nodes have the same records, and never found that their states differ."""
     states = []
     for name in cluster.names:
         cluster.wait_until_caught_up(name)
         status = cluster.status(name)
         assert status and status["fenced"] is None and not status["divergence"]
-        states.append(local_read(cluster.client_endpoints[name], b"\0", b"\0"))
-    assert states[0] == states[1] == states[2]
+        with Client(cluster.client_endpoints[name], keys=cluster.client_keys()) as client:
+            states.append(client.prefix("/", consistency="local", timeout_seconds=WAIT_SECONDS).items)
+    assert states[0] and states[0] == states[1] == states[2]

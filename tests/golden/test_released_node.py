@@ -1,0 +1,73 @@
+"""A node of this version starts on what a node of 0.2 left: users, key files and the keys of recipes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from shutil import unpack_archive
+
+import pytest
+
+from bench.process_cluster import ProcessCluster
+from kvstore.client import Client, HeldByAnother, PermissionDenied
+from kvstore.key_files import ClientKeys, read_client_keys
+from kvstore.recipes import Counter, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
+
+WAIT_SECONDS = 30.0
+
+
+class LeftCluster(ProcessCluster):
+    def __init__(self, directory: Path) -> None:
+        unpack_archive(Path(__file__).with_name("released-0.2.0.zip"), directory)
+        for key_file in directory.glob("*.key"):
+            key_file.chmod(0o600)
+        super().__init__(directory, 1, arguments=["--keys", str(directory / "cluster.key")])
+
+    def client_keys(self) -> ClientKeys:
+        return read_client_keys(self.directory / "root.key")
+
+    def client(self, user: str) -> Client:
+        return Client(self.endpoints, keys=self.directory / f"{user}.key", timeout_seconds=WAIT_SECONDS)
+
+
+@pytest.fixture(scope="module")
+def left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
+    with LeftCluster(tmp_path_factory.mktemp("released")) as cluster:
+        yield cluster
+
+
+def test_the_key_files_of_the_release_give_their_rights_and_no_others(left: LeftCluster) -> None:
+    with left.client("web") as web, left.client("reader") as reader:
+        web.put("/app/now", "written")
+        item = reader.get("/app/now")
+        assert item and item.value == b"written"
+        for client, key in ((web, "/counter"), (reader, "/app/now")):
+            with pytest.raises(PermissionDenied):
+                client.put(key, "")
+
+
+def test_recipes_go_on_with_the_keys_of_the_release(left: LeftCluster) -> None:
+    with left.client("root") as client:
+        assert Counter(client, "/counter").add() == 8
+        for value in (b"first", b"second", b"third"):
+            with Queue(client, "/queue").take(wait_seconds=WAIT_SECONDS) as job:
+                assert job.value == value
+        RateLimit(client, "/rate", 100, 1).acquire(wait_seconds=WAIT_SECONDS)
+        with Registry(client, "/services").find("db") as instances:
+            assert instances.choose() == b"db.example:5432"
+
+
+def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> None:
+    with (
+        left.client("root") as client,
+        ReadLock(client, "/locks/shared", wait_seconds=WAIT_SECONDS) as reader,
+        Semaphore(client, "/semaphore", 2, wait_seconds=WAIT_SECONDS),
+    ):
+        reader.release()
+        for one_too_many in (
+            client.lock("/locks/plain", wait_seconds=0),
+            WriteLock(client, "/locks/shared", wait_seconds=0),
+            Semaphore(client, "/semaphore", 2, wait_seconds=0),
+        ):
+            with pytest.raises(HeldByAnother):
+                one_too_many.acquire()
