@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from kvstore.client.ambiguous_paths import AmbiguousPath
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.leases import Lease
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
@@ -116,6 +117,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Alarm",
+    "AmbiguousPath",
     "AssentError",
     "AsyncClient",
     "AsyncClusterWatch",

@@ -19,7 +19,7 @@ import msgpack
 
 from kvstore import protocol_codes
 from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import ABOUT_NODES, Call
+from kvstore.client.calls import ABOUT_NODES, Call, Consistency
 from kvstore.client.results import (
     DeleteResult,
     Event,
@@ -145,6 +145,20 @@ class Part:
 
     def _shorten_event(self, event: Event) -> Event:
         return event._replace(key=self._short(event.key), previous=self._shortened(event.previous))
+
+
+def has_keys(call: Call) -> bool:
+    """Tells whether a call that Part.whole() has accepted names keys."""
+    if call.kind in ABOUT_NODES:
+        return False
+    body = call.body if call.encode is None else call.encode(0, 0, 0, flags=0)
+    start = _SESSION_FIELDS if call.kind == protocol_codes.WRITE else 0
+    return msgpack.unpackb(body)[start] not in _WITHOUT_KEYS
+
+
+def consistency_of(call: Call) -> Consistency:
+    """Returns how to check the path of a part before this call. A local read must not wait for a leader."""
+    return "local" if call.kind == protocol_codes.STALE_READ else "linearizable"
 
 
 def copy_under(make: Callable[..., Any], arguments: tuple[Any, ...], path: bytes) -> Any:

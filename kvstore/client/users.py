@@ -7,10 +7,12 @@ for the blocking client, and coroutines of them for asyncio.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack
 
 from kvstore import protocol_codes
+from kvstore.client.ambiguous_paths import bare_name, check
 from kvstore.client.argument_errors import wrong
 from kvstore.client.calls import (
     Call,
@@ -44,6 +46,7 @@ _READS_AND_WRITES: Final = protocol_codes.READS | protocol_codes.WRITES
 _OVERHEAD_BYTES: Final = 64
 _ATTEMPTS: Final = 10  # to learn the endpoints of all members
 _PAUSE_SECONDS: Final = 0.3
+_HASH: Final = re.compile(rb"scrypt(:[0-9]+){3}(:[A-Za-z0-9+/=]+){2,}")  # cost, salt and hash
 
 
 class UserChange(NamedTuple):
@@ -98,6 +101,13 @@ def rights_of(given: Rights) -> list[Right]:
     return list(dict.fromkeys([*found, *given.get("rights", ())]))
 
 
+def _bare_paths(given: Rights) -> list[bytes]:
+    """Returns the paths that lack their first slash. Replaces iterators in `given`, which it uses up."""
+    given["read"] = read = list(_several(given.get("read", ())))
+    given["write"] = write = list(_several(given.get("write", ())))
+    return [bare_name(path) for path in (*read, *write)]
+
+
 def _several(keys: Keys) -> Iterable[str | bytes]:
     return (keys,) if isinstance(keys, str | bytes) else keys
 
@@ -128,8 +138,9 @@ class Users(Generic[Changed, Found, Listed]):
         After another error the user may have only some of the rights, and grant() gives it the others.
         """
         name = _name(name)
+        bare = _bare_paths(rights)
         grants = [(protocol_codes.GRANT, name, *right) for right in rights_of(rights)]
-        return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds)
+        return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
     def remove(self, name: str, *, timeout_seconds: float | None = None) -> Changed:
         """Removes a user, and with it all its keys."""
@@ -172,8 +183,16 @@ class Users(Generic[Changed, Found, Listed]):
     def set_password(
         self, name: str, password_hash: str | bytes, *, timeout_seconds: float | None = None
     ) -> Changed:
-        """Stores the salted hash of a password, for clients of etcd. An empty hash removes the password."""
+        """Stores the salted hash of a password, for clients of etcd. An empty hash removes the password.
+
+        `kvstore.etcd.passwords.hashed(password)` makes the hash. Anything else raises BadRequest.
+        """
         encoded = to_bytes(password_hash, "password_hash")
+        if encoded and not _HASH.fullmatch(encoded):  # it may be the password, so the error does not show it
+            raise BadRequest(
+                "password_hash: this is no hash, and was not stored. "
+                "Pass what kvstore.etcd.passwords.hashed(password) returns"
+            )
         return self._change([(protocol_codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
 
     def require_login(self, *, required: bool = True, timeout_seconds: float | None = None) -> Changed:
@@ -181,13 +200,19 @@ class Users(Generic[Changed, Found, Listed]):
         return self._change([(protocol_codes.SET_LOGIN, "", int(required))], timeout_seconds)
 
     def _change_rights(self, action: int, name: str, given: Rights, timeout_seconds: float | None) -> Changed:
+        bare = _bare_paths(given) if action == protocol_codes.GRANT else []
         name, rights = _name(name), rights_of(given)
         if not rights:
             raise TypeError(f"no right is named: expected {', '.join(Rights.__annotations__)}")
-        return self._change([(action, name, *right) for right in rights], timeout_seconds)
+        return self._change([(action, name, *right) for right in rights], timeout_seconds, bare)
 
-    def _change(self, changes: Iterable[tuple[Any, ...]], timeout_seconds: float | None) -> Changed:
-        changed: Changed = self._carry_out(_change_steps(changes), timeout_seconds)
+    def _change(
+        self,
+        changes: Iterable[tuple[Any, ...]],
+        timeout_seconds: float | None,
+        bare_paths: Sequence[bytes] = (),
+    ) -> Changed:
+        changed: Changed = self._carry_out(_change_steps(changes, bare_paths), timeout_seconds)
         return changed
 
 
@@ -217,8 +242,12 @@ def _show_steps(name: str) -> Generator[Call, Any, User]:
     raise _not_found(name)
 
 
-def _change_steps(changes: Iterable[tuple[Any, ...]]) -> Generator[Call | Pause, Any, UserChange]:
+def _change_steps(
+    changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes]
+) -> Generator[Call | Pause, Any, UserChange]:
     """Makes the changes one by one. The number in the result is that of the first one."""
+    for bare in bare_paths:
+        yield from check(bare)
     yield from _check_members()
     done: list[UserChange] = []
     for change in changes:

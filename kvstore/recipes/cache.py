@@ -5,6 +5,9 @@ May know: reads, watches and steps. It uses no keys of its own.
 The copy begins with a linearizable read, and continues with a watch from the next revision on. So it misses
 nothing, and never goes back. If the watch ends because its history was compacted, everything is read again,
 and only the differences are reported.
+
+An outage leaves the copy readable. But if the nodes that answer are of another store, as after a restore, the
+copy has values that exist no more, and the client will never follow that store. Then reading raises.
 """
 
 from __future__ import annotations
@@ -17,8 +20,9 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from kvstore.client import calls
+from kvstore.client.ambiguous_paths import AmbiguousPath, check
 from kvstore.client.argument_errors import check_function, check_seconds
-from kvstore.client.client_side_errors import KeyRefused
+from kvstore.client.client_side_errors import ClusterMismatch, KeyRefused, RevisionWentBack
 from kvstore.client.fork_and_exit import OfOneProcess
 from kvstore.client.lock_queue import Ask
 from kvstore.client.logger import client_log
@@ -33,6 +37,7 @@ from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, is_
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
 ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an error
+_VOIDING: Final = ClusterMismatch, RevisionWentBack, AmbiguousPath  # the copy is of the wrong keys
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -58,6 +63,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     With `prefix=True` it follows all keys that begin with `path`, and a name is what comes after that.
     Reading never blocks. The cache holds all these keys and values in memory, however many there are.
+    After a restore of the cluster, reading raises ClusterMismatch: make a new client and a new cache.
 
     `on_change` is called with each Changed, one after the other, and first for what is there at the start.
     Exceptions that it raises are logged.
@@ -74,6 +80,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
         self._prefix = calls.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
+        self._unchecked: bytes = b"" if prefix else self._client._bare(path)  # until the first read
         self._on_change = on_change
         self._copy: Items | None = None  # None until start()
         self._revision = 0
@@ -82,6 +89,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
         self._watch: Any = None
         self._end: AssentError | None = None  # why the cache no longer follows changes
+        self._void: AssentError | None = None  # why the copy must not be read
         self._bell = Bell(client)
         self._following = Background(client, self._follow, "assent-cache")
 
@@ -93,6 +101,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             raise RuntimeError("this cache is empty until start() has read the keys")
         if self._end is None:
             self._following.ensure()  # restarts in a forked child, and in another event loop
+        if self._void is not None:
+            raise self._void.with_traceback(None)
         return self._copy
 
     def item(self, name: str | bytes) -> KeyValue | None:
@@ -244,6 +254,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     def _read(self) -> Steps[None]:
         """Reads everything as of one revision, and reports the differences."""
+        yield from check(self._unchecked)
+        self._unchecked = b""
         items: Items = {}
         asked_at = monotonic()
         while True:
@@ -259,7 +271,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 items.clear()
         former = self._copy or {}
         self._copy, self._revision, self._fresh_at = items, revision, asked_at
-        self._is_outdated = False
+        self._is_outdated, self._void = False, None
         self._bell.ring()
         for name in sorted(former.keys() | items.keys()):
             yield from self._tell(name, items.get(name), former.get(name))
@@ -286,7 +298,9 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             except ClientClosed as error:
                 self._stop(error)
             except AssentError as error:
-                if not is_told:
+                if isinstance(error, _VOIDING):
+                    self._make_void(error)
+                elif not is_told:
                     client_log().warning("event=cache_interrupted prefix=%r error=%r", self._prefix, error)
                 is_told = True
                 pause_ends_at = monotonic() + AGAIN_SECONDS
@@ -297,6 +311,13 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 watch, self._watch = self._watch, None
                 if watch is not None:
                     watch.cancel()
+
+    def _make_void(self, error: AssentError) -> None:
+        """Makes reading raise the error, until the client's own cluster has answered a new read."""
+        if self._void is None:
+            client_log().error("event=cache_void prefix=%r error=%r", self._prefix, error)
+        self._void, self._is_outdated = error, True
+        self._bell.ring()
 
     def _take(self, watch: Any) -> Steps[None]:
         check_at = monotonic()
@@ -344,6 +365,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         asked_at = monotonic()
         try:
             self._asked = asked_at, (yield from self._ask_revision(ANSWER_SECONDS))
+        except _VOIDING:
+            raise
         except AssentError:
             return  # age_seconds() shows the failure
         self._note_freshness()

@@ -105,7 +105,10 @@ def test_every_other_change_is_one_command() -> None:
     users.exclude("web", "readers")
     users.add_key("web", "host-a", bytes(32))
     users.remove_key("web", "host-a")
-    users.set_password("web", "$2b$")
+    users.set_password("web", "scrypt:2:8:1:c2FsdA==:aGFzaA==")
+    with pytest.raises(BadRequest, match="no hash") as refused:
+        users.set_password("web", "in-clear")
+    assert "in-clear" not in str(refused.value)
     users.require_login(required=False)
     users.remove("web")
     assert cluster.commands == [
@@ -114,7 +117,7 @@ def test_every_other_change_is_one_command() -> None:
         [protocol_codes.EXCLUDE, b"web", b"readers"],
         [protocol_codes.ADD_KEY, b"web", b"host-a", bytes(32)],
         [protocol_codes.REMOVE_KEY, b"web", b"host-a"],
-        [protocol_codes.SET_PASSWORD, b"web", b"$2b$"],
+        [protocol_codes.SET_PASSWORD, b"web", b"scrypt:2:8:1:c2FsdA==:aGFzaA=="],
         [protocol_codes.SET_LOGIN, b"", 0],
         [protocol_codes.REMOVE_USER, b"web"],
     ]

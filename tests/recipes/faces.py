@@ -12,6 +12,7 @@ import threading
 from contextlib import contextmanager
 
 from kvstore.client import AsyncClient, Client
+from kvstore.client.ambiguous_paths import bare_name
 
 WAIT_SECONDS = 20.0
 FACES = {"threads": Client, "asyncio": AsyncClient}
@@ -22,6 +23,7 @@ class NoClient:
 
     _ask = None
     _timeout_seconds = 5.0
+    _bare = staticmethod(bare_name)
 
 
 class Face:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client, Operation
+from kvstore.client import AsyncClient, Client, ClusterMismatch, Operation
 from kvstore.recipes import Cache, Changed, cache
 from tests.kvstore.fake_server import FakeCluster, wait_for
 from tests.kvstore.test_client_forks import told_by_child
@@ -308,3 +308,22 @@ def test_what_it_cannot_read_is_told_at_the_start(face):
     following = Cache(face.client(endpoints=endpoints, timeout_seconds=0.1), "/app")
     with pytest.raises(errors.Unreachable):
         face.do(following.start)
+
+
+def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(face, cluster, caplog):
+    client = face.client(timeout_seconds=1)
+    face.do(client.put, "/config/a", "lost", timeout_seconds=WAIT_SECONDS)
+    cache = face.do(Cache(client, "/config").start)
+    for name, node in cluster.nodes.items():
+        cluster.kill(name)
+        node.cluster_id = "restored"
+    assert cache["a"] == b"lost"  # an outage alone changes nothing
+    for name in cluster.nodes:
+        cluster.revive(name)
+    with pytest.raises(ClusterMismatch):
+        face.do(cache.wait_for, "b", timeout_seconds=WAIT_SECONDS)
+    for read in (cache.copy, lambda: cache.get("a"), lambda: "a" in cache):
+        with pytest.raises(ClusterMismatch):
+            read()
+    assert "event=cache_void" in caplog.text
+    cache.close()

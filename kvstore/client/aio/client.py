@@ -20,6 +20,7 @@ from kvstore.client import calls, lease_calls, tree_calls
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
 from kvstore.client.aio.requester import AsyncRequester, StateListener
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
+from kvstore.client.ambiguous_paths import bare_name, check, checked
 from kvstore.client.argument_errors import check_function
 from kvstore.client.call_routing import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.calls import AnyLease, Consistency, Selection
@@ -274,6 +275,10 @@ class AsyncClient(AsyncRequester):
 
     # -- paths -----------------------------------------------------------------------------------------
 
+    def _bare(self, path: str | bytes) -> bytes:
+        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
+        return bare_name(path)
+
     def children(
         self,
         path: str | bytes,
@@ -289,6 +294,9 @@ class AsyncClient(AsyncRequester):
         See Client.children().
         """
         call = tree_calls.children_call(path, consistency, limit, start_after, revision)
+        if bare := self._bare(path):
+            steps = checked(check(bare, consistency, revision), call)
+            return self._running_loop().create_task(self._carry_out(steps, timeout_seconds))
         return self._ask(call, timeout_seconds)
 
     async def walk(
@@ -303,6 +311,7 @@ class AsyncClient(AsyncRequester):
     ) -> AsyncIterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree_calls.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
+        await self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         async for page in self._pages_of(pager, timeout_seconds):
             for item in page.items:
                 yield item
@@ -311,9 +320,8 @@ class AsyncClient(AsyncRequester):
         self, path: str | bytes, *, timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
-        return self._carry_out(
-            tree_calls.delete_steps(tree_calls.spans_of(tree_calls.tree_path(path))), timeout_seconds
-        )
+        deleting = tree_calls.delete_steps(tree_calls.spans_of(tree_calls.tree_path(path)))
+        return self._carry_out(checked(check(self._bare(path)), deleting), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -359,7 +367,10 @@ class AsyncClient(AsyncRequester):
         watch = tree_calls.TreeWatch(
             path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
         )
-        return self._follow(watch, timeout_seconds, on_batch, on_end)
+        following = self._follow(watch, timeout_seconds, on_batch, on_end)
+        if bare := self._bare(path):
+            following._check = lambda: self._carry_out(check(bare), timeout_seconds)
+        return following
 
     def _follow(
         self,

@@ -7,38 +7,91 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.watch import AsyncWatch
-from kvstore.client.calls import Call
-from kvstore.client.prefixed_view import Part, copy_under
+from kvstore.client.ambiguous_paths import bare_name, check
+from kvstore.client.calls import Call, Consistency
+from kvstore.client.prefixed_view import Part, consistency_of, copy_under, has_keys
 from kvstore.client.watch import Watch
 
 
 class AsyncClientOfPart(AsyncClient):
     """Has the methods of `AsyncClient`, and shares all its state with the underlying client."""
 
-    __slots__ = ("_part", "_whole")  # the only attributes that are not shared
+    __slots__ = (
+        "_checking",
+        "_part",
+        "_unchecked",
+        "_waiting",
+        "_whole",
+    )  # the only attributes that are not shared
 
     def __init__(self, client: AsyncClient, path: str | bytes) -> None:
         self.__dict__ = client.__dict__
         self._whole = client
         self._part = Part(path)
+        self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
+        self._checking: asyncio.Task[None] | None = None
+        self._waiting: list[tuple[Call, float | None, asyncio.Future[Any]]] = []  # for `_checking`
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A copy has its own connection, just like a copy of the underlying client."""
-        return copy_under, (*self._whole.__reduce__(), self._part.path)
+        path = self._part.path[1:] if self._unchecked else self._part.path
+        return copy_under, (*self._whole.__reduce__(), path)
 
     def under(self, path: str | bytes) -> AsyncClient:
-        return self._whole.under(self._part.path + Part(path).path)
+        inner = AsyncClientOfPart(self._whole, self._part.path + Part(path).path)
+        inner._unchecked = self._unchecked
+        return inner
+
+    def _bare(self, path: str | bytes) -> bytes:
+        return b""  # all keys of a part begin with a slash
 
     async def close(self) -> None:
         await self._whole.close()
 
     def _ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
-        return self._whole._ask(self._part.whole(call), timeout_seconds)
+        call = self._part.whole(call)
+        if not self._unchecked or not has_keys(call):
+            return self._whole._ask(call, timeout_seconds)
+        future = self._check_path(consistency_of(call), timeout_seconds).get_loop().create_future()
+        self._waiting.append((call, timeout_seconds, future))
+        return future
 
-    def _follow(self, watch: Watch, *options: Any) -> AsyncWatch:
+    def _check_path(self, consistency: Consistency, timeout_seconds: float | None) -> asyncio.Task[None]:
+        """Begins the check of the path, unless it is under way."""
+        loop = self._whole._running_loop()
+        if self._checking is None or self._checking.get_loop() is not loop:
+            steps = check(self._unchecked, consistency)
+            self._checking = loop.create_task(self._whole._carry_out(steps, timeout_seconds))
+            self._waiting = []
+            self._checking.add_done_callback(self._on_checked)
+        return self._checking
+
+    def _on_checked(self, checking: asyncio.Task[None]) -> None:
+        """Sends the calls that have waited, in their order, or ends them as the check has ended."""
+        waiting, self._waiting, self._checking = self._waiting, [], None
+        if not checking.cancelled() and checking.exception() is None:
+            self._unchecked = b""
+        for call, timeout_seconds, future in waiting:
+            answer = checking if self._unchecked else self._whole._ask(call, timeout_seconds)
+            answer.add_done_callback(partial(_pass_on, future))
+
+    def _follow(self, watch: Watch, timeout_seconds: float | None, *functions: Any) -> AsyncWatch:
         watch.move_to(self._part)
-        return self._whole._follow(watch, *options)
+        following = self._whole._follow(watch, timeout_seconds, *functions)
+        if self._unchecked:
+            following._check = lambda: asyncio.shield(self._check_path("linearizable", timeout_seconds))
+        return following
+
+
+def _pass_on(future: asyncio.Future[Any], answer: asyncio.Future[Any]) -> None:
+    if answer.cancelled():
+        future.cancel()
+    elif (error := answer.exception()) is not None and not future.done():
+        future.set_exception(error)
+    elif not future.done():
+        future.set_result(answer.result())

@@ -14,6 +14,7 @@ import os
 from abc import ABC, abstractmethod
 from asyncio import _get_running_loop
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
+from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -57,6 +58,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         self._is_started = False
         self._process_id = os.getpid()  # a forked child cannot read it
         self._is_holding = False  # the client's calls wait for this watch
+        self._check: Callable[[], Awaitable[None]] | None = None  # of its path, before anything is delivered
         watch.on_ready = self._on_ready
         if _get_running_loop() is not None:
             self._start()
@@ -98,7 +100,20 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
                 raise self._client._engine.core.links.why_unserved() from None
         if watch.phase is Phase.ENDED and watch.error is not None and not watch.is_established:
             raise watch.error
+        await self._pass_check()
         return self
+
+    async def _pass_check(self) -> None:
+        """Ends the watch with the error of the check, and raises that error."""
+        if self._check is not None:
+            try:
+                await self._check()
+            except errors.AssentError as error:
+                self._check = None
+                self.cancel()
+                self._watch.error = error
+                raise
+            self._check = None
 
     def _call_soon(self) -> None:
         """Starts a task that passes all queued items to the callback. An idle watch needs no task."""
@@ -111,6 +126,8 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
 
     async def _call_all(self, on_item: Callable[[Item], object]) -> None:
         watch = self._watch
+        with suppress(errors.AssentError):  # reported below
+            await self._pass_check()
         while (item := self._take()) is not None:
             self._client._pump_soon()
             await _call("watch", on_item, item)
@@ -135,7 +152,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         self._check_process()
         if self._on_item is not None:
             raise RuntimeError("this watch calls a function with all that comes, so nobody else can read it")
-        if not watch.is_established:
+        if not watch.is_established or self._check is not None:
             await self._establish()
         while True:
             item = self._take()

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
 
 from kvstore import errors
 from kvstore.client import calls, lease_calls, tree_calls
+from kvstore.client.ambiguous_paths import bare_name, check
 from kvstore.client.argument_errors import check_function
 from kvstore.client.blocking.leases import Lease, LeaseKeeper
 from kvstore.client.blocking.requester import Requester, StateListener
@@ -295,6 +296,10 @@ class Client(Requester):
 
     # -- paths -----------------------------------------------------------------------------------------
 
+    def _bare(self, path: str | bytes) -> bytes:
+        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
+        return bare_name(path)
+
     def children(
         self,
         path: str | bytes,
@@ -311,6 +316,7 @@ class Client(Requester):
         `start_after`.
         """
         call = tree_calls.children_call(path, consistency, limit, start_after, revision)
+        self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         result: ChildrenResult = self._ask(call, timeout_seconds)
         return result
 
@@ -326,6 +332,7 @@ class Client(Requester):
     ) -> Iterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree_calls.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
+        self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
 
     def delete_tree(self, path: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
@@ -334,6 +341,7 @@ class Client(Requester):
         More than 20 000 keys are deleted in pieces, each in a revision of its own, so others may see a part
         of them gone. After an error, what was deleted stays deleted, and the method can be called again.
         """
+        self._carry_out(check(self._bare(path)), timeout_seconds)
         return self._carry_out(
             tree_calls.delete_steps(tree_calls.spans_of(tree_calls.tree_path(path))), timeout_seconds
         )
@@ -388,6 +396,7 @@ class Client(Requester):
         watch = tree_calls.TreeWatch(
             path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
         )
+        self._carry_out(check(self._bare(path)), timeout_seconds)
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
     def _follow(

@@ -8,32 +8,47 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from kvstore.client.ambiguous_paths import bare_name, check
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.watch import BlockingWatch
-from kvstore.client.calls import Call
-from kvstore.client.prefixed_view import Part, copy_under
+from kvstore.client.calls import Call, Consistency
+from kvstore.client.prefixed_view import Part, consistency_of, copy_under, has_keys
 from kvstore.client.watch import Watch
 
 
 class ClientOfPart(Client):
     """Has the methods of `Client`, and shares all its state with the underlying client."""
 
-    __slots__ = ("_part", "_whole")  # the only attributes that are not shared
+    __slots__ = ("_part", "_unchecked", "_whole")  # the only attributes that are not shared
 
     def __init__(self, client: Client, path: str | bytes) -> None:
         self.__dict__ = client.__dict__
         self._whole = client
         self._part = Part(path)
+        self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A copy has its own connection, just like a copy of the underlying client."""
-        return copy_under, (*self._whole.__reduce__(), self._part.path)
+        path = self._part.path[1:] if self._unchecked else self._part.path
+        return copy_under, (*self._whole.__reduce__(), path)
 
     def under(self, path: str | bytes) -> Client:
-        return self._whole.under(self._part.path + Part(path).path)
+        inner = ClientOfPart(self._whole, self._part.path + Part(path).path)
+        inner._unchecked = self._unchecked
+        return inner
+
+    def _bare(self, path: str | bytes) -> bytes:
+        return b""  # all keys of a part begin with a slash
 
     def _ask(self, call: Call, timeout_seconds: float | None) -> Any:
-        return self._whole._ask(self._part.whole(call), timeout_seconds)
+        call = self._part.whole(call)
+        if self._unchecked and has_keys(call):
+            self._check_path(consistency_of(call), timeout_seconds)
+        return self._whole._ask(call, timeout_seconds)
+
+    def _check_path(self, consistency: Consistency, timeout_seconds: float | None) -> None:
+        self._whole._carry_out(check(self._unchecked, consistency), timeout_seconds)
+        self._unchecked = b""
 
     def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Any:
         return self._whole._ask_node(endpoint, self._part.whole(call), timeout_seconds)
@@ -44,6 +59,7 @@ class ClientOfPart(Client):
     def _usable(self) -> Any:
         return self._whole._usable()
 
-    def _follow(self, watch: Watch, *options: Any) -> BlockingWatch:
+    def _follow(self, watch: Watch, timeout_seconds: float | None, *functions: Any) -> BlockingWatch:
         watch.move_to(self._part)
-        return self._whole._follow(watch, *options)
+        self._check_path("linearizable", timeout_seconds)
+        return self._whole._follow(watch, timeout_seconds, *functions)
