@@ -8,12 +8,13 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import stat
 import tempfile
 import tomllib
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
 
 import zmq
@@ -38,6 +39,7 @@ _FIELDS: Final = {
     _CLUSTER: ("kind", "version", *_SECRETS, "endpoints"),
     _CLIENT: ("kind", "version", "name", "public", "secret", "cluster_keys", "endpoints"),
 }
+_ENDPOINTS: Final = re.compile(r"^endpoints\s*=\s*\[(?:\"[^\"]*\"|[^\]\"])*\].*\n?", re.MULTILINE)
 _REMEDY: Final = "Copy it again from where it was made"
 
 Place: TypeAlias = "str | os.PathLike[str]"
@@ -174,7 +176,10 @@ def read_client_keys(path: Place) -> ClientKeys:
 
 def read_keys(path: Place) -> ClusterKeys | ClientKeys:
     """Reads a file of either kind. Raises KeyFileUnusable."""
-    data = _read_bytes(path)
+    return _parse(path, _read_bytes(path))
+
+
+def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
     table: dict[str, Any] = {}
     # Python's errors carry the whole text, so they must not become the context of another error.
     with suppress(ValueError, RecursionError):
@@ -198,6 +203,8 @@ def _read_bytes(path: Place) -> bytes:
             if os.fstat(file.fileno()).st_mode & stat.S_IROTH:
                 remedy = f"Forbid that with `chmod o-r {os.fspath(path)}`"
                 raise KeyFileUnusable(path, f"can be read by every user of this machine. {remedy}")
+            if file.seekable():  # on macOS and the BSDs, /dev/fd/N shares its offset with all that have N
+                return os.pread(file.fileno(), _MOST_BYTES, 0)
             return file.read(_MOST_BYTES)
     except FileNotFoundError:
         raise KeyFileUnusable(path, "does not exist. `assent keys new` makes the keys of a cluster") from None
@@ -273,6 +280,31 @@ def write_client_keys(path: Place, keys: ClientKeys, *, overwrite: bool = False)
     _write(path, client_keys_lines(keys), overwrite=overwrite)
 
 
+def is_writable(path: Place) -> bool:
+    """Tells whether this is a file in a directory, and whether its mode lets its owner change it."""
+    with suppress(OSError):
+        found = os.stat(os.path.realpath(path))  # fails for the /dev/fd/N of a file without a name
+        is_own_name = not os.path.abspath(path).startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
+        return is_own_name and stat.S_ISREG(found.st_mode) and bool(found.st_mode & stat.S_IWUSR)
+    return False
+
+
+def write_endpoints(path: Place, endpoints: Sequence[str]) -> None:
+    """Replaces the endpoints in a file of either kind, and keeps its comments. Raises KeyFileUnusable, also
+    if somebody else changes the file meanwhile."""
+    data = _read_bytes(path)
+    wanted = replace(_parse(path, data), endpoints=tuple(endpoints))
+    others = _ENDPOINTS.sub("", data.decode("utf-8-sig"))
+    lines = [*others.splitlines(), f"endpoints = {_list(endpoints)}"]
+    try:
+        is_right = _parse(path, "\n".join(lines).encode()) == wanted
+    except KeyFileUnusable:
+        is_right = False
+    if not is_right:
+        raise KeyFileUnusable(path, f"was left as it is. Give it this line yourself: {lines[-1]}")
+    _write(path, lines, overwrite=True, former_data=data)
+
+
 def client_keys_lines(keys: ClientKeys) -> list[str]:
     """Returns the lines of a client's key file."""
     return [
@@ -302,7 +334,7 @@ def _string(text: str) -> str:
     return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
-def _write(path: Place, lines: list[str], *, overwrite: bool) -> None:
+def _write(path: Place, lines: list[str], *, overwrite: bool, former_data: bytes | None = None) -> None:
     """Writes the whole file or nothing. A file that is replaced keeps its owner and its mode."""
     target = os.path.realpath(path)
     try:
@@ -316,6 +348,8 @@ def _write(path: Place, lines: list[str], *, overwrite: bool) -> None:
                 file.write("\n".join(lines) + "\n")
                 file.flush()
                 os.fsync(descriptor)
+            if former_data is not None and _read_bytes(path) != former_data:
+                raise KeyFileUnusable(path, "was changed by somebody else meanwhile. Try again")
             if overwrite:
                 os.replace(partial, target)
             else:

@@ -1,4 +1,4 @@
-"""keys: make, show and replace the key files of nodes and of root. Knows files, and no cluster."""
+"""keys: make, show and replace the key files of nodes and of root. Only `endpoints` asks a cluster."""
 
 from __future__ import annotations
 
@@ -141,6 +141,61 @@ def _tell(step: int, done: str, *to_do: str) -> None:
     click.echo(f"Step {step} of 3. {done}\n\nNow:")
     for number, text in enumerate(to_do, 1):
         click.echo(f"  {number}. {text}")
+
+
+@keys.command("endpoints")
+@click.argument("files", type=_FILE, nargs=-1, required=True)
+@click.option(
+    "--set",
+    "given",
+    metavar="ENDPOINTS",
+    callback=lambda ctx, parameter, value: () if value is None else parse_endpoints(ctx, parameter, value),
+    help="Store these endpoints, and ask no cluster.",
+)
+@click.pass_obj
+def renew_endpoints(invocation: Invocation, files: tuple[Path, ...], given: tuple[str, ...]) -> None:
+    """Store the addresses of the present members in key files.
+
+    A client adds new members to its own key file whenever it reaches the cluster. Use this command for files
+    that are read-only or were not in use while members moved, and for cluster.key. It removes old addresses.
+
+    Example: assent --keys web.key --endpoints tcp://10.0.0.4:7001 keys endpoints web.key
+    """
+    from kvstore.key_files import ClientKeys, KeyFileUnusable, read_keys, write_endpoints
+
+    found = {file: read_keys(file) for file in files}
+    if not given:
+        if invocation.key_file is None:  # the files themselves may be enough to ask
+            clients = (file for file, each in found.items() if isinstance(each, ClientKeys))
+            invocation.key_file = os.fspath(next(clients, ""))
+        own = invocation.keys
+        if own is None:
+            raise click.UsageError("name the key of a client with --keys, or the endpoints with --set")
+        for file, each in found.items():
+            if not set(own.cluster_keys) & set(
+                each.cluster_keys if isinstance(each, ClientKeys) else each.known
+            ):
+                raise KeyFileUnusable(file, f"is for another cluster than {invocation.key_file}")
+        given = _member_endpoints(invocation)
+    for file in files:
+        write_endpoints(file, given)
+        click.echo(f"{file} has {','.join(given)}")
+
+
+def _member_endpoints(invocation: Invocation) -> tuple[str, ...]:
+    """Asks the leader, which knows the present members. Any user may ask it for its status."""
+    from kvstore.errors import NoLeader
+
+    with invocation.client() as client:
+        status = client.status()
+        if status.role != "leader" and status.leader_client:
+            status = client.status(status.leader_client)
+    if status.role != "leader":
+        raise NoLeader(f"{status.node} knows no leader. Try again, or name the endpoints with --set")
+    known = {**status.peers, status.node: status.client_endpoint}
+    if silent := sorted(name for name in status.members if not known.get(name)):
+        click.echo(f"assent: left out, since their addresses are unknown: {', '.join(silent)}", err=True)
+    return tuple(endpoint for _, endpoint in sorted(known.items()) if endpoint)
 
 
 @keys.command("show")

@@ -113,7 +113,7 @@ class KeyRing:
             found = read_client_keys(self._keys.path)
         except KeyFileUnusable:
             return False  # it goes on with what it has
-        if found == self._keys:
+        if (found.pair, found.cluster_keys) == (self._keys.pair, self._keys.cluster_keys):
             return False
         self._keys = found
         self._chosen.clear()

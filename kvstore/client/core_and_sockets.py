@@ -43,6 +43,10 @@ class Engine:
             endpoints, self.connections, rng=random.SystemRandom(), max_outstanding=max_outstanding
         )
         self.core.links.why_unknown = self.connections.why_unknown
+        if keys is not None and keys.path and set(endpoints) <= set(keys.endpoints):
+            from kvstore.client.learned_endpoints import EndpointsOfFile
+
+            self.core.links.key_file = EndpointsOfFile(keys)
         self.watches = Watches(self.core, self.connections, has_keys=keys is not None)
         self.looked_at = 0.0  # when the sockets were last looked at
         self._reports_seen = 0  # how many reports the sockets had made when it last sent

@@ -37,6 +37,7 @@ from kvstore.protocol.endpoints import parse_endpoint
 
 if TYPE_CHECKING:
     from kvstore.client.connection_keys import Refusal
+    from kvstore.client.learned_endpoints import EndpointsOfFile
 
 # The search probes one node in each interval, so on average a new leader is found after half of one. The
 # interval stays short while an election may be the reason, and grows when the search takes longer.
@@ -213,6 +214,7 @@ class Links:
         self._mismatch: tuple[str, str, str] | None = None  # endpoint, expected and found cluster
         self.local_error: str | None = None  # why this process itself cannot connect now
         self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
+        self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
         self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = ExtraWait()
@@ -435,6 +437,9 @@ class Links:
         else:
             self._add_members(status.peers)
         self._foresee_members()
+        if self.key_file is not None:
+            members = filter(self._is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
+            self.key_file.learn([each.endpoint for each in self.ready()], list(members))
         if status.role == "leader":
             if status.term >= self.leader_term:
                 self.follow(self._twin(link, now) or link, status.term, now)
@@ -589,7 +594,8 @@ class Links:
 
     def open_all(self, now: float) -> None:
         if self.search_at is not None and now - self._search_began_at > LEARN_AFTER_SECONDS:
-            for endpoint in self._member_endpoints.values():
+            stored = () if self.key_file is None else self.key_file.read_again(now)
+            for endpoint in (*self._member_endpoints.values(), *stored):
                 if self._is_usable(endpoint):
                     self.find(endpoint)
         for link in self.all:

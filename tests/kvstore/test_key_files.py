@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import os
+import random
 import tomllib
 import traceback
 from collections.abc import Callable
@@ -18,6 +20,7 @@ from hypothesis import strategies as st
 from zmq.utils import z85
 
 from actors.connection_permissions import KeyPair
+from kvstore import key_files
 from kvstore.key_files import (
     ClientKeys,
     ClusterKeys,
@@ -235,3 +238,30 @@ def test_a_file_that_cannot_be_written_leaves_nothing_behind(tmp_path: Path) -> 
     with pytest.raises(KeyFileUnusable, match="cannot be written"):
         write_client_keys(tmp_path / "web.key", CLIENT, overwrite=True)
     assert os.listdir(tmp_path) == ["web.key"]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_only_the_endpoints_of_a_file_are_replaced_however_it_is_laid_out(tmp_path, seed):
+    rng, file = random.Random(seed), tmp_path / "web.key"
+    keys = ClusterKeys(new_pair()).root_client()
+    items = rng.choice([", ", ",\n  "]).join(rng.sample(['"tcp://[::1]:1"', '"tcp://a:2"', "'tcp://b:3'"], 2))
+    line = rng.choice([f"endpoints = [{items}]", f"endpoints=[\n{items},\n]  # ours", "endpoints = []", ""])
+    lines = [each for each in key_files.client_keys_lines(keys) if not each.startswith("endpoints")]
+    lines.insert(rng.randrange(len(lines)), line)
+    file.write_bytes("\n".join([*lines, "# a note"]).replace("\n", rng.choice(["\n", "\r\n"])).encode())
+    file.chmod(0o640)
+    key_files.write_endpoints(file, ["tcp://[::1]:7001"])
+    assert key_files.read_keys(file) == dataclasses.replace(keys, endpoints=("tcp://[::1]:7001",))
+    assert "# a note" in file.read_text() and file.stat().st_mode & 0o777 == 0o640
+
+
+def test_a_descriptor_that_shares_its_offset_is_read_from_its_beginning(tmp_path, monkeypatch):
+    """On macOS and the BSDs, opening /dev/fd/N duplicates N."""
+    keys = ClusterKeys(new_pair()).root_client()
+    key_files.write_client_keys(tmp_path / "root.key", keys)
+    with open(tmp_path / "root.key", "rb") as shared:
+        shared.read()
+        name = f"/dev/fd/{shared.fileno()}"
+        monkeypatch.setattr(key_files, "open", lambda _, mode: open(os.dup(shared.fileno()), mode), False)  # noqa: SIM115
+        assert key_files.read_keys(name) == key_files.read_keys(name) == keys
+        assert not key_files.is_writable(name)

@@ -1,0 +1,58 @@
+"""Keeps the endpoints in a client's key file up to date, so that the file is enough after members have moved.
+
+May know: key files, and the endpoints that members report. Endpoints are only added: one that is no member's
+may be that of a proxy. `assent keys endpoints` removes them.
+
+A client that was given other endpoints than those of its file learns nothing. It may be talking to a copy of
+the cluster, which was restored with the same key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from kvstore.client.logger import client_log
+from kvstore.key_files import ClientKeys, KeyFileUnusable, is_writable, read_client_keys, write_endpoints
+
+MOST_ENDPOINTS: Final = 16
+READ_AGAIN_SECONDS: Final = 1.0
+
+
+class EndpointsOfFile:
+    """Owned by the links of one client."""
+
+    def __init__(self, keys: ClientKeys) -> None:
+        self._keys = keys
+        self._known = set(keys.endpoints)  # in the file, or in vain tried to be put there
+        self._read_at = float("-inf")
+
+    def learn(self, answering: Sequence[str], members: Sequence[str]) -> None:
+        """Adds the members that the file lacks, behind the endpoints at which nodes answer this client."""
+        if self._known.issuperset(members):
+            return
+        self._known = {*self._keys.endpoints, *members}
+        try:
+            stored = self._stored()
+            if stored and not set(stored).issuperset(members) and is_writable(self._keys.path):
+                endpoints = list(dict.fromkeys([*answering, *members, *stored]))
+                write_endpoints(self._keys.path, endpoints[:MOST_ENDPOINTS])
+        except KeyFileUnusable as error:
+            client_log().debug("event=endpoints_not_stored error=%r", error)
+
+    def read_again(self, now: float) -> Sequence[str]:
+        """Returns what the file has now, for a client that finds no leader. Somebody may have renewed it."""
+        if now - self._read_at >= READ_AGAIN_SECONDS:
+            self._read_at = now
+            with suppress(KeyFileUnusable):
+                return self._stored()
+        return ()
+
+    def _stored(self) -> tuple[str, ...]:
+        """The endpoints in the file, unless it is for another cluster by now."""
+        found = read_client_keys(self._keys.path)
+        if not set(found.cluster_keys) & set(self._keys.cluster_keys):
+            return ()
+        self._keys = found  # follows a rotation of the cluster's key
+        return found.endpoints
