@@ -5,6 +5,7 @@ yields the steps one by one, and is sent their outcomes. The blocking or the asy
 
 A contender's key is `<name>/<its lease in hexadecimal digits>`. The contender whose key has the lowest
 create_revision holds the lock, and that number is its token. So each later holder has a higher token.
+`contenders.py` tells these keys from others below the name.
 
 Each contender waits only for the one right before it, so the end of one wakes one other. A contender that
 wakes looks again, also for its own key, which it may have lost meanwhile.
@@ -15,14 +16,19 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
 from contextlib import suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
 from kvstore.client import calls
 from kvstore.client.calls import Call
 from kvstore.client.client_side_errors import HeldByAnother, NotHeld
-from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.contenders import Read, Span, contends, find_all
+from kvstore.client.contenders import lock_of as lock_of
+from kvstore.client.contenders import place_key as place_key
+from kvstore.client.results import KeyValue, RangeResult, WatchBatch
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
-from kvstore.errors import EmptyKey, LeaseNotFound, Overloaded
+from kvstore.errors import Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
+from kvstore.protocol.key_paths import below
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -53,6 +59,10 @@ class Change(NamedTuple):
     wait_seconds: float = FOREVER
     is_prefix: bool = False
     puts: bool = False  # False: only deletes count
+    lease: int = 0  # puts that leave the key with this lease do not count
+
+    def is_in(self, batch: WatchBatch) -> bool:
+        return not self.lease or any(event.is_delete or event.lease != self.lease for event in batch.events)
 
 
 class FaceStep(ABC):
@@ -68,7 +78,7 @@ class FaceStep(ABC):
     async def wait(self, client: AsyncClient) -> Any: ...
 
 
-Steps: TypeAlias = Generator[Ask | Change | Call, Any, None]
+Steps: TypeAlias = Generator[Ask | Read | Change | Call, Any, None]
 
 
 class KeptLease(Protocol):
@@ -92,28 +102,20 @@ PlaceMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Place]"
 """Makes a place from a name, a value, a lease and the client's timeout."""
 
 
-def place_key(name: bytes, lease: int) -> bytes:
-    """Returns the key of the contender that has this lease."""
-    return b"%s/%x" % (name, lease)
-
-
-def lock_of(key: bytes, lease: int) -> bytes:
-    """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
-    name = key.rpartition(b"/")[0]
-    return name if key == place_key(name, lease) else b""
-
-
 class Place:
     """A contender's place in the queue. Owned by its lock or leadership."""
+
+    _most = 1  # how many of the contenders before it the place has to see
+    _needs_values = False  # of these contenders
 
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, rivals: bytes = b""
     ) -> None:
-        """Waits for the earlier contenders below `rivals`, by default all of the same name."""
+        """Waits for the earlier contenders for `rivals`, by default those for the same name."""
         self.key = place_key(name, lease.id)
         self.token = 0  # until the key exists
         self.former: KeyValue | None = None  # its key, if that existed before the contender joined
-        self._prefix = (rivals or name) + b"/"
+        self._rivals = rivals or name
         self._value = value
         self._lease = lease
         self._timeout_seconds = timeout_seconds  # of the client
@@ -127,12 +129,12 @@ class Place:
         yield from self.join(seconds_left)
         while True:
             seconds = seconds_left()
-            ahead = self._who_is_ahead((yield Ask(self._look(), self._answer_seconds(seconds))))
+            ahead = self._who_is_ahead((yield from self._those_before(seconds)))
             if ahead is None:
                 return
             seconds = seconds_left()
             if seconds <= 0:
-                raise HeldByAnother(self._prefix[:-1])
+                raise HeldByAnother(self._rivals)
             # No longer than the lease certainly lasts, so that a lost place is noticed.
             most_seconds = min(seconds, self._lease.remaining())
             yield ahead._replace(timeout_seconds=self._answer_seconds(seconds), wait_seconds=most_seconds)
@@ -149,10 +151,16 @@ class Place:
         self.former = None if claimed.succeeded else own
 
     def keep(self) -> Steps:
-        """Watches the key of the holder. Ends when the key is gone, or raises NotHeld."""
-        while not (yield Change(self.key, self.revision + 1, self._answer_seconds(FOREVER))):
+        """Watches the key of the holder. Ends when the key is gone, or raises NotHeld.
+
+        A key that somebody has put with another lease, or with none, is as good as gone: it contends no more.
+        """
+        while True:
+            seconds = self._answer_seconds(FOREVER)
+            if (yield Change(self.key, self.revision + 1, seconds, puts=True, lease=self._lease.id)):
+                return
             with suppress(Overloaded):  # that says nothing about the lock
-                self._who_is_ahead((yield Ask(self._look(), self._answer_seconds(FOREVER))))
+                self._check_own((yield Ask(self._look(()), self._answer_seconds(FOREVER))))
 
     def leave(self) -> Steps:
         """The cleanup steps after the holder has released its key."""
@@ -175,35 +183,73 @@ class Place:
         put = Operation.put(self.key, self._value, lease=self._lease.id)
         return Tree((Compare.is_absent(self.key),), (put, get), (get,))
 
-    def _look(self, most: int = 1) -> Tree:
+    def _spans(self) -> tuple[Span, ...]:
+        """The ranges in which the contenders are that this one has to wait for."""
+        return (below(self._rivals),)
+
+    def _look(self, spans: tuple[Span, ...]) -> Tree:
         """The transaction that reads its own key and those right before it, as of one revision."""
-        last_before = Operation.prefix(
-            self._prefix,
-            limit=most,
-            keys_only=True,
-            sort_by="create",
-            descending=True,
-            max_create_revision=self.token - 1,
+        last_before = (
+            Operation.range(
+                *span,
+                limit=self._most,
+                keys_only=not self._needs_values,
+                sort_by="create",
+                descending=True,
+                max_create_revision=self.token - 1,
+            )
+            for span in spans
         )
-        return Tree((), (Operation.get(self.key), last_before))
+        return Tree((), (Operation.get(self.key), *last_before))
 
-    def _who_is_ahead(self, seen: TxnResult) -> Change | None:
-        """Returns a step that waits for the predecessor to leave, or None if there is none. Raises
-        NotHeld."""
-        before = self._those_before(seen)
-        return Change(before[0].key, seen.revision + 1) if before else None
+    def _those_before(self, seconds_left: float) -> Generator[Ask | Read, Any, list[KeyValue]]:
+        """Returns the contenders right before this one as of `revision`, the latest first. Raises NotHeld if
+        its own key is gone.
 
-    def _those_before(self, seen: TxnResult) -> list[KeyValue]:
-        """Returns the keys that _look() found before its own, the latest first. Raises NotHeld if its own is
-        gone."""
-        own, before = seen.results
-        assert isinstance(before, RangeResult), f"{before} is no range"
-        is_there = isinstance(own, KeyValue) and own.create_revision == self.token
+        One request is enough, unless other keys are among them.
+        """
+        while True:
+            try:
+                seen = yield Ask(self._look(self._spans()), self._answer_seconds(seconds_left))
+            except TooLarge:  # the values of other keys
+                seen = yield Ask(self._look(()), self._answer_seconds(seconds_left))
+            self._check_own(seen)
+            pages: list[RangeResult] = seen.results[1:]
+            if not pages or any(map(self._hides_contenders, pages)):
+                try:
+                    pages = [(yield from self._find_all(seconds_left))]
+                except Compacted:
+                    continue
+                self._check_own(seen)  # its lease may be over by now
+            found = (item for page in pages for item in page.items if item.create_revision < self.token)
+            before = [item for item in found if contends(self._rivals, item)]
+            return sorted(before, key=attrgetter("create_revision"), reverse=True)[: self._most]
+
+    def _hides_contenders(self, page: RangeResult) -> bool:
+        return page.more and sum(contends(self._rivals, item) for item in page.items) < self._most
+
+    def _find_all(self, seconds_left: float) -> Generator[Read, Any, RangeResult]:
+        return find_all(
+            self._rivals,
+            self._answer_seconds(seconds_left),
+            revision=self.revision,
+            spans=self._spans(),
+            keys_only=not self._needs_values,
+        )
+
+    def _check_own(self, seen: TxnResult) -> None:
+        """Takes a result that begins with the contender's own key. Raises NotHeld if that is gone."""
+        own = seen.results[0]
+        as_put = self.token, self._lease.id
+        is_there = isinstance(own, KeyValue) and (own.create_revision, own.lease) == as_put
         # If this process was stopped since the answer, another contender may be first now.
         if not is_there or self._lease.remaining() <= 0:
             raise NotHeld(self.key)
         self.revision = seen.revision
-        return before.items
+
+    def _who_is_ahead(self, before: list[KeyValue]) -> Change | None:
+        """Returns a step that waits for the predecessor to leave, or None if there is none."""
+        return Change(before[0].key, self.revision + 1) if before else None
 
 
 def first_of(found: RangeResult) -> KeyValue | None:

@@ -19,6 +19,7 @@ from kvstore.client import calls, lock_queue
 from kvstore.client.argument_errors import check_function, check_seconds
 from kvstore.client.calls import Call
 from kvstore.client.client_side_errors import NotHeld
+from kvstore.client.contenders import Read
 from kvstore.client.fork_and_exit import OfOneProcess, register
 from kvstore.client.lease_renewal import BaseLease, Flag, call_listener
 from kvstore.client.lock_queue import Ask, Place, PlaceMaker, Steps
@@ -216,6 +217,8 @@ class BaseLock(OfOneProcess, ABC):
         call_listener(self._on_lost, self._lease.id)
 
 
-def request_of(step: Ask | Call) -> tuple[Call, float | None]:
+def request_of(step: Ask | Read | Call) -> tuple[Call, float | None]:
     """The call of a step, and its timeout."""
+    if isinstance(step, Read):
+        return step
     return (step, None) if isinstance(step, Call) else (transaction_call(step.tree), step.timeout_seconds)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from kvstore.client import AsyncClient, Compare, NotHeld, Operation, calls, lock_queue
 from kvstore.client.aio.locks import carry_out, wait_for
+from kvstore.client.contenders import find_first
 from kvstore.client.lock_queue import FOREVER, KeptLease, Place
 from kvstore.client.results import DeleteResult, KeyValue, RangeResult
 from kvstore.client.transactions import Tree, TxnResult, transaction_call
@@ -211,7 +212,7 @@ async def observe(
 def _first_of_queue(
     client: AsyncClient, name: bytes, timeout_seconds: float | None
 ) -> Awaitable[RangeResult]:
-    return client.prefix(name + b"/", limit=1, sort_by="create", timeout_seconds=timeout_seconds)
+    return carry_out(client, find_first(name, timeout_seconds))
 
 
 METHODS: Final = (

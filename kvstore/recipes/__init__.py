@@ -14,10 +14,11 @@ from kvstore.recipes.double_barrier import DoubleBarrier, RoundNotBegun
 from kvstore.recipes.partitioner import Partitioner, Share
 from kvstore.recipes.party import Party
 from kvstore.recipes.queue import Job, Queue, QueueEmpty
-from kvstore.recipes.rate_limit import RateLimit
+from kvstore.recipes.rate_limit import RateExceeded, RateLimit
 from kvstore.recipes.read_write_locks import ReadLock, WriteLock
 from kvstore.recipes.registry import Instances, Registration, Registry
 from kvstore.recipes.semaphore import Semaphore
+from kvstore.recipes.sizes import SizesDiffer
 
 __all__ = [
     "Barrier",
@@ -31,6 +32,7 @@ __all__ = [
     "Party",
     "Queue",
     "QueueEmpty",
+    "RateExceeded",
     "RateLimit",
     "ReadLock",
     "Registration",
@@ -38,5 +40,6 @@ __all__ = [
     "RoundNotBegun",
     "Semaphore",
     "Share",
+    "SizesDiffer",
     "WriteLock",
 ]

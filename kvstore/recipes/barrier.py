@@ -1,12 +1,13 @@
 """A barrier: makes clients wait while other clients are busy.
 
-May know: parties; it uses the same keys. The barrier is closed while there is a key below `<name>/`.
+May know: parties; it uses the same keys. The barrier is closed while the party has a member.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
+from kvstore.client.contenders import contends, find_all
 from kvstore.client.lock_queue import Ask, Change
 from kvstore.client.transactions import Operation, Tree
 from kvstore.recipes.party import Party
@@ -29,11 +30,15 @@ class Barrier(Party[Face]):
         chosen = b""
         while True:
             seen: Any = yield Ask(Tree((), (latest,)), deadline.answer_seconds())
-            holders = seen.results[0].items
+            [page], revision = seen.results, seen.revision
+            holders = [item for item in page.items if contends(self._name, item)]
+            if page.more and not holders:  # other keys hide them
+                found = yield from find_all(self._name, deadline.answer_seconds(), keys_only=True)
+                holders, revision = found.items[::-1], found.revision
             if not holders:
                 return True
             seconds = deadline.left()
             if seconds <= 0:
                 return False
             chosen = choose_holder(holders, chosen)
-            yield Change(chosen, seen.revision + 1, deadline.answer_seconds(), seconds)
+            yield Change(chosen, revision + 1, deadline.answer_seconds(), seconds)

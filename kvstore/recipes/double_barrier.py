@@ -2,7 +2,7 @@
 
 May know: the queue of the client's locks. The keys are:
 
-- `<name>/members/<lease>`: a member, which waits or takes part in the round.
+- `<name>/members/<lease>`: a member, which waits or takes part in the round. The value names the size.
 - `<name>/round`: exists while a round goes on. A member puts it when it sees `size` members. The last one
   that leaves deletes it. Nobody joins in between.
 
@@ -19,12 +19,14 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore.client.argument_errors import wrong
 from kvstore.client.client_side_errors import NotHeld
+from kvstore.client.contenders import contends, find_all
 from kvstore.client.lock_queue import FOREVER, Ask, Change, KeptLease, Place, PlaceMaker
 from kvstore.client.results import KeyValue
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face, Steps, run
+from kvstore.recipes.sizes import check_size, size_of, size_value
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -46,7 +48,7 @@ class DoubleBarrier(Holding[Face]):
     finished. Then the next round can begin.
 
     A member that is killed counts as finished when its lease ends. After an exception in its body, a member
-    leaves without waiting for the others.
+    leaves without waiting for the others. Entering raises SizesDiffer if earlier members name another size.
     """
 
     def __init__(
@@ -94,11 +96,18 @@ class DoubleBarrier(Holding[Face]):
 
 def _end_round(name: bytes, timeout_seconds: float) -> Steps[KeyValue | None]:
     """Ends the round if it has no members any more. Returns the round's key if it continues."""
-    key = name + b"/round"
-    is_over = Compare.create_revision(name + b"/members/", "=", 0, prefix=True)
-    ended: Any = yield Ask(Tree((is_over,), (Operation.delete(key),), (Operation.get(key),)), timeout_seconds)
+    key, members = name + b"/round", name + b"/members"
+    is_over = Compare.create_revision(members + b"/", "=", 0, prefix=True)
+    look = Operation.get(key), Operation.prefix(members + b"/", limit=1, keys_only=True)
+    ended: Any = yield Ask(Tree((is_over,), (Operation.delete(key),), look), timeout_seconds)
     found: KeyValue | None = None if ended.succeeded else ended.results[0]
-    return found
+    if found is None or contends(members, ended.results[1].items[0]):
+        return found
+    if (yield from find_all(members, timeout_seconds, keys_only=True)).items:
+        return found
+    # Only other keys are left, and nobody joins while the round's key is there.
+    yield Ask(Tree((Compare.is_unchanged(found),), (Operation.delete(key),)), timeout_seconds)
+    return None
 
 
 class _Member(Place):
@@ -109,7 +118,7 @@ class _Member(Place):
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, *, size: int
     ) -> None:
-        super().__init__(name + b"/members", value, lease, timeout_seconds)
+        super().__init__(name + b"/members", size_value(size), lease, timeout_seconds)
         self._name = name
         self._size = size
 
@@ -118,6 +127,7 @@ class _Member(Place):
             former = yield from _end_round(self._name, self._answer_seconds(seconds_left()))
             if former is not None:
                 yield self._change_of_round(former.mod_revision, seconds_left)
+        yield from self._count_members(seconds_left)
         while not (yield from self._has_begun(seconds_left)):
             yield self._change_of_round(self.revision, seconds_left)
 
@@ -147,6 +157,12 @@ class _Member(Place):
             self.token = own.create_revision
         return joined.succeeded
 
+    def _count_members(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, int]:
+        """Returns how many members agree on the size. Raises SizesDiffer."""
+        members = (yield from find_all(self._rivals, self._answer_seconds(seconds_left()))).items
+        check_size(self._name, self._size, members)
+        return sum(size_of(member, self._size) == self._size for member in members)
+
     def _has_begun(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, bool]:
         """Checks whether the round has begun, and begins it if there are enough members."""
         key = self._name + b"/round"
@@ -154,14 +170,12 @@ class _Member(Place):
         tree = Tree((), (Operation.get(self.key), Operation.get(key), members))
         while True:
             seen: Any = yield Ask(tree, self._answer_seconds(seconds_left()))
-            own, current, found = seen.results
-            if own is None or own.create_revision != self.token or self._lease.remaining() <= 0:
-                raise NotHeld(self.key)
-            self.revision = seen.revision
+            self._check_own(seen)
+            _, current, keys = seen.results
             if current is not None:
                 self.round = current.create_revision
                 return True
-            if found.count < self._size:
+            if keys.count < self._size or (yield from self._count_members(seconds_left)) < self._size:
                 return False
             begin = Tree(
                 (Compare.is_absent(key), Compare.is_held(self.key, self.token)), (Operation.put(key, b""),)

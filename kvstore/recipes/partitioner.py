@@ -1,7 +1,8 @@
 """Partitions that are shared among all members of a group, each with one owner at a time.
 
 May know: parties, steps and transactions. The keys are `<name>/members/<lease>` for a member, and
-`<name>/partitions/<number>` for a partition that has an owner. Both have the lease of the member.
+`<name>/partitions/<number>` for a partition that has an owner. Both have the lease of the member. A member's
+value names the number of partitions.
 
 Each member counts the members, and so knows how many partitions it may have. It gives up any surplus, and
 takes free partitions. So a new member gets a few partitions from each of the others, and the rest do not
@@ -10,15 +11,23 @@ move.
 
 from __future__ import annotations
 
+import re
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.argument_errors import check_function, check_seconds, wrong
+from kvstore.client.calls import key_prefix
 from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.lock_queue import Ask, Change
-from kvstore.client.transactions import Compare, Operation, Tree
+from kvstore.client.contenders import Read, find_all
+from kvstore.client.lock_queue import Change, KeptLease
+from kvstore.client.lock_queue import Steps as PlaceSteps
+from kvstore.client.paging import Pager
+from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.transactions import Compare, Operation
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.party import Membership
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, Steps, both_faces, commit
+from kvstore.recipes.sizes import check_size, size_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,6 +37,7 @@ if TYPE_CHECKING:
 
 MOST_PARTITIONS: Final = 1000
 _AT_ONCE: Final = 50  # partitions that are taken or given up in one transaction
+_NUMBER: Final = re.compile(rb"0|[1-9][0-9]{0,3}")
 
 
 class Partitioner(Recipe[Face]):
@@ -43,12 +53,15 @@ class Partitioner(Recipe[Face]):
 
     @both_faces
     def join(self, *, on_lost: Callable[[], None] | None = None) -> Steps[Share[Face]]:
-        """Makes this client a member: `with partitioner.join() as share: …`."""
+        """Makes this client a member: `with partitioner.join() as share: …`.
+
+        Raises SizesDiffer if the members name another count.
+        """
         check_function("on_lost", on_lost, may_be_awaited=False)
         held = new_lock(
             self._client,
-            self._name + b"/members",
-            Membership,
+            self._name,
+            partial(_Member, count=self._count),
             is_handed_on=True,
             ttl_seconds=self._ttl_seconds,
             wait_seconds=float("inf"),
@@ -56,6 +69,22 @@ class Partitioner(Recipe[Face]):
         )
         yield Do(held.acquire)
         return Share(self._client, self._name, self._count, held)
+
+
+class _Member(Membership):
+    """A member's place, which it gets only if it agrees with the others on the number of partitions."""
+
+    def __init__(
+        self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, *, count: int
+    ) -> None:
+        super().__init__(name + b"/members", size_value(count), lease, timeout_seconds)
+        self._name = name
+        self._count = count
+
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> PlaceSteps:
+        yield from self.join(seconds_left)
+        members = yield from find_all(self._rivals, self._answer_seconds(seconds_left()))
+        check_size(self._name, self._count, members.items)
 
 
 class Share(Held[Face]):
@@ -103,18 +132,12 @@ class Share(Held[Face]):
 
     def _balance(self, deadline: Deadline) -> Steps[Change | None]:
         """Gives up or takes partitions, or returns the change after which it may have to do so."""
-        look = Tree(
-            (),
-            (
-                Operation.prefix(self._name + b"/members/", keys_only=True, sort_by="create"),
-                Operation.prefix(self._name + b"/partitions/", keys_only=True),
-            ),
-        )
-        seen: Any = yield Ask(look, deadline.answer_seconds())
-        members = [item.create_revision for item in seen.results[0].items]
+        seen = yield from find_all(self._name + b"/members", deadline.answer_seconds())
+        members = [item.create_revision for item in seen.items]
         if self.token not in members or self.remaining() <= 0:
             raise NotHeld(self._held.key)
-        taken = {int(item.key.rpartition(b"/")[2]): item for item in seen.results[1].items}
+        check_size(self._name, self._count, seen.items)
+        taken = yield from self._read_partitions(deadline)
         lease = self._held._lease.id
         own = {number: item.create_revision for number, item in taken.items() if item.lease == lease}
         place = members.index(self.token)
@@ -139,6 +162,18 @@ class Share(Held[Face]):
         if len(own) < most:
             return Change(self._name + b"/", seen.revision + 1, is_prefix=True)  # others will give some up
         return Change(self._name + b"/members/", seen.revision + 1, is_prefix=True, puts=True)
+
+    def _read_partitions(self, deadline: Deadline) -> Steps[dict[int, KeyValue]]:
+        """Returns the keys of the partitions that have an owner, by number."""
+        prefix = self._name + b"/partitions/"
+        pager, taken = Pager([key_prefix(prefix)], "linearizable", keys_only=True), {}
+        while (call := pager.next_call()) is not None:
+            page: RangeResult = yield Read(call, deadline.answer_seconds())
+            pager.took(page)
+            for item in page.items:
+                if _NUMBER.fullmatch(item.key, len(prefix)):
+                    taken[int(item.key[len(prefix) :])] = item
+        return taken
 
     def __enter__(self: Share[Client]) -> Share[Client]:
         self._check_block(is_async=False)

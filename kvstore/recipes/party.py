@@ -8,15 +8,14 @@ ends.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from kvstore.client import calls
+from kvstore.client.contenders import find_all
 from kvstore.client.lock_queue import Place, PlaceMaker
 from kvstore.client.lock_queue import Steps as PlaceSteps
 from kvstore.client.results import KeyValue
-from kvstore.client.transactions import Operation
 from kvstore.recipes.lease_holding_base import Holding
-from kvstore.recipes.recipe_base import Face, Steps, both_faces, commit
+from kvstore.recipes.recipe_base import Face, Steps, both_faces
 
 
 class Membership(Place):
@@ -47,6 +46,4 @@ class Party(Holding[Face]):
     @both_faces
     def members(self) -> Steps[list[KeyValue]]:
         """Returns the keys of all members, in the order in which they joined."""
-        found: Any = yield from commit((), (Operation.prefix(self._name + b"/", sort_by="create"),))
-        items: list[KeyValue] = found.results[0].items
-        return items
+        return (yield from find_all(self._name)).items

@@ -1,17 +1,26 @@
 """A limit for how often something begins, on all machines together.
 
-May know: steps and transactions. The key `<name>` has the times of the last `limit` turns, in milliseconds
-since 1970, separated by spaces. A client reads it, finds out when its own turn is, and adds that time if the
-key is unchanged. Then it waits by its own clock, so no client wakes another.
+May know: steps and transactions. The key `<name>` has the times of the turns to come and of at least `limit`
+before them, in milliseconds since 1970, in order and separated by spaces. A client reads it, finds the
+earliest free turn, and adds that time if the key is unchanged. Then it waits by its own clock, so no client
+wakes another. A client that is interrupted while it waits removes its time again.
+
+Times are dropped only at the beginning, and clients of version 0.2 drop all but the last `limit`. So a turn
+is known to be free only if `limit` times before it are there, or if the key never had as many.
 """
 
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from bisect import bisect, insort
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.argument_errors import check_seconds, wrong
+from kvstore.client.lock_queue import Ask
+from kvstore.client.transactions import Compare, Operation, Tree
 from kvstore.client.with_block_decorator import Function, around
+from kvstore.errors import AssentError, NotApplied
 from kvstore.recipes.recipe_base import (
     Face,
     Pause,
@@ -31,16 +40,40 @@ if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
 
 MOST_TURNS: Final = 1000
+_MOST_TIMES: Final = 2 * MOST_TURNS  # in the key
+_GIVE_BACK_SECONDS: Final = 1.0  # how long an interrupted caller tries to remove its time
+
+
+class RateExceeded(NotApplied):
+    """The rate limit `name` has no turn within the time that the caller may wait."""
+
+    __slots__ = ("name",)
+
+    def __init__(self, name: bytes) -> None:
+        super().__init__(f"{name.decode(errors='replace')} has no free turn within wait_seconds")
+        self.name = name
 
 
 class RateLimit(Recipe[Face]):
     """At most `limit` turns in any `seconds`: `with rate: …`, `rate.acquire()`, or `@rate` before a function.
 
-    The clocks of the clients have to agree. A clock that is ahead holds up the others by the difference.
+    `with` and a decorated function raise RateExceeded at once if their turn would come later than
+    `wait_seconds`. The clocks of the clients have to agree.
+    A clock that is ahead holds up the others by the difference.
     """
 
-    def __init__(self, client: Face, name: str | bytes, limit: int, seconds: float = 1.0) -> None:
+    def __init__(
+        self,
+        client: Face,
+        name: str | bytes,
+        limit: int,
+        seconds: float = 1.0,
+        *,
+        wait_seconds: float = math.inf,
+    ) -> None:
         super().__init__(client, name)
+        check_seconds("wait_seconds", wait_seconds)
+        self._wait_seconds = wait_seconds
         if type(limit) is not int or not 0 < limit <= MOST_TURNS:
             raise ValueError(wrong("limit", limit, f"a whole number from 1 to {MOST_TURNS}"))
         check_seconds("seconds", seconds)
@@ -50,11 +83,16 @@ class RateLimit(Recipe[Face]):
         self._period_ms = math.ceil(seconds * 1000)
 
     @both_faces
-    def acquire(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
-        """Waits for the caller's turn. Returns False at once if that would take longer than
-        `wait_seconds`."""
+    def acquire(self, *, wait_seconds: float | None = None) -> Steps[bool]:
+        """Waits for the caller's turn. Returns False at once if that would take longer than `wait_seconds`,
+        by default those of the limit."""
+        wait_seconds = self._wait_seconds if wait_seconds is None else wait_seconds
         check_seconds("wait_seconds", wait_seconds)
         return (yield from self._take_turn(wait_seconds))
+
+    def _enter(self) -> Steps[None]:
+        if not (yield from self._take_turn(self._wait_seconds)):
+            raise RateExceeded(self._name)
 
     def _take_turn(self, wait_seconds: float = math.inf) -> Steps[bool]:
         seen = yield from read(self._name)
@@ -63,28 +101,69 @@ class RateLimit(Recipe[Face]):
             attempts += 1
             times = numbers_of(seen)
             now = math.ceil(1000 * (yield Pause()))
-            turn = max([now, *times[-1:]])
-            if len(times) >= self._limit:
-                turn = max(turn, times[-self._limit] + self._period_ms)
+            turn = self._free_turn(times, now)
             if turn - now > 1000 * wait_seconds:
                 return False
-            latest = " ".join(map(str, [*times, turn][-self._limit :]))
-            is_done, seen = yield from replace(self._name, seen, latest)
+            insort(times, turn)
+            is_done, seen = yield from replace(self._name, seen, _text(self._kept(times, now)))
             if is_done:
-                yield Pause((turn - now) / 1000)
-                return True
+                break
             yield pause_after(attempts)
+        try:
+            yield Pause((turn - now) / 1000)
+        except GeneratorExit:  # nobody carries out steps any more
+            raise
+        except BaseException:
+            with suppress(AssentError, ValueError):  # then the turn is wasted
+                yield from self._give_back(turn)
+            raise
+        return True
+
+    def _free_turn(self, times: list[int], now: int) -> int:
+        """Returns the earliest time from `now` on at which one more turn keeps the limit in all periods."""
+        limit, period = self._limit, self._period_ms
+        for place in range(max(limit, bisect(times, now)), len(times) + 1):
+            turn = max(now, times[place - 1], times[place - limit] + period)
+            # With the new turn, each `limit` times in a row around it have to span a period.
+            firsts = range(min(place, len(times) - limit), place - limit, -1)
+            if all(turn <= later for later in times[place : place + 1]) and all(
+                times[first + limit - 1] - min(turn, times[first]) >= period for first in firsts
+            ):
+                return turn
+        return max([now, *times[-1:]])  # there are fewer than `limit`
+
+    def _kept(self, times: list[int], now: int) -> list[int]:
+        """Drops the times that no turn depends on. A client with a higher limit needs the whole period."""
+        first = min(bisect(times, now) - self._limit, bisect(times, now - self._period_ms))
+        return times[max(0, first) :][-_MOST_TIMES:]
+
+    def _give_back(self, turn: int) -> Steps[None]:
+        """Removes the time of a turn, so that a later caller gets it."""
+        look = Operation.get(self._name)
+        ends_at = (yield Pause()) + _GIVE_BACK_SECONDS
+        tree, attempts = Tree((), (look,)), 0
+        while (seconds := ends_at - (yield pause_after(attempts))) > 0:
+            result: Any = yield Ask(tree, seconds)
+            if attempts and result.succeeded:
+                return
+            [seen] = result.results
+            times = numbers_of(seen)
+            if turn not in times or len(times) <= self._limit:
+                return
+            times.remove(turn)
+            put = Operation.put(self._name, _text(times), ignore_lease=True)
+            tree, attempts = Tree((Compare.is_unchanged(seen),), (put,), (look,)), attempts + 1
 
     def __enter__(self: RateLimit[Client]) -> None:
         self._check_block(is_async=False)
-        run(self._client, self._take_turn())
+        run(self._client, self._enter())
 
     def __exit__(self, *_: object) -> None:
         pass
 
     async def __aenter__(self: RateLimit[AsyncClient]) -> None:
         self._check_block(is_async=True)
-        await run(self._client, self._take_turn())
+        await run(self._client, self._enter())
 
     async def __aexit__(self, *_: object) -> None:
         pass
@@ -92,3 +171,7 @@ class RateLimit(Recipe[Face]):
     def __call__(self, function: Function) -> Function:
         """Decorates a function: each call of it waits for its turn."""
         return around(self, function, is_awaited=is_awaited(self._client))
+
+
+def _text(times: list[int]) -> str:
+    return " ".join(map(str, times))

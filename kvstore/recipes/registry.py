@@ -16,7 +16,9 @@ So the end of an instance wakes two others, however many wait.
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -27,14 +29,14 @@ from kvstore.client import calls
 from kvstore.client.argument_errors import check_function, check_seconds, wrong
 from kvstore.client.client_side_errors import NotHeld
 from kvstore.client.fork_and_exit import OfOneProcess, register
-from kvstore.client.lock_queue import Ask, Change, Place, checked_name
+from kvstore.client.lock_queue import FOREVER, Change, Place, checked_name
 from kvstore.client.logger import client_log
 from kvstore.client.results import WatchBatch
 from kvstore.client.transactions import Compare, Operation
 from kvstore.errors import AssentError, ClientClosed, LeaseNotFound
 from kvstore.recipes.background_steps import Background, Bell, CallBack
 from kvstore.recipes.cache import Cache, Changed
-from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, is_awaited
+from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, is_awaited, run
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -64,7 +66,8 @@ class Registry(Recipe[Face]):
         """Registers an instance of a service until deregister(), or the end of the `with` block.
 
         Others can read its `value`. `is_healthy` is called twice a second, in the background. While it
-        returns something false or raises an exception, the instance is not registered.
+        returns something false or raises an exception, the instance is not registered. The same holds once a
+        call has taken `ttl_seconds`. A coroutine is cancelled then.
         """
         check_function("is_healthy", is_healthy, may_be_awaited=is_awaited(self._client))
         key = self._path(service) + b"/" + _name("address", address)
@@ -84,7 +87,7 @@ class Registry(Recipe[Face]):
         self, service: str | bytes, *, on_change: Callable[[Changed], object] | None = None
     ) -> Instances[Face]:
         """Returns a cache of the instances of a service, to be started like any other Cache."""
-        return Instances(self._client, self._path(service), on_change=on_change)
+        return Instances(self._client, self._path(service) + b"/", prefix=True, on_change=on_change)
 
     def _path(self, service: str | bytes) -> bytes:
         name = _name("service", service)
@@ -212,13 +215,18 @@ class Registration(Recipe[Face], OfOneProcess):
 
     def _adapt(self) -> Steps[None]:
         """Registers the instance if it is healthy, and otherwise withdraws it."""
-        is_healthy = self._is_healthy is None or (yield CallBack("is_healthy", self._is_healthy))
+        check = self._is_healthy
+        is_healthy = check is None or (yield _Check(check, self._ttl_seconds, self._on_hang))
         if self._is_over:  # deregistered meanwhile
             return
         if not is_healthy:
             yield from self._withdraw()
         elif self._lease is None or self._has_news():
             yield from self._register()
+
+    def _on_hang(self) -> Steps[None]:
+        client_log().warning("event=health_check_hangs key=%r seconds=%s", self._name, self._ttl_seconds)
+        yield from self._withdraw()
 
     def _has_news(self) -> bool:
         """Whether the instance may have lost its key or its place, or may now get the address."""
@@ -366,6 +374,39 @@ class Registration(Recipe[Face], OfOneProcess):
         )
 
 
+class _Check(CallBack):
+    """A step: calls `is_healthy`, and carries out `on_hang` if the call takes longer than `seconds`.
+
+    The lease is renewed apart from the check, so a service that hangs would stay registered otherwise.
+    """
+
+    __slots__ = ("on_hang", "seconds")
+
+    def __init__(
+        self, is_healthy: Callable[[], object], seconds: float, on_hang: Callable[[], Steps[None]]
+    ) -> None:
+        super().__init__("is_healthy", is_healthy)
+        self.seconds = seconds
+        self.on_hang = on_hang
+
+    def block(self, client: Client) -> object:
+        timer = threading.Timer(min(self.seconds, FOREVER), lambda: run(client, self.on_hang()))
+        timer.daemon = True
+        timer.start()
+        try:
+            return super().block(client)
+        finally:
+            timer.cancel()
+            timer.join()  # only one thread at a time registers or withdraws the instance
+
+    async def wait(self, client: AsyncClient) -> object:
+        try:
+            async with asyncio.timeout(self.seconds):
+                return await super().wait(client)
+        except TimeoutError:
+            return await run(client, self.on_hang())
+
+
 class _PlaceInLine(Place):
     """The place of an instance that waits for its address."""
 
@@ -373,8 +414,8 @@ class _PlaceInLine(Place):
         """Returns the change that ends the place just ahead, or None if this is the first. Raises NotHeld."""
         if not self.token:
             yield from self.join(lambda: 0.0)
-        return self._who_is_ahead((yield Ask(self._look(), self._answer_seconds(0.0))))
+        return self._who_is_ahead((yield from self._those_before(0.0)))
 
     def is_first(self) -> Compare:
         """Returns a compare that fails while another instance waits before this one."""
-        return Compare.create_revision(self._prefix, ">", self.token - 1, prefix=True)
+        return Compare.create_revision(self._rivals + b"/", ">", self.token - 1, prefix=True)

@@ -1,7 +1,8 @@
 """A semaphore: a lock that several clients hold at once.
 
 May know: the queue of the client's locks. A contender's key is `<name>/<lease>`, with the lease in
-hexadecimal digits. The `size` contenders whose keys have the lowest create_revision hold a slot.
+hexadecimal digits. The `size` contenders whose keys have the lowest create_revision hold a slot. The value
+names the size.
 
 A holder puts its key once more when it has its slot. The contender after it waits for that put, or for the
 key's deletion. Only the first contender without a slot waits for any key to be deleted. So each deletion
@@ -16,15 +17,20 @@ from functools import partial
 from kvstore.client.argument_errors import wrong
 from kvstore.client.client_side_errors import NotHeld
 from kvstore.client.lock_queue import Ask, Change, KeptLease, Place, PlaceMaker, Steps
+from kvstore.client.results import KeyValue
 from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face
+from kvstore.recipes.sizes import SizesDiffer, size_of, size_value
 
 MOST_SLOTS = 10_000
 
 
 class Semaphore(Holding[Face]):
-    """`size` slots. Each holder gets one, first come, first served. All clients must pass the same size."""
+    """`size` slots. Each holder gets one, first come, first served.
+
+    All clients must pass the same size: entering raises SizesDiffer while a holder has another one.
+    """
 
     def __init__(
         self,
@@ -48,10 +54,13 @@ class Semaphore(Holding[Face]):
 class _Slot(Place):
     """A contender's place. It has its turn when fewer than `size` others are before it."""
 
+    _needs_values = True
+
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, *, size: int
     ) -> None:
-        super().__init__(name, value, lease, timeout_seconds)
+        super().__init__(name, size_value(size), lease, timeout_seconds)
+        self._most = size + 1
         self._size = size
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps:
@@ -63,13 +72,15 @@ class _Slot(Place):
         if not told.succeeded:
             raise NotHeld(self.key)
 
-    def _look(self, most: int = 1) -> Tree:
-        return super()._look(self._size + 1)
-
-    def _who_is_ahead(self, seen: TxnResult) -> Change | None:
-        before = self._those_before(seen)
+    def _who_is_ahead(self, before: list[KeyValue]) -> Change | None:
+        strangers = [each for each in before if size_of(each, self._size) != self._size]
+        for stranger in strangers:
+            if stranger.version > 1:  # it has a slot
+                raise SizesDiffer(self._rivals, self._size, size_of(stranger, self._size))
+        if strangers:  # it will get a slot, or be refused and leave
+            return Change(strangers[0].key, self.revision + 1, puts=True)
         if len(before) < self._size:
             return None
         if len(before) == self._size:
-            return Change(self._prefix, seen.revision + 1, is_prefix=True)
-        return Change(before[0].key, seen.revision + 1, puts=True)
+            return Change(self._rivals + b"/", self.revision + 1, is_prefix=True)
+        return Change(before[0].key, self.revision + 1, puts=True)

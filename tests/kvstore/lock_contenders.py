@@ -6,10 +6,11 @@ from typing import Any
 
 from kvstore import protocol
 from kvstore.client.calls import Call
+from kvstore.client.contenders import Read
 from kvstore.client.lock_queue import Ask, Change, Place, PlaceMaker
 from kvstore.client.results import decode_history
 from kvstore.client.transactions import Tree, TxnResult, transaction_call
-from kvstore.errors import LeaseNotFound, error_of_result
+from kvstore.errors import RequestFailed, error_of_result
 from kvstore.protocol import leases
 from tests.kvstore.machine_log import Log
 
@@ -29,13 +30,22 @@ class Store(Log):
         found: TxnResult = call.decode(result)
         return found
 
+    def answer(self, step: Ask | Read) -> Any:
+        if isinstance(step, Ask):
+            return self.commit(step.tree)
+        result = self.ask(step.call.body)
+        if result[0] != protocol.OK:
+            raise error_of_result(result)
+        return step.call.decode(result)
+
     def has_changed(self, change: Change) -> bool:
         """What a watch would tell."""
         span = protocol.prefix_range(change.key) if change.is_prefix else (change.key, b"")
         start = change.start_revision
         body = protocol.watch_history_body(*span, start_revision=start, limit_bytes=1 << 20)
         batches = decode_history(self.ask(body)).batches
-        return any(event.is_delete or change.puts for batch in batches for event in batch.events)
+        seen = [batch for batch in batches if change.puts or any(event.is_delete for event in batch.events)]
+        return any(map(change.is_in, seen))
 
     def revoke(self, lease: int) -> None:
         assert self.apply(leases.revoke_body(0, 0, 0, lease))[0][0] == protocol.OK
@@ -58,18 +68,20 @@ class Contender:
         self.place = make_place(name, b"", self, 5.0)
         self.holds = False
         self.steps = self.place.wait_for_turn(lambda: seconds_left)
-        self.step: Ask | Change | None = next(self.steps)
+        self.step: Ask | Read | Change | None = next(self.steps)
 
     def remaining(self) -> float:
         return self.seconds
 
     def go_on(self) -> bool:
         """Its next step; False if it has to wait."""
-        if isinstance(self.step, Ask):
+        if isinstance(self.step, Ask | Read):
             try:
-                self._send(self.store.commit(self.step.tree))
-            except LeaseNotFound as error:
-                self.steps.throw(error)
+                answer = self.store.answer(self.step)
+            except RequestFailed as error:
+                self.step = self.steps.throw(error)
+            else:
+                self._send(answer)
             return True
         if self.step is None or not self.store.has_changed(self.step):
             return False

@@ -52,7 +52,7 @@ class Member:
             self.wakes += 1
             answer = True
         else:
-            answer = self.store.commit(self.step.tree)
+            answer = self.store.answer(self.step)
         try:
             self.step = self.steps.send(answer)
         except StopIteration as end:

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.lock_queue import Ask
-from kvstore.recipes import RateLimit
+from kvstore.recipes import RateExceeded, RateLimit
 from tests.kvstore.lock_contenders import Store
 from tests.recipes.at_once import carry_out
 from tests.recipes.faces import NoClient
@@ -130,3 +130,70 @@ def test_wrong_limits(face):
     for seconds in (0, -1, float("inf"), float("nan")):
         with pytest.raises(ValueError, match="seconds"):
             RateLimit(client, "/rate", 1, seconds)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_turns_that_are_given_back_go_to_others_and_never_exceed_the_limit(seed):
+    """Ten times as many callers come as may pass, and each gives up after a while."""
+    rng, store, callers, turns_ms = random.Random(seed), Store(), {}, []
+    for now_ms in range(1_000_000, 1_010_000, 20):
+        callers[Caller(store)] = now_ms + rng.randrange(200, 2000)
+        for caller, gives_up_at_ms in list(callers.items()):
+            if gives_up_at_ms <= now_ms < caller.wakes_at_ms:
+                caller.step, caller.wakes_at_ms = caller.steps.throw(KeyboardInterrupt()), 0
+            try:
+                while not caller.turns_ms and caller.go_on(now_ms):
+                    pass
+            except KeyboardInterrupt:
+                del callers[caller]
+            if caller.turns_ms:
+                turns_ms += caller.turns_ms
+                del callers[caller]
+    assert all(later - turn >= PERIOD_MS for turn, later in zip(turns_ms, turns_ms[LIMIT:], strict=False))
+    assert len(turns_ms) >= LIMIT * 9
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_free_turn_is_the_earliest_that_keeps_the_limit(seed):
+    rng = random.Random(seed)
+    limit, times = rng.randrange(1, 5), []
+    rate = RateLimit(NoClient(), "/rate", limit, 0.01)
+
+    def fits(turn):
+        both = sorted([*times, turn])
+        return all(later - each >= 10 for each, later in zip(both, both[limit:], strict=False))
+
+    for now in sorted(rng.choices(range(100), k=60)):
+        turn = rate._free_turn(rate._kept(times, now), now)
+        assert turn == next(filter(fits, range(now, 10_000)))
+        times = sorted([*times, turn])
+        if rng.random() < 0.4 and times[-1] > now:
+            times.remove(rng.choice([each for each in times if each > now]))
+
+
+def test_a_cancelled_task_gives_its_turn_back(cluster, monkeypatch):
+    monkeypatch.setattr("kvstore.recipes.rate_limit._GIVE_BACK_SECONDS", 20.0)
+
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client, asyncio.timeout(20):
+            limit = RateLimit(client, "/rate", 1, 3600)
+            await limit.acquire()
+            before = await client.get("/rate")
+            waiting = asyncio.ensure_future(limit.acquire())
+            while await client.get("/rate") == before:
+                pass
+            await client.get("/rate")  # it has its answer, too
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            assert waiting.cancelled() and (await client.get("/rate")).value == before.value
+
+    asyncio.run(main())
+
+
+def test_a_block_that_may_not_wait_is_refused_and_a_lower_limit_hides_no_turns(face):
+    client = face.client()
+    five, one = (RateLimit(client, "/rate", limit, 3600, wait_seconds=0) for limit in (5, 1))
+    assert all(face.do(five.acquire) for _ in range(5))
+    assert one._kept(list(range(5)), 5) == list(range(5))
+    with pytest.raises(RateExceeded, match="/rate has no free turn"):
+        face.within(five, lambda _: None).result(20)

@@ -419,3 +419,24 @@ def test_what_is_no_name_is_refused(face):
         endpoints = gone.endpoints
     with pytest.raises(Exception, match="no node answered"):
         face.do(Registry(face.client(endpoints=endpoints, timeout_seconds=0.1), "/x").register, "a", "h")
+
+
+def test_an_instance_whose_check_hangs_is_withdrawn_until_the_check_answers(face):
+    client, responds = face.client(), threading.Event()
+    responds.set()
+
+    async def answer():
+        while not responds.is_set():
+            await asyncio.sleep(0.01)
+        return True
+
+    check = answer if face.is_awaited else responds.wait
+    registration = face.do(
+        Registry(client, "/services", ttl_seconds=1).register, "web", "a", is_healthy=check
+    )
+    responds.clear()
+    wait_for(lambda: face.do(client.get, "/services/web/a") is None, WAIT_SECONDS)
+    assert not registration.is_registered
+    responds.set()
+    wait_for(lambda: registration.is_registered, WAIT_SECONDS)
+    face.do(registration.deregister)

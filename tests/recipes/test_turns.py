@@ -195,13 +195,14 @@ def test_members_wake_once_when_their_round_begins_and_once_when_it_ends():
 
 def test_a_member_that_has_finished_waits_until_its_round_is_over():
     store = Store()
-    store.put(b"/rounds/members/1")
+    member = Contender(store, name=b"/rounds/members")
+    member.go_on()
     [_, this_round, _] = store.put(b"/rounds/round")
     steps = DoubleBarrier(NoClient(), "/rounds", 2)._wait_for_end(this_round)
     look = next(steps)
     waits = steps.send(store.commit(look.tree))
     assert isinstance(waits, Change) and not store.has_changed(waits)
-    store.delete(b"/rounds/members/1")  # was killed: nobody deletes the key of the round
+    store.revoke(member.id)  # was killed: nobody deletes the key of the round
     look = steps.send(False)
     with pytest.raises(StopIteration):
         steps.send(store.commit(look.tree))

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from kvstore.client import lock_queue
 from kvstore.client.argument_errors import check_seconds
 from kvstore.client.client_side_errors import HeldByAnother, NotHeld
+from kvstore.client.contenders import find_first
 from kvstore.client.lock_queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
 from kvstore.client.lock_steps import BaseLock, request_of
 from kvstore.client.results import KeyValue, RangeResult
@@ -228,10 +229,8 @@ class AsyncElection:
             await wait_for(self._client, lock_queue.change_of_leader(self._name, leader, found.revision))
             found = await self._ask(FOREVER)  # an outage of the cluster does not end it
 
-    def _ask(self, timeout_seconds: float | None = None) -> asyncio.Future[RangeResult]:
-        return self._client.prefix(
-            self._name + b"/", limit=1, sort_by="create", timeout_seconds=timeout_seconds
-        )
+    async def _ask(self, timeout_seconds: float | None = None) -> RangeResult:
+        return await carry_out(self._client, find_first(self._name, timeout_seconds))
 
 
 async def carry_out(client: AsyncClient, steps: Generator[Any, Any, Result]) -> Result:
@@ -269,7 +268,9 @@ async def wait_for(client: AsyncClient, change: Change) -> bool:
         ) as watch:
             with suppress(TimeoutError):
                 async with asyncio.timeout(change.wait_seconds):
-                    return await anext(watch, None) is not None
+                    async for batch in watch:
+                        if change.is_in(batch):
+                            return True
             return False
     except Compacted:
         return False

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from kvstore.client import lock_queue
 from kvstore.client.argument_errors import check_seconds
 from kvstore.client.client_side_errors import HeldByAnother, NotHeld
+from kvstore.client.contenders import find_first
 from kvstore.client.lock_queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
 from kvstore.client.lock_steps import BaseLock, request_of
 from kvstore.client.results import KeyValue, RangeResult
@@ -179,9 +180,7 @@ class Election:
             found = self._ask(FOREVER)  # an outage of the cluster does not end it
 
     def _ask(self, timeout_seconds: float | None = None) -> RangeResult:
-        return self._client.prefix(
-            self._name + b"/", limit=1, sort_by="create", timeout_seconds=timeout_seconds
-        )
+        return carry_out(self._client, find_first(self._name, timeout_seconds))
 
 
 def carry_out(client: Client, steps: Generator[Any, Any, Result]) -> Result:
@@ -217,7 +216,11 @@ def wait_for(client: Client, change: Change) -> bool:
             puts=change.puts,
             timeout_seconds=change.timeout_seconds,
         ) as watch:
-            return watch.next(change.wait_seconds) is not None
+            ends_at = time.monotonic() + change.wait_seconds
+            while (batch := watch.next(max(0.0, ends_at - time.monotonic()))) is not None:
+                if change.is_in(batch):
+                    return True
+            return False
     except Compacted:
         return False
     except Overloaded:  # all nodes have as many watches as they can: the caller looks again after a while

@@ -80,6 +80,16 @@ def test_a_lock_of_the_library_stands_in_the_same_queue() -> None:
     with_leases(scenario)
 
 
+def test_other_keys_below_the_name_neither_lead_nor_hold_up_a_campaign() -> None:
+    async def scenario(front: CalledFront) -> None:
+        await front.front.client.put("L/setting", "x")
+        await front.call(f"{ELECTION}/Campaign", CampaignRequest(name=b"L/eu", lease=11, value=b"inner"))
+        await front.call(f"{ELECTION}/Campaign", CampaignRequest(name=b"L", lease=12, value=b"outer"))
+        assert (await front.call(f"{ELECTION}/Leader", LeaderRequest(name=b"L"))).kv.value == b"outer"
+
+    with_leases(scenario)
+
+
 def test_a_client_that_goes_leaves_the_queue() -> None:
     async def scenario(front: CalledFront) -> None:
         await front.call(LOCK, LockRequest(name=b"L", lease=11))

@@ -1,0 +1,116 @@
+"""Which keys contend for a lock, and how to find them among the other keys below its name.
+
+May know: calls and their results. A generator yields the reads one by one, and is sent their results.
+
+The contenders for NAME are the keys `NAME/LEASE`, `NAME/read/LEASE` and `NAME/write/LEASE`, where LEASE is
+the id of the key's own lease. Elections, semaphores, parties and barriers have the same keys. All other keys
+below the name are of no concern: settings, or the contenders for a longer name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from dataclasses import replace
+from operator import attrgetter
+from typing import Final, NamedTuple, TypeAlias, TypeVar
+
+from kvstore.client.calls import Call, Consistency, range_call
+from kvstore.client.results import KeyValue, RangeResult
+from kvstore.errors import Compacted
+from kvstore.protocol.key_paths import AFTER, below
+
+READERS: Final = b"/read"
+WRITERS: Final = b"/write"
+PAGE_KEYS: Final = 1000
+_SIGN: Final = 1 << 63  # a client of etcd may choose a negative id, which is stored without this bit
+
+Result = TypeVar("Result")
+Span: TypeAlias = tuple[bytes, bytes]
+
+
+class Read(NamedTuple):
+    """A step: reads a range. Its RangeResult is sent into the generator, or its error thrown."""
+
+    call: Call
+    timeout_seconds: float | None  # None: that of the client
+
+
+Reads: TypeAlias = Generator[Read, RangeResult, Result]
+
+
+def place_key(name: bytes, lease: int) -> bytes:
+    """Returns the key of the contender that has this lease."""
+    return b"%s/%x" % (name, lease)
+
+
+def _queue_of(key: bytes, lease: int) -> bytes | None:
+    """Returns what comes before the lease's id in a key, or None if the key does not end with it.
+
+    Most clients write hexadecimal digits. etcd's client for Node.js writes decimal ones.
+    """
+    queue, slash, digits = key.rpartition(b"/")
+    number = lease - _SIGN if digits.startswith(b"-") else lease
+    is_named_after_lease = lease and slash and digits.lstrip(b"0") in (b"%x" % number, b"%d" % number)
+    return queue if is_named_after_lease else None
+
+
+def lock_of(key: bytes, lease: int) -> bytes:
+    """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
+    queue = _queue_of(key, lease) or b""
+    return queue.removesuffix(READERS if queue.endswith(READERS) else WRITERS) or queue
+
+
+def contends(name: bytes, item: KeyValue) -> bool:
+    """Tells whether a key is that of a contender for `name`."""
+    return _queue_of(item.key, item.lease) in (name, name + READERS, name + WRITERS)
+
+
+def find_all(
+    name: bytes,
+    timeout_seconds: float | None = None,
+    *,
+    revision: int = 0,
+    spans: Sequence[Span] = (),
+    keys_only: bool = False,
+    consistency: Consistency = "linearizable",
+) -> Reads[RangeResult]:
+    """Returns all contenders as of one revision, the oldest first. `spans` narrow the search.
+
+    Raises Compacted only if a `revision` was given.
+    """
+    found: list[KeyValue] = []
+    at, left = revision, [*(spans or [below(name)])]
+    while left:
+        start, end = left.pop()
+        call = range_call(
+            (start, end), consistency, limit=PAGE_KEYS, revision=at, keys_only=keys_only, uncounted=True
+        )
+        try:
+            page = yield Read(call, timeout_seconds)
+        except Compacted:
+            if revision:
+                raise
+            found, at, left = [], 0, [*(spans or [below(name)])]
+            continue
+        at = at or page.revision
+        found += [item for item in page.items if contends(name, item)]
+        if page.more and (following := _following(name, page.items[-1].key)) < end:
+            left.append((following, end))
+    found.sort(key=attrgetter("create_revision"))
+    return replace(page, revision=at, items=found, count=len(found), more=False)
+
+
+def _following(name: bytes, key: bytes) -> bytes:
+    """Returns where the search goes on after a key. It skips a tree that can have no contenders."""
+    child, slash, _ = key[len(name) + 1 :].partition(b"/")
+    is_foreign_tree = slash and b"/" + child not in (READERS, WRITERS)
+    return name + b"/" + child + AFTER if is_foreign_tree else key + b"\0"
+
+
+def find_first(name: bytes, timeout_seconds: float | None = None) -> Reads[RangeResult]:
+    """Returns a result whose only item is the oldest contender: the holder or leader. It may have none."""
+    oldest = yield Read(range_call(below(name), "linearizable", limit=1, sort_by="create"), timeout_seconds)
+    if all(contends(name, item) for item in oldest.items):
+        return oldest
+    found = yield from find_all(name, timeout_seconds)
+    return replace(found, items=found.items[:1], more=found.count > 1)
