@@ -147,13 +147,13 @@ def test_a_round_begins_with_its_members_and_ends_without_them(face):
 
 def test_partitions_and_jobs_go_to_the_only_member(face):
     client = face.client()
-    litter(face, client, "/work/members")
-    litter(face, client, "/work/takers")
-    face.do(client.put, "/work/partitions/notes/1", "x")
-    share = face.do(Partitioner(client, "/work", 4).join)
+    litter(face, client, "/films/members")
+    litter(face, client, "/films/takers")
+    face.do(client.put, "/films/partitions/notes/1", "x")
+    share = face.do(Partitioner(client, "/films", 4).join)
     assert sorted(face.do(share.partitions)) == [0, 1, 2, 3]
-    queue = Queue(client, "/work")
+    queue = Queue(client, "/films")
     taking = face.begin(queue.take)
-    wait_for(lambda: bool(face.do(Party(client, "/work/takers").members)), WAIT_SECONDS)
+    wait_for(lambda: bool(face.do(Party(client, "/films/takers").members)), WAIT_SECONDS)
     face.do(queue.put, "job")
     assert taking.result(WAIT_SECONDS).value == b"job"
