@@ -18,6 +18,7 @@ from kvstore.protocol.command_decoding import error_result
 from kvstore.store.store import SLICE_KEYS, Store
 
 MAX_COUNTS: Final = 256
+_HEAD_BYTES: Final = 32  # of an encoded page: all that comes before its first record
 
 _packer: Final = msgpack.Packer()
 _pack: Final[Callable[[Any], bytes]] = _packer.pack
@@ -100,6 +101,15 @@ class Page:
         head = (OK, revision, total, more)
         array = _packer.pack_array_header
         return b"".join((array(5), *map(_pack, head), array(self.count), *self._parts))
+
+
+def is_cut_by_size(page: bytes, limit: int) -> bool:
+    """Tells whether an encoded page lacks records that its `limit` would have allowed."""
+    head = msgpack.Unpacker(read_size=_HEAD_BYTES)
+    head.feed(page[:_HEAD_BYTES])
+    head.read_array_header()
+    _, _, _, more = (head.unpack() for _ in range(4))
+    return bool(more) and head.read_array_header() != limit
 
 
 Reader = Callable[[Callable[[], Store], PastCounts, list[Any], int], Generator[None, None, bytes | None]]

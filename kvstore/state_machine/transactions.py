@@ -36,7 +36,13 @@ from kvstore.protocol import (
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol_codes import SORT_VALUE, UNCOUNTED
-from kvstore.state_machine.long_range_reads import PastCounts, compacted, in_one_step, read_as_of
+from kvstore.state_machine.long_range_reads import (
+    PastCounts,
+    compacted,
+    in_one_step,
+    is_cut_by_size,
+    read_as_of,
+)
 from kvstore.state_machine.sorted_range_reads import (
     TOO_MANY_SORT,
     TOO_MANY_TO_SORT,
@@ -419,6 +425,8 @@ class _Reading:
             raise _Overtaken  # if it was compacted for good, that is found in the next attempt
         if part in (TOO_MANY_SORT, TOO_MANY_TO_SORT):
             raise Refused(part)
+        if is_cut_by_size(part, operation[3]):
+            raise Refused(TOO_LONG_ANSWER)  # only a limit may leave keys out: nobody can read on
         yield from self._breathe(operation[1], operation[2])
         return part
 

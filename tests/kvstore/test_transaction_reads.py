@@ -9,6 +9,7 @@ from kvstore import protocol
 from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, OK
 from kvstore.protocol.command_decoding import decode_read_transaction
 from kvstore.protocol.transaction_encoding import MALFORMED_LIST, read_transaction_body
+from kvstore.protocol_codes import SORT_KEY, SORT_MOD
 from kvstore.state_machine import reads
 from tests.kvstore.machine_log import Log
 from tests.kvstore.transaction_log import NEVER, asked, compare, nested, read, transact
@@ -82,8 +83,19 @@ def test_a_read_with_a_larger_answer_than_a_range_may_have_is_refused() -> None:
     log = Log()
     for number in range(9):
         log.put(b"k%d" % number, bytes(1 << 20))
-    assert log.ask(asked([], [read(b"k", b"l")]))[0] == OK
-    assert log.ask(asked([], [read(b"k", b"l")] * 2))[0] == protocol.TOO_LARGE
+    assert len(log.ask(asked([], [read(b"k0", b"k3")]))[3][0][4]) == 3
+    assert log.ask(asked([], [read(b"k0", b"k3")] * 2))[0] == protocol.TOO_LARGE
+
+
+@pytest.mark.parametrize("order", [(), (SORT_KEY, 1, 0, 0, 0, 0), (SORT_MOD, 0, 0, 0, 0, 0)])
+def test_only_its_limit_leaves_keys_out_of_a_range_in_a_transaction(order) -> None:
+    log = Log()
+    for number in range(6):
+        log.put(b"k%d" % number, bytes(1_000_000))
+    for limit in (0, 5, 6, 7):
+        assert log.ask(asked([], [(*read(b"k", b"l", limit), *order)]))[0] == protocol.TOO_LARGE
+    [[_, _, count, more, records]] = log.ask(asked([], [(*read(b"k", b"l", 4), *order)]))[3]
+    assert (count, more, len(records)) == (6, True, 4)
 
 
 def test_a_transaction_of_many_ranges_is_read_in_as_many_steps() -> None:
