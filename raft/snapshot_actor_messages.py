@@ -94,10 +94,13 @@ class OpenSnapshot:
 
     `stream` is the client's name for it. Answered by SnapshotOpened; by SnapshotPending, after which the
     gateway asks again; or by Refused or SnapshotGone, after which nothing is open.
+
+    With `purges`, it is opened only once the disk has no older snapshot, and no entry from before the call.
     """
 
     ticket: int
     stream: bytes
+    purges: bool = False
 
     @property
     def tickets(self) -> list[int]:

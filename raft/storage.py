@@ -353,6 +353,20 @@ class BaseStorage(Storage):
         Called with True when such a snapshot begins, and with False when it has ended.
         """
 
+    def end_segment(self) -> Index | None:
+        """Keep later entries apart from those so far, so that compact() can delete all of these.
+
+        Return the index that compact() must reach for that, or None if there is no room at the moment.
+        """
+        return 0
+
+    def damaged_snapshot_index(self) -> Index:
+        """Return the index of the newest snapshot that load() had to leave out as damaged, or 0.
+
+        A new snapshot is taken in its place.
+        """
+        return 0
+
 
 class Measured(Protocol):
     """The optional methods of a storage. Kept for programs written for 0.1.0."""

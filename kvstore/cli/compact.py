@@ -6,6 +6,7 @@ log on its own.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,10 +15,11 @@ from kvstore.cli import exit_codes, output
 from kvstore.cli.global_options import Invocation
 from kvstore.cli.param_types import POSITIVE
 from kvstore.cli.progress import Progress
-from kvstore.errors import AssentError, Unreachable
+from kvstore.errors import AssentError, BadRequest, SnapshotGone, Unreachable
 
 if TYPE_CHECKING:
     from kvstore.client import Client
+    from kvstore.client.snapshot_download import TakenSnapshot
 
 
 @click.command("compact")
@@ -33,7 +35,7 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
     """Discard the history before revision REV, which becomes the oldest that can be read.
 
     The current values stay. With --log, each node in turn also takes a snapshot and drops its log before it.
-    Discarded and deleted values then leave its disk, too.
+    Values that were replaced or deleted up to REV have then left its files. Backups still have them.
     """
     if revision is None and not is_log:
         raise click.UsageError("give a revision REV, --log, or both")
@@ -83,7 +85,7 @@ def _compact_log(invocation: Invocation, client: Client, row: dict[str, Any]) ->
     if row["role"] == "unreachable":
         raise Unreachable((row["endpoint"],))
     with Progress(f"{row['node']} takes a snapshot"):
-        taken = client.cluster.take_snapshot(row["endpoint"], timeout_seconds=invocation.timeout_seconds)
+        taken = _purge(client, row, invocation.timeout_seconds)
     if invocation.write_out != "json":
         text = f"{taken.node} has a snapshot at index {taken.log_index} of {taken.size_bytes} bytes"
         output.write_line(text.encode())
@@ -93,3 +95,19 @@ def _compact_log(invocation: Invocation, client: Client, row: dict[str, Any]) ->
         "snapshot_term": taken.term,
         "snapshot_bytes": taken.size_bytes,
     }
+
+
+def _purge(client: Client, row: dict[str, Any], timeout_seconds: float) -> TakenSnapshot:
+    take = partial(client.cluster.take_snapshot, row["endpoint"], timeout_seconds=timeout_seconds)
+    try:
+        return take(purge=True)
+    except SnapshotGone:
+        take()  # the disk has no room for a new segment, and this frees some
+        return take(purge=True)
+    except BadRequest:
+        click.echo(
+            f"assent: {row['node']} runs an older release, which keeps deleted values in the last part of "
+            "its log: run this command again after its upgrade",
+            err=True,
+        )
+        return take()

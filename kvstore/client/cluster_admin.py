@@ -183,17 +183,23 @@ class BlockingCluster(Cluster[Membership]):
             )
             return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)
 
-    def take_snapshot(self, endpoint: str, *, timeout_seconds: float = 5.0) -> TakenSnapshot:
+    def take_snapshot(
+        self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
+    ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now, unless it has one that is no older than this
         call.
 
         The node then deletes the part of its log that the snapshot replaces, except what its settings and the
-        other members still need. It may take `timeout_seconds` for each answer, or stall that long. Raises
-        SnapshotBroken, or the error of a request.
+        other members still need. With `purge` it deletes all of its log and snapshots from before this call,
+        and the call returns only then: compacted values have left its disk. A node of a release before 0.3
+        refuses that with BadRequest.
+
+        The node may take `timeout_seconds` for each answer, or stall that long. Raises SnapshotBroken, or the
+        error of a request.
         """
         from kvstore.client.snapshot_download import drive, take_steps
 
-        steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic)
+        steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)
 
 

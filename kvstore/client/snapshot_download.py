@@ -23,7 +23,15 @@ from kvstore.backup.backup_file import BackupFile
 from kvstore.client.argument_errors import wrong
 from kvstore.client.calls import Call
 from kvstore.client.client_side_errors import SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion
-from kvstore.errors import AssentError, DeadlineExceeded, Overloaded, SnapshotGone, Unreachable
+from kvstore.errors import (
+    AssentError,
+    DeadlineExceeded,
+    NoLeader,
+    NotLeader,
+    Overloaded,
+    SnapshotGone,
+    Unreachable,
+)
 from kvstore.protocol import NONCE_BYTES, SNAPSHOT
 from kvstore.protocol.snapshot_requests import (
     SLICE_BYTES,
@@ -31,6 +39,7 @@ from kvstore.protocol.snapshot_requests import (
     Open,
     Opened,
     Pending,
+    Purge,
     Read,
     Slice,
     SnapshotRequest,
@@ -59,8 +68,14 @@ MOST_EARLY: Final = 256  # slices that are read before the snapshot is complete,
 QUICK_SECONDS: Final = 0.25
 QUICK_AHEAD: Final = 8
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
+# A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
+WITHOUT_MAJORITY: Final = (
+    "A backup needs a majority of the nodes. If that is lost for good, stop a node that is left, and run "
+    "`assent snapshot salvage DIR FILE` on its data directory"
+)
 _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Open: decode_opened,
+    Purge: decode_opened,
     Read: decode_slice,
     Close: decode_closed,
 }
@@ -143,7 +158,10 @@ def save_steps(
     """
     tell = on_progress if on_progress is not None else _tell_nobody
     nonce = secrets.token_bytes(NONCE_BYTES)
-    opened, slices = yield from _open(endpoints, nonce, timeout_seconds, now, tell, MOST_EARLY)
+    try:
+        opened, slices = yield from _open(endpoints, Open(nonce), timeout_seconds, now, tell, MOST_EARLY)
+    except (NoLeader, NotLeader, DeadlineExceeded) as error:
+        raise type(error)(f"{error}. {WITHOUT_MAJORITY}") from error
     endpoint, read_bytes = slices.endpoint, 0
     try:
         header = _header_of(opened)
@@ -181,18 +199,21 @@ def save_steps(
     )
 
 
-def take_steps(endpoint: str, *, timeout_seconds: float, now: Callable[[], float]) -> Steps[TakenSnapshot]:
+def take_steps(
+    endpoint: str, *, timeout_seconds: float, now: Callable[[], float], purge: bool = False
+) -> Steps[TakenSnapshot]:
     """The steps of take_snapshot(). The node takes a snapshot, unless it has one that is no older than the
     request."""
     nonce = secrets.token_bytes(NONCE_BYTES)
-    opened, _ = yield from _open((endpoint,), nonce, timeout_seconds, now, _tell_nobody, most_early=0)
+    request = Purge(nonce) if purge else Open(nonce)
+    opened, _ = yield from _open((endpoint,), request, timeout_seconds, now, _tell_nobody, most_early=0)
     yield from _close(endpoint, nonce)
     return TakenSnapshot(opened.cluster_id, opened.node, opened.log_index, opened.term, opened.size_bytes)
 
 
 def _open(
     endpoints: tuple[str, ...],
-    nonce: bytes,
+    request: Open | Purge,
     timeout_seconds: float,
     now: Callable[[], float],
     tell: Progress,
@@ -202,17 +223,17 @@ def _open(
     broken: SnapshotBroken | None = None
     while endpoints:
         try:
-            endpoint, answer = yield from _find(endpoints, nonce, timeout_seconds, now)
+            endpoint, answer = yield from _find(endpoints, request, timeout_seconds, now)
         except AssentError as error:
             if broken is None:
                 raise
             raise broken from error  # the error of a node that answered says more
-        slices = _Slices(endpoint, nonce, timeout_seconds, now, most_early)
+        slices = _Slices(endpoint, request.nonce, timeout_seconds, now, most_early)
         try:
-            return (yield from _outwait(slices, answer, nonce, timeout_seconds, now, tell)), slices
+            return (yield from _outwait(slices, answer, request, timeout_seconds, now, tell)), slices
         except AssentError as error:
             broken = SnapshotBroken(endpoint, 0, 0, error)
-        yield from _close(endpoint, nonce)
+        yield from _close(endpoint, request.nonce)
         endpoints = tuple(each for each in endpoints if each != endpoint)
     assert broken is not None, "nobody was asked"
     raise broken from broken.cause
@@ -221,7 +242,7 @@ def _open(
 def _outwait(
     slices: _Slices,
     answer: Opened | Pending,
-    nonce: bytes,
+    request: Open | Purge,
     timeout_seconds: float,
     now: Callable[[], float],
     tell: Progress,
@@ -239,14 +260,14 @@ def _outwait(
             reason = f"for {timeout_seconds:g} s it got no further than {written_bytes} bytes"
             raise DeadlineExceeded(reason)
         tell(written_bytes, 0)
-        asked = yield Ask(slices.endpoint, snapshot_call(Open(nonce)), timeout_seconds)
+        asked = yield Ask(slices.endpoint, snapshot_call(request), timeout_seconds)
         yield from slices.read_early(written_bytes)
         answer = yield Answer(asked)
     return answer
 
 
 def _find(
-    endpoints: tuple[str, ...], nonce: bytes, timeout_seconds: float, now: Callable[[], float]
+    endpoints: tuple[str, ...], request: Open | Purge, timeout_seconds: float, now: Callable[[], float]
 ) -> Steps[tuple[str, Opened | Pending]]:
     """Returns the first node that opens a snapshot. All nodes are asked in turn, until the time is over."""
     give_up_at = now() + timeout_seconds
@@ -257,7 +278,7 @@ def _find(
             if len(endpoints) > 1:
                 left_seconds = min(left_seconds, ATTEMPT_SECONDS)
             try:
-                answer = yield from _ask(endpoint, Open(nonce), max(left_seconds, 0.001))
+                answer = yield from _ask(endpoint, request, max(left_seconds, 0.001))
                 return endpoint, answer
             except AssentError as error:
                 # SnapshotGone also means that the node has no room for another snapshot.

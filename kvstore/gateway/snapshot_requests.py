@@ -16,6 +16,7 @@ from kvstore.protocol.snapshot_requests import (
     Close,
     Open,
     Opened,
+    Purge,
     Read,
     Slice,
     SnapshotRequest,
@@ -67,6 +68,8 @@ class SnapshotRequests:
         match request:
             case Open(nonce):
                 self._send(OpenSnapshot(ticket, nonce))
+            case Purge(nonce):
+                self._send(OpenSnapshot(ticket, nonce, purges=True))
             case Read(nonce, offset):
                 self._send(ReadSnapshot(ticket, nonce, offset))
             case Close(nonce):

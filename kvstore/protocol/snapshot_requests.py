@@ -40,8 +40,14 @@ class Close(NamedTuple):
     nonce: bytes
 
 
-SnapshotRequest = Open | Read | Close
-_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = {1: Open, 2: Read, 3: Close}
+class Purge(NamedTuple):
+    """As Open, but pending until the node has deleted its older log and snapshots. Since version 0.3."""
+
+    nonce: bytes
+
+
+SnapshotRequest = Open | Read | Close | Purge
+_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = {1: Open, 2: Read, 3: Close, 4: Purge}
 _NUMBERS: Final = {kind: number for number, kind in _OPERATIONS.items()}
 
 

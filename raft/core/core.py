@@ -122,6 +122,7 @@ class Core:
         return isinstance(self._role, Leader) and self._role.has_sent_all
 
     is_settled = has_sent_all  # its name in 0.1.0
+    patience = 0  # of 0.1.0; it has no effect
 
     @property
     def uncommitted_bytes(self) -> int:

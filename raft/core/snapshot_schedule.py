@@ -48,6 +48,7 @@ class Snapshots:
         "is_short_of_room",
         "log_bytes",
         "newest",
+        "purge_index",
         "receiver",
     )
 
@@ -69,6 +70,7 @@ class Snapshots:
         self.holds_back = False  # either of the above is true: committed entries are not handed out
         # The disk is nearly full: no entries are kept only because a peer might need them later.
         self.is_short_of_room = False
+        self.purge_index: Index = 0  # an operator wants no trailing entries up to here
         # Work for the next Ready.
         self._received: list[ReceivedChunk] = []
         self._installed: SnapshotMeta | None = None
@@ -187,6 +189,7 @@ class Snapshots:
         with the help of a snapshot, up to max_log_bytes stay. Otherwise it might need another snapshot at
         once."""
         wanted = self.index if self.is_short_of_room else self._tail_index()
+        wanted = max(wanted, min(self.purge_index, self.index))
         previous = self._older[-1][0] if self._older else 0
         for peer in progress.values():
             if not peer.is_live:

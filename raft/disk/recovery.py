@@ -86,9 +86,13 @@ class Recovery:
         recovered = self.replay.joined(self._snapshots.newest)
         if isinstance(recovered, Recovered):
             for error in damaged:
-                log.warning("an older snapshot and the log make up for this: %s", error)
+                remedy = "nothing is lost, and a new snapshot will replace it. Check the disk"
+                reason = str(error).removesuffix(f". {error.remedy}")
+                log.warning("event=damaged_snapshot reason=%r remedy=%r", reason, remedy)
             return recovered
         if damaged:
+            for error in damaged[1:]:
+                log.error("%s", error)
             raise self._disk.accept(damaged[0])
         path = self._directory / segment_name(self.segments[0][0])
         snapshot = self._snapshots.newest

@@ -347,7 +347,16 @@ def decode_header(fixed: bytes, pread: Callable[[int, int], bytes]) -> SnapshotH
 class SnapshotDirectory:
     """All snapshot files of a log. Owned by one log, in whose directory they are."""
 
-    __slots__ = ("_cluster_id", "_deletion", "_directory", "_disk", "_readers", "_writer", "newest")
+    __slots__ = (
+        "_cluster_id",
+        "_deletion",
+        "_directory",
+        "_disk",
+        "_readers",
+        "_writer",
+        "damaged_index",
+        "newest",
+    )
 
     def __init__(
         self, directory: Path, disk: FailStop, cluster_id: str, deletion: DeferredDeletion | None = None
@@ -359,6 +368,7 @@ class SnapshotDirectory:
         self._readers: dict[Index, SnapshotReader] = {}  # every snapshot that may be read, by index
         self._writer: SnapshotWriter | None = None
         self.newest: SnapshotMeta | None = None  # of those in _readers
+        self.damaged_index: Index = 0  # of the newest file that load() left out
 
     def load(self) -> list[CorruptSnapshot | StorageFailed]:
         """Find the newest intact snapshot. Return what is wrong with the newer files.
@@ -373,8 +383,8 @@ class SnapshotDirectory:
                 with closing(SnapshotReader(path, FailStop(self._disk.files), self._cluster_id)) as reader:
                     reader.verify()
             except (CorruptSnapshot, StorageFailed) as error:
-                log.error("%s", error)
                 damaged.append(error)
+                self.damaged_index = max(self.damaged_index, (place_of(name) or (0,))[0])
                 continue
             self.newest = reader.meta
             self._readers[reader.meta.index] = SnapshotReader(path, self._disk, self._cluster_id)

@@ -271,6 +271,17 @@ class WriteAheadLog(BaseStorage):
     def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
         return self._snapshots.read_draft(offset, size_bytes)
 
+    def end_segment(self) -> Index | None:
+        free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+        if not self._preallocation.has_room(free_bytes):
+            return None  # the reserve is for entries
+        self._switch(0)
+        # An earlier segment may have begun with entries that a later leader has replaced by fewer.
+        return max(first_index for _, first_index in self._segments) - 1
+
+    def damaged_snapshot_index(self) -> Index:
+        return self._snapshots.damaged_index
+
     def compact(self, index: Index, keep_snapshots: frozenset[Index] = frozenset()) -> bool:
         """Release the segments that have no entry after `index`, oldest first, and the older snapshots.
 

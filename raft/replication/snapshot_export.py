@@ -4,6 +4,9 @@ A client opens a *stream*, on any node. It then reads a snapshot that has everyt
 before: the newest one, or one that is taken for it. That one can be read while it is still being written.
 The node keeps the snapshot while the client reads it. Streams, waiting reads, bytes per second and snapshots
 taken on request are all bounded. May know the core, the storage and the messages; time is passed in.
+
+A stream that *purges* is for an operator who wants deleted values off the disk. The log goes on in a new
+segment, the snapshot covers all older ones, and the stream opens only when these are deleted.
 """
 
 from __future__ import annotations
@@ -61,6 +64,8 @@ class _Stream:
     ticket: int | None = None  # of the OpenSnapshot that waits for it
     answer_at: float = 0.0  # the latest time to answer that request with SnapshotPending
     told_bytes: int = 0  # in the last SnapshotPending
+    purges: bool = False  # until the disk has nothing from before `least_index`
+    purge_from: Index = 0  # takes the place of `least_index` until the segment is ended
 
     def may_read(self, draft: Draft) -> bool:
         return self.meta is None and 0 < self.least_index <= draft.log_index
@@ -117,13 +122,15 @@ class SnapshotExports:
             if len(self._streams) >= MAX_STREAMS:
                 self._refuse(message.ticket)
                 return False
-            stream = self._streams[message.stream] = _Stream(now)
+            stream = self._streams[message.stream] = _Stream(now, purges=message.purges)
         assert stream is not None
         if stream.ticket is not None:
             self._tell_pending(stream)  # the client asked again, so the first question needs its answer
         stream.ticket, stream.heard_at = message.ticket, now
         stream.answer_at = now + PENDING_ANSWER_SECONDS
         self.open_waiting()
+        if stream.purges and stream.meta is not None:
+            self._begin_compaction()  # again: a peer or another client may have needed what is left
         return is_new
 
     def read(self, message: ReadSnapshot, now: float) -> None:
@@ -147,9 +154,34 @@ class SnapshotExports:
     def set_least_index(self, name: bytes, index: Index) -> None:
         """Everything that was acknowledged before the stream was opened is in the log up to `index`."""
         stream = self._streams.get(name)
-        if stream is not None:
+        if stream is not None and stream.purges:
+            stream.purge_from = index
+        elif stream is not None:
             stream.least_index = index
             self.open_waiting()
+
+    def begin_purges(self) -> None:
+        """End the segment for each purge whose entries have reached this log."""
+        if not self._streams:
+            return
+        for name, stream in list(self._streams.items()):
+            if 0 < stream.purge_from <= self._core.delivered_index:
+                last_index = self._storage.end_segment()
+                if last_index is None:
+                    self._refuse_for_want_of_room(name)
+                    continue
+                stream.least_index, stream.purge_from = max(stream.purge_from, last_index), 0
+                self._core.snapshots.purge_index = max(self._core.snapshots.purge_index, stream.least_index)
+                self.open_waiting()
+                if stream.meta is not None:
+                    self._begin_compaction()
+
+    def note_compacted(self, index: Index) -> None:
+        """The disk has neither an entry up to `index`, nor a snapshot from before it."""
+        for stream in self._streams.values():
+            if stream.meta is not None and stream.least_index <= index:
+                stream.purges = False
+        self.open_waiting()
 
     def refuse_open(self, message: OpenSnapshot) -> None:
         """No leader has confirmed the index. The caller answers `message`; this answers a later question."""
@@ -177,7 +209,7 @@ class SnapshotExports:
         for stream in self._streams.values():
             if stream.meta is None and newest is not None and 0 < stream.least_index <= newest.index:
                 stream.meta = newest
-            if stream.meta is not None and stream.ticket is not None:
+            if stream.meta is not None and stream.ticket is not None and not stream.purges:
                 ticket, stream.ticket = stream.ticket, None
                 self._send_local("gateway", SnapshotOpened(ticket, *stream.meta))
 
@@ -195,13 +227,15 @@ class SnapshotExports:
 
     def refuse_waiting(self) -> None:
         """The disk has no room for another snapshot. The client may ask another node."""
-        waiting = [name for name, stream in self._streams.items() if stream.meta is None]
-        for name in waiting:
-            ticket = self._streams.pop(name).ticket
-            if ticket is None:
-                self._refused.append(name)
-            else:
-                self._send_local("gateway", SnapshotGone(ticket, is_for_want_of_room=True))
+        for name in [name for name, stream in self._streams.items() if stream.meta is None]:
+            self._refuse_for_want_of_room(name)
+
+    def _refuse_for_want_of_room(self, name: bytes) -> None:
+        ticket = self._streams.pop(name).ticket
+        if ticket is None:
+            self._refused.append(name)
+        else:
+            self._send_local("gateway", SnapshotGone(ticket, is_for_want_of_room=True))
 
     def in_use(self) -> frozenset[Index]:
         """Indexes of the snapshots that are being read."""

@@ -75,6 +75,7 @@ class SnapshotManager:
         self._waits_for_room = False  # the last one found no room; none is begun before check_room()
         # The other work:
         self._compact_to: Index = 0  # the log is compacted up to here, step by step; 0: it is done
+        self._damaged_index = storage.damaged_snapshot_index()
         self._is_fenced = False  # this node neither takes nor sends snapshots any more
         self._low_space = LowSpacePolicy(core)
         self._low_load = LowLoadPolicy()
@@ -92,11 +93,18 @@ class SnapshotManager:
         if self._is_taking or self._is_fenced or self._waits_for_room:
             return
         snapshots = self._core.snapshots
+        self.exports.begin_purges()
         self._was_requested = self.exports.wants_snapshot() and snapshots.may_take()
         if self._was_requested or (
-            snapshots.is_due(is_load_low=is_load_low) and not self._low_space.is_hopeless()
+            (snapshots.is_due(is_load_low=is_load_low) or self._is_repair_due())
+            and not self._low_space.is_hopeless()
         ):
             self._begin()
+
+    def _is_repair_due(self) -> bool:
+        """Whether a new snapshot would replace one that was found damaged at the start."""
+        snapshots = self._core.snapshots
+        return snapshots.index < self._damaged_index <= self._core.delivered_index and snapshots.may_take()
 
     def set_least_index(self, stream: bytes, index: Index) -> None:
         """A client waits for a snapshot that covers the log up to `index`."""
@@ -230,6 +238,7 @@ class SnapshotManager:
             self._wake(now)  # the space of large files is freed step by step
         else:
             self._compact_to = 0
+            self.exports.note_compacted(min({core.log.snapshot_index, *self._in_use()}))
 
     def _begin_compaction(self) -> None:
         """Remove entries and snapshots that nobody needs any more, step by step."""

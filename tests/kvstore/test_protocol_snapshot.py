@@ -43,7 +43,7 @@ def test_a_request_comes_back(request_: SnapshotRequest) -> None:
 @pytest.mark.parametrize(
     "items",
     [
-        [], [1], [0, NONCE], [4, NONCE], ["1", NONCE], [True, NONCE], [1, NONCE, 0], [1, NONCE[1:]],
+        [], [1], [0, NONCE], [5, NONCE], ["1", NONCE], [True, NONCE], [1, NONCE, 0], [1, NONCE[1:]],
         [1, NONCE + b"x"], [1, "0123456789abcdef"], [2, NONCE], [2, NONCE, -1], [2, NONCE, 2**63],
         [2, NONCE, 1.0], [2, NONCE, True], [2, NONCE, b""], [2, NONCE, 0, 0], [3, [NONCE]], {1: NONCE}, 1,
     ],

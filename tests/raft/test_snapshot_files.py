@@ -230,7 +230,7 @@ def test_a_damaged_snapshot_is_made_up_for_only_if_the_log_reaches_back_to_an_ol
     damage(tmp_path / "wal" / snapshot_name(50, 1))
     log, recovered = new_log(tmp_path / "wal")
     assert recovered.snapshot is not None and recovered.snapshot.index == 30 and recovered.last_index == 60
-    assert "make up for" in caplog.text and snapshot_name(50, 1) in caplog.text
+    assert "damaged_snapshot" in caplog.text and snapshot_name(50, 1) in caplog.text
     log.close()
     damage(tmp_path / "wal" / snapshot_name(30, 1))
     with pytest.raises(CorruptSnapshot, match=r"checksum|chunk") as caught:
@@ -273,7 +273,7 @@ def test_a_snapshot_that_cannot_be_read_is_made_up_for_like_a_damaged_one(
     log = WriteAheadLog(tmp_path / "wal", BadSector(newest), WHO, segment_bytes=4096)
     recovered = log.load()
     assert recovered.snapshot is not None and recovered.snapshot.index == 30 and recovered.last_index == 60
-    assert "make up for" in caplog.text and newest in caplog.text and "Input/output error" in caplog.text
+    assert "damaged_snapshot" in caplog.text and newest in caplog.text and "Input/output error" in caplog.text
     write(log, HardState(2, None, 0), batch(61, 62, 2))
     take(log, 60)
     compact_wholly(log, 60)

@@ -619,11 +619,13 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
             )
             return await drive_async(steps, lambda one: _quiet(client._ask_node(*one)), asyncio.sleep)
 
-    async def take_snapshot(self, endpoint: str, *, timeout_seconds: float = 5.0) -> TakenSnapshot:
+    async def take_snapshot(
+        self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
+    ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
         from kvstore.client.snapshot_download import drive_async, take_steps
 
-        steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic)
+        steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         return await drive_async(steps, lambda one: _quiet(self._client._ask_node(*one)), asyncio.sleep)
 
 

@@ -1,0 +1,73 @@
+"""Real processes: deleted values leave every disk, and a damaged snapshot is replaced."""
+
+from bench.process_cluster import ProcessCluster
+from kvstore.client import Client
+from tests.cluster.growing import Writing
+from tests.cluster.test_backup import assent
+
+SECRET = b"PASTED-PASSWORD"
+
+
+class Busy(Writing):
+    def step(self, number):
+        self._client.put("/busy", str(number))
+
+
+def files_with_secret(cluster):
+    files = [file for name in cluster.names for file in cluster.data_directory(name).rglob("*")]
+    found = []
+    for file in files:
+        try:
+            found += [file] if SECRET in file.read_bytes() else []
+        except (IsADirectoryError, FileNotFoundError):  # a spare may have become a segment
+            continue
+    return found
+
+
+def test_compact_with_log_takes_deleted_values_off_every_disk_while_others_write(tmp_path):
+    with ProcessCluster(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        compact = "--endpoints", ",".join(cluster.endpoints), "compact"
+        client.put("/kept", "1")
+        client.put("/deleted", SECRET)
+        client.put("/replaced", SECRET)
+        client.cluster.take_snapshot(cluster.endpoints[0], timeout_seconds=30)
+        client.delete("/deleted")
+        revision = client.put("/replaced", "harmless").revision
+        assert len(files_with_secret(cluster)) >= 3
+        with Busy(cluster.endpoints, 30) as busy:
+            said = assent(*compact, str(revision), "--log")
+            assert len(said["logs"]) == 3 and files_with_secret(cluster) == []
+        assert not busy.failures
+        assent(*compact, "--log")
+        assent(*compact, "--log")  # now the newest snapshot has the whole log
+        before = client.prefix("/")
+        for name in cluster.names:
+            cluster.kill(name)
+        for name in cluster.names:
+            cluster.start(name)
+        assert client.prefix("/").items == before.items and len(before.items) >= 2
+        assert client.put("/after", "1").revision == before.revision + 1
+
+
+def test_a_snapshot_that_is_found_damaged_at_a_start_is_replaced(tmp_path):
+    with ProcessCluster(tmp_path, 1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        client.put("/a", "x" * 2000)
+        taken = client.cluster.take_snapshot(cluster.endpoints[0], timeout_seconds=30)
+        cluster.terminate("n1")
+        log = cluster.data_directory("n1") / "wal"
+        [file] = log.glob("snapshot-*")
+        file.write_bytes(file.read_bytes().replace(b"xxxx", b"XXXX", 1))
+        cluster.start("n1")
+        assert client.get("/a").value == b"x" * 2000
+
+        def is_replaced():
+            status = cluster.status("n1")
+            is_taken = status is not None and status["snapshot_index"] >= taken.log_index
+            return is_taken and len(list(log.glob("snapshot-*"))) == 1
+
+        cluster.wait_for("a new snapshot", is_replaced)
+        cluster.terminate("n1")
+        [snapshot] = assent("wal", "check", str(log))["snapshots"]
+        assert "damage" not in snapshot
+    said = cluster.log("n1").read_text()
+    assert "event=damaged_snapshot" in said and "ERROR" not in said
