@@ -59,6 +59,7 @@ LEASE_TICK: Final = 32
 LEASE_EXPIRE: Final = 33
 REMEMBERED: Final = 34  # a read, which never leaves its node
 MAY: Final = 35  # also a read within a node: does the user have this right?
+RAISE_RESTORED: Final = 36  # only in the log of a restored cluster, which has no node before version 0.3
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this mark may do everything.
 MARK: Final = INTERNAL_BYTE + INTERNAL_BYTE

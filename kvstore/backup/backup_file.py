@@ -22,7 +22,7 @@ SAVE_ELSEWHERE = "Save it elsewhere: this disk does not keep what is written to 
 
 
 class BackupRefused(AssentError):
-    """The file `path` exists already, or another process writes it."""
+    """The file `path` exists already, another process writes it, or it cannot be unpacked here."""
 
     __slots__ = ("path",)
 

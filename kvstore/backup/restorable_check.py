@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from zlib import crc32
 
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION, CorruptState, UnknownState
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
-from raft.core.entries import Index
+from raft.core.entries import Index, SnapshotMeta
 from raft.disk.file_system import FailStop, Files
 from raft.disk.snapshot_files import SnapshotReader
 from raft.state_machine import Restorer, restore_all
@@ -116,6 +117,15 @@ def restored_in_memory(
     restore = CheckedRestore(machine, file, meta.index, remedy=remedy, later_remedy=later_remedy)
     restore_all(restore, (reader.read(start, _SLICE_BYTES) for start in starts))
     return machine
+
+
+def measured(meta: SnapshotMeta, machine: StoreMachine) -> SnapshotMeta:
+    """Return `meta` with the size and checksum of the machine's snapshot, which a file needs beforehand."""
+    size_bytes = checksum = 0
+    for data in machine.snapshot():
+        size_bytes += len(data)
+        checksum = crc32(data, checksum)
+    return meta._replace(size_bytes=size_bytes, checksum=checksum)
 
 
 def why_unusable(file: Path, files: Files, cluster_id: str) -> StorageError | None:

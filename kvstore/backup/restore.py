@@ -2,6 +2,9 @@
 
 The id of the new cluster is derived from the file, the members and a token, so all its nodes get the same id.
 It differs from the old one, so that neither nodes nor running clients mix up the two clusters.
+
+The directory gets the state of the file with a mark, at which the new cluster raises its revision before it
+serves. All members write the same bytes.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.backup.backup_file import USE_ANOTHER, reading
-from kvstore.backup.restorable_check import restored_in_memory
+from kvstore.backup.restorable_check import measured, restored_in_memory
 from kvstore.protocol.snapshot_requests import SLICE_BYTES
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
@@ -29,28 +32,43 @@ class RestoredNode(NamedTuple):
     members: dict[str, str]  # name to peer endpoint
     log_index: int
     term: int
-    revision: int
+    revision: int  # of the file
     keys: int
     size_bytes: int
+    users: int = 0
 
 
 def restore_node(
-    file: Path, *, name: str, data_dir: Path, members: Mapping[str, str], token: str = ""
+    file: Path,
+    *,
+    name: str,
+    data_dir: Path,
+    members: Mapping[str, str],
+    token: str = "",
+    keep_revisions: bool = False,
 ) -> RestoredNode:
     """Make `data_dir` from the snapshot in `file`, for the node `name` of `members`.
+
+    With `keep_revisions` the new cluster has the history of the file, and counts on from its revision.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
     DirectoryInUse, StorageFailed.
     """
     assert name in members, f"{name} is not among {sorted(members)}"
     with reading(file) as reader:
-        revision, keys = _contents(file, reader)
-        header = reader.header
+        machine = restored_in_memory(reader, file, remedy=USE_ANOTHER)
+        header, content = reader.header, _slices(reader)
+        if not keep_revisions:
+            machine.await_raise()
+            header, content = header._replace(meta=measured(header.meta, machine)), machine.snapshot()
+        # From the new content, so that members with and without the mark cannot be in one cluster.
         cluster_id = derive_restored_id(header, members, token)
         configuration = Configuration(members, addresses=members).encode()
         meta = header.meta._replace(configuration=configuration)
         storage_id = f"{secrets.randbits(63) or 1:016x}"
-        restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, _slices(reader))
+        restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)
+    keys = machine.status()["keys"]
+    assert isinstance(keys, int)
     return RestoredNode(
         name,
         f"{cluster_id:016x}",
@@ -58,9 +76,10 @@ def restore_node(
         dict(members),
         meta.index,
         meta.term,
-        revision,
+        machine.revision,
         keys,
         meta.size_bytes,
+        len(machine.users),
     )
 
 
@@ -75,14 +94,6 @@ def derive_restored_id(header: SnapshotHeader, members: Mapping[str, str], token
         if cluster_id and f"{cluster_id:016x}" != header.cluster_id:
             return cluster_id
     raise AssertionError("a thousand digests are the same")
-
-
-def _contents(file: Path, reader: SnapshotReader) -> tuple[int, int]:
-    """Restore the snapshot in memory, as the node will. Return its revision and number of keys."""
-    status = restored_in_memory(reader, file, remedy=USE_ANOTHER).status()
-    revision, keys = status["revision"], status["keys"]
-    assert isinstance(revision, int) and isinstance(keys, int)
-    return revision, keys
 
 
 def _slices(reader: SnapshotReader) -> Iterator[bytes]:

@@ -9,10 +9,9 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
-from zlib import crc32
 
 from kvstore.backup.backup_file import BackupFile
-from kvstore.backup.restorable_check import UnusableSnapshot, why_unusable
+from kvstore.backup.restorable_check import UnusableSnapshot, measured, why_unusable
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.core.entries import SnapshotMeta
@@ -83,11 +82,7 @@ def _rebuilt(remains: IntactParts) -> StoreMachine:
 
 def _write(file: Path, meta: SnapshotMeta, cluster_id: str, machine: StoreMachine, overwrite: bool) -> None:
     """Write the state. It is encoded twice, because the header has the size and the checksum."""
-    size_bytes = checksum = 0
-    for data in machine.snapshot():
-        size_bytes += len(data)
-        checksum = crc32(data, checksum)
-    meta = meta._replace(size_bytes=size_bytes, checksum=checksum)
+    meta = measured(meta, machine)
     backup = BackupFile(file, overwrite=overwrite)
     try:
         backup.write(SnapshotHeader(cluster_id, CHUNK_BYTES, meta).encode())

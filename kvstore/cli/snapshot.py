@@ -18,7 +18,7 @@ from kvstore.cli import Group, exit_codes, output
 from kvstore.cli.global_options import Invocation
 from kvstore.cli.param_types import NOT_NEGATIVE, POSITIVE, Duration
 from kvstore.cli.progress import Progress
-from kvstore.cli.wal import inspect
+from kvstore.cli.wal import BACKUP, inspect
 
 if TYPE_CHECKING:
     from kvstore.backup.restore import RestoredNode
@@ -72,9 +72,7 @@ def _save_to_stdout(invocation: Invocation) -> None:
 
 
 @snapshot.command("schedule")
-@click.argument(
-    "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path)
-)
+@click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, writable=True, path_type=Path))
 @click.option("--every", type=Duration(), default="1h", show_default=True, help="The time between snapshots.")
 @click.option("--keep", type=POSITIVE, default=24, show_default=True, metavar="N", help="Keep the newest N.")
 @click.option(
@@ -112,6 +110,9 @@ def schedule(
 
     from kvstore.cli.snapshot_folder import Rotation, SnapshotFolder
 
+    if not directory.exists():
+        why = "It is not made here, because it may be on a disk that is not mounted"
+        raise click.BadParameter(f"{directory} does not exist: make it first. {why}", param_hint="DIR")
     invocation: Invocation = ctx.obj
     with SnapshotFolder(directory, Rotation(keep, keep_daily, keep_weekly)) as folder:
 
@@ -154,7 +155,7 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
 
 
 @snapshot.command("restore")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@click.argument("file", type=BACKUP)
 @click.option("--name", required=True, help="The name of this node, one of those in --cluster.")
 @click.option(
     "--data-dir",
@@ -171,12 +172,25 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
 @click.option(
     "--token", default="", metavar="TEXT", help="Separates clusters that are made from the same FILE."
 )
+@click.option(
+    "--keep-revisions",
+    is_flag=True,
+    help="Keep the history of FILE, and count on from its revision. Only to look at a backup: revisions, "
+    "lock tokens and lease ids of the lost cluster come again.",
+)
 @click.pass_context
-def restore(ctx: click.Context, file: Path, name: str, data_dir: Path, cluster: str, token: str) -> None:
+def restore(
+    ctx: click.Context, file: Path, name: str, data_dir: Path, cluster: str, token: str, keep_revisions: bool
+) -> None:
     """Make the data directory of one node of a new cluster, with the keys in FILE.
 
     Run this once for each member, with the same FILE, --cluster and --token. Then start the nodes. Nodes and
     running clients of the old cluster cannot talk to the new one.
+
+    Before it serves, the new cluster raises its revision above all that the lost one gave out. It takes the
+    time in microseconds for that, so the clocks of the nodes must be right.
+
+    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input.
     """
     from kvstore.node.settings import parse_cluster
 
@@ -189,10 +203,13 @@ def restore(ctx: click.Context, file: Path, name: str, data_dir: Path, cluster: 
         among = ", ".join(sorted(members))
         raise click.BadParameter(f"{name!r} is not among the members {among}", param_hint="--name")
     from kvstore.backup.restore import restore_node
+    from kvstore.cli.packed_backups import unpacked
 
-    with Progress("restoring the keys"):
-        restored = restore_node(file, name=name, data_dir=data_dir, members=members, token=token)
-    _show_restored(ctx.obj, data_dir, restored)
+    with Progress("restoring the keys"), unpacked(file) as plain:
+        restored = restore_node(
+            plain, name=name, data_dir=data_dir, members=members, token=token, keep_revisions=keep_revisions
+        )
+    _show_restored(ctx.obj, data_dir, restored, keep_revisions=keep_revisions)
 
 
 @snapshot.command("salvage")
@@ -268,7 +285,9 @@ def _show_salvaged(invocation: Invocation, file: Path, found: Salvaged) -> None:
     _show(invocation, facts, f"found {keys} at revision {found.revision}, saved to {file}")
 
 
-def _show_restored(invocation: Invocation, data_dir: Path, restored: RestoredNode) -> None:
+def _show_restored(
+    invocation: Invocation, data_dir: Path, restored: RestoredNode, *, keep_revisions: bool
+) -> None:
     facts = {
         "data_dir": str(data_dir),
         "node": restored.node,
@@ -279,6 +298,7 @@ def _show_restored(invocation: Invocation, data_dir: Path, restored: RestoredNod
         "term": restored.term,
         "revision": restored.revision,
         "keys": restored.keys,
+        "raises_revision": not keep_revisions,
     }
     text = (
         f"{data_dir} is the directory of {restored.node} in the new cluster {restored.cluster_id}, "
@@ -287,6 +307,12 @@ def _show_restored(invocation: Invocation, data_dir: Path, restored: RestoredNod
     if len(restored.members) > 1:
         text += "; restore every member before you start any"
     _show(invocation, facts, text)
+    if restored.users:
+        click.echo(
+            "assent: users, keys and passwords are as in the backup: repeat all removals and changes since "
+            "then. The nodes' logs list them as event=user_changed",
+            err=True,
+        )
 
 
 def _show(invocation: Invocation, facts: dict[str, object], text: str) -> None:

@@ -29,11 +29,13 @@ _COUNTED = ("revision", "compact_revision", "keys", "sessions")  # from the stat
 _DIRECTORY = click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
+BACKUP = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
 
 # The operations in a log, and in its transactions.
 OPERATION_NAMES = (
     *("PUT", "DELETE", "OPEN_SESSION", "CLOSE_SESSION", "COMPACT", "RAISE_REVISION", "TXN", "RANGE"),
     *("LEASE_GRANT", "LEASE_REVOKE", "LEASE_KEEPALIVE", "LEASE_TICK", "LEASE_EXPIRE", "CHANGE_USER"),
+    "RAISE_RESTORED",
 )
 
 
@@ -141,16 +143,20 @@ def dump(
 
 
 @click.command("inspect")
-@click.argument("file", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", metavar="FILE", type=BACKUP)
 @click.pass_context
 def inspect(ctx: click.Context, file: Path) -> None:
     """Check a snapshot and show what is in it.
 
     FILE is from `assent snapshot save`, or from a node's data directory. Every byte is checked, and the
     content is restored into memory. If this succeeds, FILE can be restored. Nothing is changed.
+
+    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input.
     """
-    with Progress("checking the snapshot"):
-        facts = _snapshot_facts(file)
+    from kvstore.cli.packed_backups import unpacked
+
+    with Progress("checking the snapshot"), unpacked(file) as plain:
+        facts = {"file": str(file), **_snapshot_facts(plain)}
     if ctx.obj.write_out == "json":
         output.write_json(facts)
         return
@@ -378,7 +384,6 @@ def _snapshot_facts(file: Path) -> dict[str, Any]:
         machine = restored_in_memory(reader, file, remedy=TAKE_ANOTHER_COPY)
     status = machine.status()
     return {
-        "file": str(file),
         "format": reader.header.version,
         "cluster_id": reader.header.cluster_id,
         "index": meta.index,

@@ -52,8 +52,8 @@ from kvstore.gateway.snapshot_requests import SnapshotRequests
 from kvstore.gateway.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, SpaceNotice, split_frame
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
-from kvstore.protocol.command_decoding import error_result
-from kvstore.protocol.snapshot_requests import Open, decode_snapshot_request
+from kvstore.protocol.command_decoding import NOT_RAISED_YET, error_result
+from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
 from kvstore.protocol_codes import MARK, MARK_BYTES
 from raft import Configuration
 from raft.actor_messages import (
@@ -421,7 +421,7 @@ class GatewayActor(Actor):
         if self._admit(frame, now):
             ticket = self._pending.add(frame)
             # An open snapshot can be read without a leader. So this node judges by itself who may read it.
-            is_local = not isinstance(request, Open)
+            is_local = not isinstance(request, Open | Purge)
             begin = partial(self._snapshot_requests.ask, ticket, request)
             self._permissions.ask(ticket, mark, READS_ALL, begin, is_local=is_local)
 
@@ -518,6 +518,9 @@ class GatewayActor(Actor):
             self._guard.note_current()
         is_waited_for, audit = self._permissions.waiting, self._audit
         for ticket, offset, size, results in message.slices:
+            if results.startswith(NOT_RAISED_YET):
+                self._refuse_ticket(ticket, Reason.NO_LEADER)  # so clients of every release try again
+                continue
             if ticket in is_waited_for and self._permissions.take_answer(ticket, results):
                 continue
             if audit is not None:

@@ -73,6 +73,7 @@ from kvstore.node.memory_tuning import (
     use_large_pages,
 )
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
+from kvstore.node.raise_after_restore import RaiseAfterRestore
 from kvstore.node.settings import NodeSettings
 from kvstore.node.signals import stopping_signals
 from kvstore.node.store_applier import StoreApplier
@@ -409,7 +410,7 @@ def _make_applier(
     machine.watch_plane.connections = lambda: transport.connections(WATCH_PORT)
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
-    household = Household(LeaseExpiry(machine), compactor)
+    household = Household(LeaseExpiry(machine), compactor, RaiseAfterRestore(machine, time.time))
     return StoreApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,

@@ -53,6 +53,7 @@ from kvstore.protocol_codes import (
     OPEN_SESSION,
     PREV_KV,
     PUT,
+    RAISE_RESTORED,
     RAISE_REVISION,
     RANGE,
     READ_TXN,
@@ -112,6 +113,10 @@ BODY_TOO_LARGE: Final = error_result(
 TTL_TOO_LARGE: Final = error_result(protocol_codes.LEASE_TTL_TOO_LARGE, "too large lease TTL")
 NO_TREE: Final = error_result(protocol_codes.BAD_REQUEST, "the range of a tree ends at its path with a 0")
 RANGE_EMPTY: Final = error_result(protocol_codes.WATCH_RANGE_EMPTY, "watcher range is empty")
+# The result of everything that reaches a restored store before its raise. The gateway makes a refusal of it.
+NOT_RAISED_YET: Final = error_result(
+    protocol_codes.NO_LEADER, "the restored cluster waits for its first leader"
+)
 
 
 def decode_write(body: bytes) -> list[Any] | bytes:
@@ -168,8 +173,10 @@ def _decode_internal(body: bytes) -> list[Any] | bytes:
         return MALFORMED
     if type(command) is not list or not _are_integers(command):
         return MALFORMED
-    if (command[:1] == [LEASE_TICK] and len(command) >= 3 and len(command) % 2) or (
-        command[:1] == [LEASE_EXPIRE] and len(command) >= 2
+    if (
+        (command[:1] == [LEASE_TICK] and len(command) >= 3 and len(command) % 2)
+        or (command[:1] == [LEASE_EXPIRE] and len(command) >= 2)
+        or (command[:1] == [RAISE_RESTORED] and len(command) == 2)
     ):
         return [0, 0, 0, *command]
     return MALFORMED

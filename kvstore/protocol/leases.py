@@ -1,7 +1,7 @@
 """Encodes the commands and reads that concern leases.
 
 Knows msgpack and the numbers of the protocol. Encoders trust their caller; `command_decoding.py` checks what
-clients send. Only a leader proposes the last two commands, and no client can send them.
+clients send. Only a leader proposes the last three commands, and no client can send them.
 """
 
 from __future__ import annotations
@@ -21,9 +21,15 @@ from kvstore.protocol_codes import (
     LEASE_REVOKE,
     LEASE_TICK,
     LEASE_TIME_TO_LIVE,
+    RAISE_RESTORED,
 )
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+
+def is_place(key: bytes, lease: int) -> bool:
+    """Tells whether the key of this lease is named as the place of a contender is: `NAME/LEASE`."""
+    return key.endswith(b"/%x" % lease)
 
 
 def grant_body(
@@ -58,3 +64,8 @@ def tick_body(time_ms: int, seen_index: int, earlier: Sequence[tuple[int, int]] 
 
 def expire_body(time_ms: int, leases: Sequence[int]) -> bytes:
     return INTERNAL_BYTE + _pack((LEASE_EXPIRE, time_ms, *leases))
+
+
+def raise_restored_body(revision: int) -> bytes:
+    """Raises the revision of a restored store, and with it the ids of new leases and sessions."""
+    return INTERNAL_BYTE + _pack((RAISE_RESTORED, revision))

@@ -56,6 +56,7 @@ class LeaseCommands:
         self.store = store
         self.leases = leases
         self.index = 0  # of the entry that is being applied
+        self.id_offset = 0  # see Numbering
         self.owner = 0  # the number of the user that wrote this entry
         self.expired_count = 0  # since the start of the process
         self.writes: dict[int, Callable[[list[Any]], bytes]] = {
@@ -66,7 +67,7 @@ class LeaseCommands:
             LEASE_EXPIRE: self._expire,
         }
         self.reads: dict[int, Callable[[list[Any]], bytes]] = {
-            LEASE_TIME_TO_LIVE: self._time_to_live,
+            LEASE_TIME_TO_LIVE: self.time_to_live,
             LEASE_LIST: self._list,
         }
 
@@ -84,7 +85,7 @@ class LeaseCommands:
         ttl_seconds, lease = max(command[4], LEAST_TTL_SECONDS), command[5]
         leases = self.leases
         if not lease:
-            lease = leases.free_id(self.index)
+            lease = leases.free_id(self.index + self.id_offset)
         elif lease in leases:
             return EXISTS
         if len(leases) >= MAX_LEASES:
@@ -126,13 +127,14 @@ class LeaseCommands:
             return len(self.leases)
         return len(self.store.leased_keys(read[1])) if read[2] & LEASE_KEYS else 0
 
-    def _time_to_live(self, read: list[Any]) -> bytes:
+    def time_to_live(self, read: list[Any], is_readable: Callable[[bytes], bool] | None = None) -> bytes:
+        """Counts all keys of the lease, and names only those that the caller may read."""
         lease, flags = read[1:]
         names: list[bytes] = []
         keys = self.store.leased_keys(lease)
         if flags & LEASE_KEYS:
             size_bytes = 0
-            for name in sorted(keys):
+            for name in sorted(filter(is_readable, keys)):
                 size_bytes += len(name)
                 if size_bytes > MAX_RANGE_REPLY_BYTES:
                     break

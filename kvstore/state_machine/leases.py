@@ -69,11 +69,11 @@ class Leases:
 
     # -- what commands do ------------------------------------------------------------------------------
 
-    def free_id(self, index: int) -> int:
-        """Returns an id for a lease that is granted at this log position without one."""
-        while index in self._ttls:
-            index += 1
-        return index
+    def free_id(self, lease: int) -> int:
+        """Returns the first id from `lease` on that no lease has."""
+        while lease in self._ttls:
+            lease += 1
+        return lease
 
     def grant(self, lease: int, ttl_seconds: int, index: int, owner: int = 0) -> None:
         """`owner` is the number of the user that it is granted to; 0: a client that needs no rights."""

@@ -80,6 +80,7 @@ class Reads:
         # These reads need to know which user is asking.
         self._judged_answers: dict[int, Callable[[list[Any], QueryBudget, Rights], bytes | LongAnswer]] = {
             READ_TXN: self._transaction,
+            protocol.LEASE_TIME_TO_LIVE: self._time_to_live,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
         }
@@ -202,6 +203,12 @@ class Reads:
     def _read_leases(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         answer = self._leases.reads[read[0]]
         return in_steps(lambda: (answer(read) for _ in range(1)), self._leases.width(read), budget)
+
+    def _time_to_live(self, read: list[Any], budget: QueryBudget, rights: Rights) -> bytes | LongAnswer:
+        """A user with more rights may have attached keys whose names the lease's owner must not see."""
+        leases, is_readable = self._leases, None if rights.administers else rights.reads.has
+        width = leases.width(read)
+        return in_steps(lambda: (leases.time_to_live(read, is_readable) for _ in range(1)), width, budget)
 
     def _read_users(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None

@@ -15,6 +15,7 @@ import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.state_machine.leases import ImpossibleLease, Leases
+from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import CorruptState, StateHeader, StateReader
 from kvstore.state_machine.users import Users
@@ -30,19 +31,22 @@ class State(NamedTuple):
     users: Users
     sessions: Sessions
     leases: Leases
+    numbering: Numbering
 
     def fingerprint(self) -> int:
         """Returns 64 bits that are equal on replicas that have applied the same entries.
 
         They depend on the present state only: neither on older versions, nor on each remembered result.
-        Leases and users count only if there ever were any. Programs that do not know them had the same
-        fingerprints.
+        Leases, users and a restore count only if there ever were any. Programs that do not know them had the
+        same fingerprints.
         """
         parts = [self.applied_index, self.store.fingerprint, self.sessions.fingerprint]
         if self.leases.were_used or self.users.revision:
             parts.append(self.leases.fingerprint)
         if self.users.revision:
             parts.append(self.users.fingerprint)
+        if self.numbering != NEVER_RESTORED:
+            parts += self.numbering
         return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
@@ -83,7 +87,8 @@ class StoreRestorer:
         unknown = [lease for lease in store.leases() if lease not in self._leases]
         if unknown:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
-        state = State(header.applied_index, store, self._users, self._sessions, self._leases)
+        numbering = Numbering(bool(header.awaits_raise), header.id_offset)
+        state = State(header.applied_index, store, self._users, self._sessions, self._leases, numbering)
         fingerprint = state.fingerprint()
         if header.fingerprint != fingerprint:
             raise CorruptState(f"the state has fingerprint {fingerprint:016x}, not {header.fingerprint:016x}")

@@ -116,7 +116,7 @@ class Sessions:
         return len(self._sessions)
 
     def open(self, nonce: bytes, index: int, revision: int, owner: int = 0) -> bytes:
-        """Opens a session. Its id is the log position: unique, and the same on every node."""
+        """Opens a session. Its id is `index`, from the log position: unique, and the same on every node."""
         known = self._by_nonce.get(nonce)
         if known is not None:
             if owner and self._sessions[known].owner != owner:

@@ -18,10 +18,13 @@ A snapshot is a stream of msgpack items:
 5. The sessions, the least recently used first: `[id, nonce, result of the opening, floor, [[sequence,
    result], …]]`.
 
-This is version 3, which is written by a store that never had users. Any other store writes version 4, which
+This is version 3, which is written by a store that never had users. One with users writes version 4, which
 programs that know no users refuse. Its header has three more items: `users_revision`, `must_log_in` and the
 number of users. The users follow in arrays of up to 128, each encoded as in the answer to a USERS read. Each
 lease and each session ends with the number of its user, 0 for none.
+
+A store that was restored from a backup writes version 5. Its header has those of version 4 and two more
+items: `awaits_raise` and `id_offset`. Leases and sessions have their user only if `users_revision` is not 0.
 """
 
 from __future__ import annotations
@@ -36,8 +39,10 @@ from kvstore.protocol import KeyValue
 from kvstore.protocol.users import User, user_item
 from kvstore.state_machine.leases import LeaseState
 
-FORMAT_VERSION: Final = 4
-WITHOUT_USERS: Final = 3  # this version is written as long as there never were users
+FORMAT_VERSION: Final = 5
+# A store writes the oldest version that can hold its state, so that nodes of earlier releases can read it.
+NEVER_RESTORED: Final = 4
+WITHOUT_USERS: Final = 3
 BATCH_BYTES: Final = 64 << 10  # of keys and values in one slice, or one record if that is larger
 MAX_IDLE_SLICES: Final = 16  # the most store slices that one step reads without output: 1 to 2 ms
 _RECORD_OVERHEAD_BYTES: Final = 32
@@ -79,10 +84,19 @@ class StateHeader(NamedTuple):
     users_revision: int = 0  # 0: there never were users
     must_log_in: int = 0
     user_count: int = 0
+    # Only from version 5 on:
+    awaits_raise: int = 0
+    id_offset: int = 0
+
+    @property
+    def format_version(self) -> int:
+        if self.awaits_raise or self.id_offset:
+            return FORMAT_VERSION
+        return NEVER_RESTORED if self.users_revision else WITHOUT_USERS
 
 
 # How many items the header of each version has. The first is the version.
-_HEADER_ITEMS: Final = {WITHOUT_USERS: 10, FORMAT_VERSION: 13}
+_HEADER_ITEMS: Final = {WITHOUT_USERS: 10, NEVER_RESTORED: 13, FORMAT_VERSION: 15}
 
 
 def encode_state(
@@ -97,8 +111,7 @@ def encode_state(
     `slices` have the versions in order. How many come at a time makes no difference to the snapshot.
     """
     has_users = header.users_revision > 0
-    format_version = FORMAT_VERSION if has_users else WITHOUT_USERS
-    yield _pack((format_version, *header)[: _HEADER_ITEMS[format_version]])
+    yield _pack((header.format_version, *header)[: _HEADER_ITEMS[header.format_version]])
     known = iter(users)
     while group := list(islice(known, BATCH_USERS)):
         yield _pack([user_item(user) for user in group])
@@ -241,6 +254,7 @@ def _checked_header(item: Any) -> StateHeader:
     if not all(type(field) is int and field >= 0 for field in item):
         raise CorruptState(f"a snapshot begins with {item!r}, expected whole numbers")
     header = StateHeader(*item[1:])
-    if (version == FORMAT_VERSION) != bool(header.users_revision):
-        raise CorruptState(f"a snapshot begins with {item!r}, expected a revision of its users")
+    if version != header.format_version:
+        expected = "the mark of a restore" if version == FORMAT_VERSION else "a revision of its users"
+        raise CorruptState(f"a snapshot begins with {item!r}, expected {expected}")
     return header

@@ -24,15 +24,16 @@ from kvstore.protocol import (
     PREV_KV,
     PUT,
 )
-from kvstore.protocol.command_decoding import decode_write, error_result
+from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_write, error_result
 from kvstore.protocol.users import split_mark
-from kvstore.protocol_codes import CHANGE_USER, MARK, MARK_BYTES
+from kvstore.protocol_codes import CHANGE_USER, MARK, MARK_BYTES, RAISE_RESTORED
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.leases import Leases
 from kvstore.state_machine.long_range_reads import compacted
+from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering, raise_store
 from kvstore.state_machine.put_batches import (
     apply_puts,
     are_allowed,
@@ -107,6 +108,7 @@ class StoreMachine(BaseStateMachine):
         self._sessions = sessions if sessions is not None else Sessions()
         self.users = Users()  # others may read them; a restored snapshot replaces them
         self.leases = Leases()  # LeaseExpiry reads them
+        self.numbering = NEVER_RESTORED
         self._leases = LeaseCommands(self._store, self.leases)
         self._judge = Judge(self._leases)
         self._reads = Reads(
@@ -127,6 +129,7 @@ class StoreMachine(BaseStateMachine):
             protocol.COMPACT: partial(self._noted, self._compact),
             protocol.TXN: self._transact,
             protocol.RAISE_REVISION: partial(self._noted, self._raise_revision),
+            RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
             CHANGE_USER: partial(self._noted, self._change_user),
             **self._leases.writes,
             protocol.LEASE_REVOKE: partial(self._noted, self._leases.writes[protocol.LEASE_REVOKE]),
@@ -139,6 +142,11 @@ class StoreMachine(BaseStateMachine):
     @property
     def revision(self) -> int:
         return self._store.revision
+
+    @property
+    def highest_number(self) -> int:
+        """No revision so far is higher, and no id that the cluster has chosen for a lease or session."""
+        return max(self._store.revision, self.applied_index + self.numbering.id_offset + len(self.leases))
 
     @property
     def objects_made(self) -> int:
@@ -167,7 +175,9 @@ class StoreMachine(BaseStateMachine):
         UNASKED_BYTES that they touched. The watchers are notified first, because that takes time, too.
         """
         assert first_index == self.applied_index + 1, f"entry {first_index} after {self.applied_index}"
-        if len(bodies) == 1:  # so it makes no difference whether the time is up
+        if self.numbering.awaits_raise:
+            results = self._apply_up_to_raise(first_index, bodies)
+        elif len(bodies) == 1:  # so it makes no difference whether the time is up
             results = [self._apply_one(first_index, bodies[0])]
         else:
             results = self._apply_several(first_index, bodies, is_time_up)
@@ -175,6 +185,20 @@ class StoreMachine(BaseStateMachine):
         self._tell_watchers()
         if self._store.is_sweeping or self._disposal is not None:
             self._free_memory(SWEEP_VERSIONS + 2 * len(results))
+        return results
+
+    def _apply_up_to_raise(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
+        """Carries out no command of a restored store but its raise. Leaves the entries behind that."""
+        results: list[bytes | None] = []
+        for index, body in enumerate(bodies, first_index):
+            command = MALFORMED if body is None else decode_write(body)
+            if not isinstance(command, bytes) and command[3] == RAISE_RESTORED:
+                revision = max(command[4], self._store.revision + 1, index + 1)
+                self._use(raise_store(self._store, revision))
+                self._number(Numbering(awaits_raise=False, id_offset=revision - index))
+                self.watch_plane.restart(self._store.revision)
+                return [*results, _pack((OK, self._store.revision))]
+            results.append(None if body is None else NOT_RAISED_YET)
         return results
 
     def _apply_several(
@@ -379,8 +403,8 @@ class StoreMachine(BaseStateMachine):
         An open session keeps the result of its opening, and a retried close finds the session closed.
         """
         if command[3] == protocol.OPEN_SESSION:
-            index, owner = self._leases.index, self._leases.owner
-            return self._sessions.open(command[4], index, self._store.revision, owner)
+            session_id, owner = self._leases.index + self.numbering.id_offset, self._leases.owner
+            return self._sessions.open(command[4], session_id, self._store.revision, owner)
         assert command[3] == protocol.CLOSE_SESSION, f"decode_write() let operation {command[3]} pass"
         return _pack((OK, self._store.revision)) if self._sessions.close(command[0]) else EXPIRED
 
@@ -405,6 +429,8 @@ class StoreMachine(BaseStateMachine):
 
     def begin_query(self, bodies: Sequence[bytes]) -> list[bytes | LongAnswer]:
         """Returns an answer for each read: bytes, or an iterator that makes a long answer step by step."""
+        if self.numbering.awaits_raise:
+            return [NOT_RAISED_YET] * len(bodies)
         answers = self._reads.answer(bodies)
         if self._store.is_sweeping or self._disposal is not None:
             self._free_memory(SWEEP_VERSIONS)  # a node without writes frees its memory, too
@@ -432,6 +458,8 @@ class StoreMachine(BaseStateMachine):
             self.users.revision,
             int(self.users.must_log_in),
             len(self.users),
+            int(self.numbering.awaits_raise),
+            self.numbering.id_offset,
         )
         return encode_state(header, self.users.frozen(), leases.frozen(), store.frozen().slices(), sessions)
 
@@ -446,8 +474,18 @@ class StoreMachine(BaseStateMachine):
         self.users = self._reads.users = state.users
         self._sessions = self._reads.sessions = state.sessions
         self.leases = self._leases.leases = state.leases
+        self._number(state.numbering)
         self.applied_index = state.applied_index
         self.watch_plane.restart(state.store.revision)
+
+    def await_raise(self) -> None:
+        """Makes this state of a backup the first of a new cluster. Drops the history, as the raise would."""
+        if self._store.compact_revision < self._store.revision:
+            self._store.compact(self._store.revision)
+        self._number(self.numbering._replace(awaits_raise=True))
+
+    def _number(self, numbering: Numbering) -> None:
+        self.numbering, self._leases.id_offset = numbering, numbering.id_offset
 
     def _use(self, store: Store) -> None:
         self._store = self._leases.store = self._reads.store = store
@@ -487,7 +525,9 @@ class StoreMachine(BaseStateMachine):
 
     def fingerprint(self) -> int:
         """Returns 64 bits that are equal on replicas with the same applied_index. Does not read the store."""
-        state = State(self.applied_index, self._store, self.users, self._sessions, self.leases)
+        state = State(
+            self.applied_index, self._store, self.users, self._sessions, self.leases, self.numbering
+        )
         return state.fingerprint()
 
     def digest(self) -> bytes:

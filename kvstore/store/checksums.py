@@ -58,11 +58,6 @@ class LargeSums:
     def __init__(self) -> None:
         self.by_key: dict[bytes, int] = {}
 
-    def copy(self) -> LargeSums:
-        other = LargeSums()
-        other.by_key = dict(self.by_key)
-        return other
-
     def add(self, record: KeyValue) -> int:
         """Returns the content sum of a new record, and keeps it if the value is large."""
         content = content_sum(record)

@@ -412,10 +412,14 @@ class Store:
         return reader
 
     def raised(self, revision: int) -> Store:
-        """Returns a store with the same records, at a later revision that changed nothing, and no history."""
-        leased = {lease: set(keys) for lease, keys in self._leased.items()}
-        sums = self._checksum, self.data_bytes, self._large_sums.copy()
-        records, keys = dict(self._records), SortedList(self._keys)
+        """Returns a store with the same records, at a later revision that changed nothing, and no history.
+
+        This store must not be used any more. Its records are copied only if a frozen view still reads them.
+        """
+        records, keys = self._records, self._keys
+        if self._readers:
+            records, keys = dict(records), SortedList(keys)
+        leased, sums = self._leased, (self._checksum, self.data_bytes, self._large_sums)
         return Store.assembled(
             (revision, revision), records, keys, leased, ({}, SortedList(), 0), [(revision, [])], sums
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
-from kvstore.client import Client, ClusterMismatch, KeyValue, snapshot_download
+from kvstore.client import Client, ClusterMismatch, Compacted, KeyValue, snapshot_download
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import restore_all
@@ -123,7 +124,8 @@ def test_what_is_saved_while_others_write_is_of_one_moment_and_begins_a_new_clus
                 assert saved["bytes"] == (tmp_path / f"file-{number}").stat().st_size
                 assert saved["revision"] == max(item.mod_revision for item in found.values())
         assert not writer.failures
-        old_id = save(old, tmp_path / "last")["cluster_id"]
+        last = save(old, tmp_path / "last")
+        old_id, lost_revision = last["cluster_id"], last["revision"]
     file = tmp_path / "file-1"
     new = ProcessCluster(tmp_path / "new")
     said = [restore(file, new, name) for name in new.names]
@@ -135,13 +137,13 @@ def test_what_is_saved_while_others_write_is_of_one_moment_and_begins_a_new_clus
         }
         found = content_of(file)
         answer = client.prefix("", keys_only=True)
-        assert answer.revision == said[0]["revision"] and answer.count == len(found)
+        assert answer.revision > lost_revision > said[0]["revision"] and answer.count == len(found)
         for name in new.names:  # each of them has it from its own file
             new.wait_until_caught_up(name)
             with Client([new.client_endpoints[name]], timeout_seconds=20) as reader:
                 items = [item for key in ("/gone/", "/pair/") for item in reader.prefix(key).items]
                 assert items == [item for key, item in found.items() if key[:6] in (b"/pair/", b"/gone/")]
-        assert client.put("/new", "1").revision == said[0]["revision"] + 1
+        assert client.put("/new", "1").revision == answer.revision + 1
         members = client.cluster.members().members
         assert {one.name: one.role for one in members} == dict.fromkeys(new.names, "voter")
         new.terminate("n1")
@@ -179,6 +181,41 @@ def test_the_old_clusters_nodes_and_clients_are_not_let_into_the_new_one(tmp_pat
         finally:
             client.close()
             new.stop()
+
+
+def test_tokens_and_lease_ids_rise_with_each_restore_of_one_file_and_old_watches_are_told(
+    tmp_path: Path,
+) -> None:
+    file, cluster, last = tmp_path / "file", ProcessCluster(tmp_path, 1), (0, 0)
+    for turn in range(3):
+        cluster.start("n1")
+        try:
+            with Client(cluster.endpoints, timeout_seconds=30) as client:
+                if turn:
+                    with pytest.raises(Compacted), client.watch("/a", start_revision=last[0] + 1) as watch:
+                        next(iter(watch))
+                else:
+                    client.put("/a", "1")
+                    save(cluster, file)
+                with client.lock("/lock") as lock:
+                    found = lock.token, client.grant_lease(60).id
+        finally:
+            cluster.stop()
+        assert last[0] < found[0] < 2**53 and last[1] < found[1] < 2**53
+        last = found
+        shutil.rmtree(cluster.data_directory("n1"))
+        restore(file, cluster, "n1")
+
+
+def test_a_backup_that_is_only_looked_at_keeps_its_revisions_and_history(tmp_path: Path) -> None:
+    with ProcessCluster(tmp_path / "old", 1) as old, Client(old.endpoints, timeout_seconds=30) as client:
+        first, second = (client.put("/a", value).revision for value in "12")
+        save(old, tmp_path / "file")
+    new = ProcessCluster(tmp_path / "new", 1)
+    restore(tmp_path / "file", new, "n1", "--keep-revisions")
+    with new, Client(new.endpoints, timeout_seconds=30) as client:
+        assert client.get("/a", revision=first).value == b"1"
+        assert client.put("/a", "3").revision == second + 1
 
 
 def test_one_node_is_restored_and_the_others_are_added(tmp_path: Path) -> None:

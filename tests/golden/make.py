@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvstore import protocol, protocol_codes
+from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
 from kvstore.cli.wal import OPERATION_NAMES
 from kvstore.protocol import leases
@@ -33,6 +34,8 @@ from raft.disk.segment import FORMAT_VERSION as LOG_VERSION
 from raft.disk.segment import Identity
 from raft.disk.wal import WriteAheadLog
 from raft.fence_mark import FenceMark
+from raft.state_machine import restore_all
+from raft.storage import snapshot_content
 from tests.golden import commands
 from tests.kvstore.machine_log import Log
 
@@ -44,6 +47,8 @@ SEGMENT_BYTES = 2048
 CONFIGURATION = Configuration(["n1", "n2"], ["n3"], addresses=ADDRESSES)
 MARK = FenceMark(512, 2**64 - 1, 7, "another state", True)
 CONTENT = b"what a state machine said " * 40
+
+RAISED_REVISION = 1_800_000_000_000_000
 
 COMMAND, NO_OP, CONFIGURED = 1, 0, 2
 
@@ -158,6 +163,37 @@ def make_node(target: Path) -> dict[str, object]:
     return {"cluster_id": CLUSTER_ID, "node_id": NODE, "members": ADDRESSES, "entries": found}
 
 
+def make_restored(target: Path) -> dict[str, object]:
+    """A data directory as a restore makes it, with the log of its first leader: a command that comes too
+    early, the raise, and commands that get ids."""
+    members = {NODE: ADDRESSES[NODE]}
+    restored = restore_node(HERE / BACKUP_FILE, name=NODE, data_dir=target, members=members)
+    directory = DataDirectory(target, restored.cluster_id, NODE)
+    disk, log = directory.open_log(segment_bytes=SEGMENT_BYTES), Log()
+    snapshot = disk.load().snapshot
+    assert snapshot is not None
+    restore_all(log.machine, snapshot_content(disk, snapshot))
+    found = []
+    for body in (
+        protocol.put_body(0, 0, 0, b"too early", b""),
+        leases.raise_restored_body(RAISED_REVISION),
+        leases.raise_restored_body(RAISED_REVISION + 1000),
+        protocol.open_session_body(b"nonce, restored."),
+        leases.grant_body(0, 0, 0, 60),
+    ):
+        index, term = log.machine.applied_index + 1, snapshot.term + 1
+        [result] = log.machine.apply(index, [body])
+        disk.append(HardState(term, NODE, index - 1), EntryBatch(index, [(term, COMMAND, body)]))
+        fingerprint = f"{log.machine.fingerprint():016x}"
+        found.append({"operation": operation_of(body), "result": result.hex(), "fingerprint": fingerprint})
+    disk.close()
+    directory.close()
+    (target / LOCK_NAME).unlink()
+    for unused in ("reserve", "reserve.tmp"):
+        (target / "wal" / unused).unlink(missing_ok=True)
+    return {"cluster_id": restored.cluster_id, "node_id": NODE, "entries": found}
+
+
 def operation_of(body: bytes) -> str:
     """Its name in lower case."""
     command = decode_write(split_mark(body)[1])
@@ -217,6 +253,8 @@ def make_state(target: Path) -> dict[str, object]:
         mark + leases.grant_body(0, 0, 0, 60, 79),
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
+    log.machine.await_raise()
+    log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
     target.write_bytes(b"".join(log.machine.snapshot()))
     _, _, _, _, records = log.ask(protocol.range_body(b"\0", b"\0"))
@@ -279,6 +317,7 @@ MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {
     f"durable-end-{DURABLE_END_VERSION}": make_durable_end,
     NODE_FILES: make_node,
     BACKUP_FILE: make_backup,
+    f"restored-{STATE_VERSION}": make_restored,
 }
 
 

@@ -41,6 +41,7 @@ INSTALLED = sorted(path.stem for path in HERE.glob("installed-*.json"))
 STATES = sorted(path.stem for path in HERE.glob("state-*.json"))
 IDENTITIES = sorted(path.stem for path in HERE.glob("identity-*.json"))
 NODES = sorted(path.stem for path in HERE.glob("node-*.json"))
+RESTORED = sorted(path.stem for path in HERE.glob("restored-*.json"))
 BACKUPS = sorted(path.stem for path in HERE.glob("backup-*.json"))
 FENCES = sorted(path.stem for path in HERE.glob("fenced-*.json"))
 DURABLE_ENDS = sorted(path.stem for path in HERE.glob("durable-end-*.json"))
@@ -61,6 +62,7 @@ def test_each_format_that_is_written_has_its_golden_files() -> None:
         (LOGS, "log", 3, segment.FORMAT_VERSION),
         (INSTALLED, "installed", 3, segment.FORMAT_VERSION),
         (STATES, "state", 3, snapshot_format.FORMAT_VERSION),
+        (RESTORED, "restored", 5, snapshot_format.FORMAT_VERSION),
         (DURABLE_ENDS, "durable-end", 1, durable_end.FORMAT_VERSION),
         (IDENTITIES, "identity", 2, data_directory.FORMAT_VERSION),
         (FENCES, "fenced", 2, fence_mark_file.FORMAT_VERSION),
@@ -158,9 +160,10 @@ def test_a_snapshot_of_the_store_of_each_version_is_restored(name: str) -> None:
     assert log.machine.revision == content["revision"], "what was done is not done again"
 
 
-def test_a_store_that_never_had_users_writes_the_same_bytes_as_ever() -> None:
-    """So nodes of version 0.1.0 can restore it."""
-    content, log = (HERE / "state-3.bin").read_bytes(), Log()
+@pytest.mark.parametrize("name", STATES)
+def test_a_store_writes_the_oldest_version_that_holds_its_state(name: str) -> None:
+    """So nodes of earlier releases can restore it."""
+    content, log = (HERE / f"{name}.bin").read_bytes(), Log()
     restore_all(log.machine, [content])
     assert b"".join(log.machine.snapshot()) == content
 
@@ -217,6 +220,20 @@ def test_a_node_of_each_version_comes_to_the_same_state(
     data.close()
 
 
+@pytest.mark.parametrize("name", RESTORED)
+def test_a_restored_node_of_each_version_comes_to_the_same_state(name: str, tmp_path: Path) -> None:
+    content = described(name)
+    data = DataDirectory(a_copy(name, tmp_path), content["cluster_id"], content["node_id"])
+    disk, log = data.open_log(), Log()
+    recovered = disk.load()
+    restore_all(log.machine, snapshot_content(disk, recovered.snapshot))
+    for (_, _, body), known in zip(recovered.entries, content["entries"], strict=True):
+        [result] = log.machine.apply(log.machine.applied_index + 1, [body])
+        assert (result.hex(), fingerprint_of(log)) == (known["result"], known["fingerprint"])
+    disk.close()
+    data.close()
+
+
 def fingerprint_of(log: Log) -> str:
     return f"{log.machine.fingerprint():016x}"
 
@@ -247,7 +264,8 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         found |= {command[3] for command in commands if not isinstance(command, bytes)}
         disk.close()
         data.close()
-    assert found == {getattr(protocol_codes, name) for name in OPERATION_NAMES if name != "RANGE"}
+    elsewhere = "RANGE", "RAISE_RESTORED"  # in a transaction, and in the log of a restored node
+    assert found == {getattr(protocol_codes, name) for name in OPERATION_NAMES if name not in elsewhere}
     assert found == operations._WRITE_CHECKS.keys() | {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
 
 
@@ -262,7 +280,7 @@ def test_a_backup_of_each_version_is_restored(name: str, tmp_path: Path) -> None
         content["revision"],
     )
     members = {"x1": "tcp://127.0.0.1:7901"}
-    restored = restore_node(file, name="x1", data_dir=tmp_path / "x1", members=members)
+    restored = restore_node(file, name="x1", data_dir=tmp_path / "x1", members=members, keep_revisions=True)
     assert (restored.old_cluster_id, restored.log_index, restored.term) == (
         content["cluster_id"],
         content["log_index"],

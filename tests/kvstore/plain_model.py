@@ -359,7 +359,13 @@ class PlainModel:
 
     def _time_to_live(self, lease: int, flags: int) -> Result:
         keys, known = self.leased_keys(lease), self.leases.get(lease)
-        names = keys if flags else []
+        user, demand = self._user, plain_users.demands
+        names = [
+            key
+            for key in (keys if flags else [])
+            if user is None
+            or all(self._meets(user, kind, what) for kind, *what in demand(protocol.RANGE, key, b""))
+        ]
         if known is None:
             return [OK, self.revision, -1, 0, 0, []]
         left = known.ttl_seconds

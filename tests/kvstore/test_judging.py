@@ -345,6 +345,16 @@ def test_a_client_of_etcd_goes_on_with_the_lease_of_before_its_login() -> None:
         assert world.write(name, leases.revoke_body(0, 0, 0, 5))[0] == PERMISSION_DENIED
 
 
+def test_a_lease_shows_its_owner_only_the_keys_that_it_may_read() -> None:
+    world = World()
+    lease = 1000 + world.users["owner"]
+    for key in (b"/app/mine", b"/billing/secret"):
+        world.log.put(key, lease=lease)
+    body = leases.time_to_live_body(lease, LEASE_KEYS)
+    assert world.read("owner", body)[4:] == [2, [b"/app/mine"]]
+    assert world.read("admin", body)[4:] == [2, [b"/app/mine", b"/billing/secret"]]
+
+
 def test_many_puts_in_the_session_of_another_user_are_refused_too() -> None:
     world = World()
     mark = mark_of(world.users["steward"])

@@ -62,7 +62,7 @@ def first_index_of(path: Path) -> int:
 def restored(file: Path) -> StoreMachine:
     """The state with which a node of a new cluster begins."""
     home = file.with_name("new")
-    node = restore_node(file, name="m1", data_dir=home, members=NEW_MEMBERS)
+    node = restore_node(file, name="m1", data_dir=home, members=NEW_MEMBERS, keep_revisions=True)
     machine = StoreMachine(WatchPlane(1))
     with (
         closing(DataDirectory(home, node.cluster_id, "m1")) as directory,

@@ -52,7 +52,7 @@ UNUSABLE = {
     "cut": (state_at(AT)[:-1], "ends too early"),
 }
 EACH = pytest.mark.parametrize(("content", "reason"), UNUSABLE.values(), ids=UNUSABLE)
-LATER = "has format version 5, this program reads version 4"
+LATER = "has format version 6, this program reads version 5"
 
 
 def run(*words: str | Path, expect: int) -> Result:
@@ -186,7 +186,7 @@ def test_content_of_an_earlier_version_is_refused_with_a_way_to_keep_the_keys(tm
     file.write_bytes(file_in(home).read_bytes())
     inspected = run("snapshot", "inspect", file, expect=exit_codes.DATA_DIRECTORY).stderr
     for said in (inspected, restore(file, tmp_path / "new", exit_codes.DATA_DIRECTORY)):
-        assert "has format version 2, this program reads version 4" in said
+        assert "has format version 2, this program reads version 5" in said
         assert "An earlier version of Assent wrote it" in said and "assent export" in said
 
 
@@ -207,7 +207,7 @@ def test_a_file_of_a_later_format_is_not_advised_to_be_started_on(tmp_path: Path
 
 
 def test_a_save_from_a_node_of_a_later_version_says_so() -> None:
-    with pytest.raises(SnapshotOfLaterVersion, match=r"content of version 5, .* version 4") as caught:
+    with pytest.raises(SnapshotOfLaterVersion, match=r"content of version 6, .* version 5") as caught:
         Nodes(later_state(AT)).save(lambda data: None)
     assert exit_codes.code_of(caught.value) == exit_codes.DATA_DIRECTORY
     assert "Save it with the version of Assent that this node has" in str(caught.value)

@@ -1,0 +1,60 @@
+"""How a restored store goes on counting: above all that the lost cluster can have given out.
+
+A backup does not tell how far the lost cluster got after it, nor how far another restore of the same file
+got. So a restored store serves nobody until its first leader has raised the revision to the time, in
+microseconds since 1970. That is above all earlier revisions, because no cluster makes a revision in each
+microsecond. Ids of leases and sessions go on from there, too.
+
+Pure: may know the store and the protocol. The time is passed in.
+"""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+from kvstore.protocol.leases import is_place
+from kvstore.store.store import Store
+
+# A later time, after the year 2112, is taken for a wrong clock. This leaves as many revisions again below
+# 2**53, up to which readers of JSON are exact.
+LATEST_MICROSECONDS: Final = 1 << 52
+BLIND_RAISE: Final = 1 << 32  # without a usable clock: a day of 50 000 writes a second
+
+
+class Numbering(NamedTuple):
+    """A part of the replicated state. The default is that of a store that was never restored."""
+
+    awaits_raise: bool = False  # the store is restored, and carries out no other command before the raise
+    id_offset: int = 0  # the id of a lease or session is the log position of its command, plus this
+
+
+NEVER_RESTORED: Final = Numbering()
+
+
+def is_usable(microseconds: int, highest: int) -> bool:
+    """Tells whether a clock can be right, given the `highest` revision or id that the store knows of."""
+    return highest < microseconds < LATEST_MICROSECONDS
+
+
+def raised_revision(microseconds: int, highest: int) -> int:
+    """Returns the revision with which a restored store goes on."""
+    if is_usable(microseconds, highest):
+        return microseconds  # without a margin: the next restore may come a second later
+    # A wrong clock still runs, so a second restore of this file gets a higher revision than the first.
+    return highest + BLIND_RAISE + min(max(microseconds, 0), 2 * LATEST_MICROSECONDS) // 1000
+
+
+def raise_store(store: Store, revision: int) -> Store:
+    """Returns a store with the records of `store` and no history, at `revision` or a little above.
+
+    The token of a lock is the revision at which its holder's key was created. A contender that outlived the
+    cluster would get such an old token again. So the keys of all contenders are created anew, in their order.
+    """
+    store = store.raised(revision)
+    keys = [key for lease in store.leases() for key in store.leased_keys(lease) if is_place(key, lease)]
+    if not keys:
+        return store
+    places = sorted(store.delete_keys(sorted(keys)), key=itemgetter(2, 0))
+    store.put_all((key, value, lease) for key, value, _, _, _, lease in places)
+    return store.raised(store.revision + 1)  # no watcher is to see that as a release of the locks
