@@ -113,6 +113,8 @@ def run(arguments: list[str]) -> bool:
         return False
     if os.environ.get(KEYS_VARIABLE):
         return False  # it cannot encrypt
+    if os.isatty(1):
+        return False  # the usual way escapes control characters
     value = quick_get(os.fsencode(arguments[1]), default_endpoints())
     if value is None:
         return False

@@ -138,12 +138,12 @@ class CommandGroup(Group):
         except KeyboardInterrupt:
             ctx.exit(130)
         except Exception as error:
-            from kvstore.cli import exit_codes
+            from kvstore.cli import exit_codes, output
 
             code = exit_codes.code_of(error)
             if code is None:
                 raise
-            click.echo(f"assent: {exit_codes.message_of(error)}", err=True)
+            output.say(f"assent: {exit_codes.message_of(error)}")
             ctx.exit(code)
 
 

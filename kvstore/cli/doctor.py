@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kvstore.cli import exit_codes, output
+from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
 from kvstore.cli.global_options import Invocation
 from kvstore.cli.progress import Progress
@@ -64,7 +64,13 @@ def _lines(finding: CheckResult) -> str:
     indent = " " * _INDENT
     width = max(_INDENT + 40, shutil.get_terminal_size().columns) if is_terminal else sys.maxsize
     paragraphs = [
-        textwrap.fill(text, width, initial_indent=indent, subsequent_indent=indent, break_long_words=False)
+        textwrap.fill(
+            escapes.in_one_line(text),
+            width,
+            initial_indent=indent,
+            subsequent_indent=indent,
+            break_long_words=False,
+        )
         for text in (finding.found, finding.remedy)
         if text
     ]

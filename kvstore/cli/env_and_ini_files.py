@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from kvstore.cli.env_references import REFERENCE, expanded
 from kvstore.cli.file_formats import decode
 from kvstore.cli.lookalike_characters import check_plain
 from kvstore.cli.tree_to_keys import Tree, encode_value
@@ -42,11 +43,15 @@ _QUOTED_PROPERTY = re.compile(r"""^((?:[^=\\]|\\.)*=)(["'“”„‘’‚])"""
 _SECTION = re.compile(r"\[\s*(?P<header>[^\[\]\s](?:[^\[\]]*[^\[\]\s])?)\s*\]\s*(?:[;#].*)?$")
 # Some programs end the name at the colon, others at the equals sign.
 _TWO_NAMES = re.compile(r"^[^\S\n]*(?P<name>[^\s=:;#\[][^=:\n]*):[^\s=][^=\n]*=", re.MULTILINE)
+_INDENTED = (
+    "a line after it is indented. If that line continues the value, as in tox.ini and setup.cfg, use "
+    "--multiline. If it is a setting of its own, remove its indentation"
+)
 _INI_COMMENT = re.compile(r"\s[;#]|^;|^#(?:\s|$)")
 
 
-def parse(text: str, format_name: str) -> Any:
-    return _PARSERS[format_name](text)
+def parse(text: str, format_name: str, **options: bool) -> Any:
+    return _PARSERS[format_name](text, **options)
 
 
 def dump(tree: Tree, format_name: str) -> bytes:
@@ -73,8 +78,9 @@ def _written(texts: Any, format_name: str) -> bytes:
 
 
 def _is_read_as(texts: Any, data: bytes, format_name: str) -> bool:
+    options = {"multiline": True} if format_name == "ini" else {}
     try:
-        return bool(parse(decode(data, format_name), format_name) == texts)
+        return bool(parse(decode(data, format_name), format_name, **options) == texts)
     except TreeError:
         return False
 
@@ -93,7 +99,7 @@ def _texts(table: Tree, path: str, format_name: str) -> dict[str, str]:
     if not isinstance(table, dict):
         raise TreeError(path.strip("/"), f"{format_name} has no values outside a section; {_OTHERS}")
     for name, value in table.items():
-        if isinstance(value, (dict, list)):
+        if isinstance(value, (dict, list)) and value:  # the texts {} and [] are values like any other
             raise TreeError(
                 path + name, f"{format_name} has no lists, and no tables at this place; {_OTHERS}"
             )
@@ -103,7 +109,7 @@ def _texts(table: Tree, path: str, format_name: str) -> dict[str, str]:
 # ---- .env ----
 
 
-def _parse_env(text: str) -> dict[str, str]:
+def _parse_env(text: str, *, expand: bool = False) -> dict[str, str]:
     from dotenv.parser import parse_stream
 
     table: dict[str, str] = {}
@@ -119,20 +125,29 @@ def _parse_env(text: str) -> dict[str, str]:
             raise TreeError(line, f"{binding.key} has no value: write {binding.key}= for an empty one")
         if not _NAME_IN_ENV.fullmatch(binding.key):
             raise TreeError(line, f"{binding.key!r} is no name: is this another format?")
+        value = binding.value
         if found := _ENV_VALUE.fullmatch(written):
-            _check_env_value(found["value"], line)
-        _add(table, binding.key, binding.value, line)
+            _check_env_value(found["value"], line, expand=expand)
+            if expand and not found["value"].startswith("'"):
+                value = expanded(value, table, line)
+        _add(table, binding.key, value, line)
     return table
 
 
-def _check_env_value(written: str, line: str) -> None:
+def _check_env_value(written: str, line: str, *, expand: bool) -> None:
     """Refuses what programs and shells read differently."""
     quote = written[:1]
     if quote == "'":
         if re.search(r"\\[\\']", written):
             raise TreeError(line, r"programs differ about \\ and \' in single quotes: use double quotes")
         return
-    if _VARIABLE.search(written):
+    if not expand and (reference := REFERENCE.search(written)):
+        raise TreeError(
+            line,
+            f"does {reference[0]} stand for another value of the file? Then use --expand. If $ is part of "
+            "the value, put the value in single quotes",
+        )
+    if _VARIABLE.search(REFERENCE.sub("", written)):
         raise TreeError(line, "is $ or ` part of the value? Then put the value in single quotes")
     if quote == '"':
         if odd := _ODD_ESCAPE.match(written):
@@ -223,9 +238,9 @@ def _dump_properties(table: dict[str, str]) -> str:
 # ---- INI ----
 
 
-def _parse_ini(text: str) -> dict[str, dict[str, str]]:
+def _parse_ini(text: str, *, multiline: bool = False) -> dict[str, dict[str, str]]:
     # Other programs support neither a section of defaults nor references between values.
-    parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=False)
+    parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=multiline)
     parser.optionxform = str  # type: ignore[assignment,method-assign]  # keeps capitals
     parser.SECTCRE = _SECTION
     try:
@@ -238,28 +253,33 @@ def _parse_ini(text: str) -> dict[str, dict[str, str]]:
     except configparser.ParsingError as error:
         number = error.errors[0][0]
         line = text.split("\n")[number - 1]
-        raise TreeError(f"line {number}", f"{line!r} is neither a [section] nor NAME=VALUE") from None
+        problem = f"{line!r} is neither a [section] nor NAME=VALUE"
+        if line[:1].isspace() and not multiline:
+            problem += ". If it continues a value, use --multiline"
+        raise TreeError(f"line {number}", problem) from None
     except (configparser.DuplicateSectionError, configparser.DuplicateOptionError) as error:
         raise TreeError(f"line {error.lineno}", error.message.partition("]: ")[2]) from None
-    if found := _TWO_NAMES.search(text):
-        before = text.count("\n", 0, found.start())
-        raise TreeError(
-            f"line {before + 1}", f"is {found['name']!r} the name? Then write a space after the colon"
-        )
     tables = {name: dict(parser[name]) for name in parser.sections()}
+    for section, table in tables.items():
+        for name, value in table.items():
+            if "\n" in value and not multiline:
+                raise TreeError(f"[{section}] {name}", _INDENTED)
+    for found in _TWO_NAMES.finditer(text):
+        if not (multiline and found[0][0].isspace()):
+            before = text.count("\n", 0, found.start())
+            raise TreeError(
+                f"line {before + 1}", f"is {found['name']!r} the name? Then write a space after the colon"
+            )
     for section, table in tables.items():
         check_plain(section, f"[{section}]")
         for name, value in table.items():
             _check_name(name, f"[{section}]")
-            _check_ini_value(f"[{section}] {name}", value)
+            if "\n" not in value:
+                _check_ini_value(f"[{section}] {name}", value)
     return tables
 
 
 def _check_ini_value(where: str, value: str) -> None:
-    if "\n" in value:
-        raise TreeError(
-            where, "the line after it is indented, and so belongs to its value: remove the spaces"
-        )
     if _INI_COMMENT.search(value):
         raise TreeError(where, "is what follows ; or # a comment? Put it on a line of its own")
     if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
@@ -292,7 +312,7 @@ def _check_name(name: str, where: str) -> None:
     check_plain(name, where)
 
 
-_PARSERS: dict[str, Callable[[str], Any]] = {
+_PARSERS: dict[str, Callable[..., Any]] = {
     "env": _parse_env,
     "properties": _parse_properties,
     "ini": _parse_ini,

@@ -15,6 +15,9 @@ from kvstore.cli.tree_to_keys import Tree
 from kvstore.errors import TreeError
 
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
+TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
+# The options of `import` that say how to read a file, and the format that each is for.
+FORMAT_OF_OPTION = {"document": "yaml", "expand": "env", "multiline": "ini"}
 _SUFFIXES = {f".{name}": name for name in FORMATS} | {".yml": "yaml", ".jsonc": "json", ".json5": "json"}
 
 # The longer marks come first: UTF-32 begins like UTF-16.
@@ -34,9 +37,9 @@ _NO_SETTINGS = (
 )
 
 
-def parse(text: str, format_name: str) -> Tree:
-    """The tree in a file's text. Raises TreeError."""
-    tree: Tree = _module_of(format_name).parse(text, format_name)
+def parse(text: str, format_name: str, **options: object) -> Tree:
+    """The tree in a file's text. `options` are those of FORMAT_OF_OPTION. Raises TreeError."""
+    tree: Tree = _module_of(format_name).parse(text, format_name, **options)
     return tree
 
 

@@ -7,26 +7,26 @@ With --replace it sends transactions instead.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
-from textwrap import shorten
-from typing import TYPE_CHECKING, TypeGuard
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from kvstore.cli import file_formats, output
-from kvstore.cli.consul_and_etcd_dumps import DUMPS, dump_of, items_of_dump
-from kvstore.cli.exit_codes import KeyNotFound
-from kvstore.cli.global_options import Invocation, read_standard_input
+from kvstore.cli.consul_and_etcd_dumps import DUMPS, dump_of
+from kvstore.cli.exit_codes import BadKey, KeyNotFound
+from kvstore.cli.global_options import Invocation
+from kvstore.cli.import_file import Reading, items_of
 from kvstore.cli.import_replace import replace_tree
 from kvstore.cli.kv import path_bytes
 from kvstore.cli.progress import Progress
-from kvstore.cli.tree_to_keys import WHOLE_FILE, Item, Tree, flatten, normal_prefix, rebuild
+from kvstore.cli.tree_to_keys import Item, normal_prefix, rebuild
+from kvstore.cli.variable_names import chooses_code, variable_names
 from kvstore.errors import Compacted, TreeError
-from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
 from kvstore.protocol.key_paths import normal_path
 
 if TYPE_CHECKING:
@@ -35,6 +35,14 @@ if TYPE_CHECKING:
 PROGRESS_SECONDS = 1.0
 OPEN_BYTES = 4 << 20  # of the puts in flight
 MAX_READINGS = 5  # attempts of an export whose revision is compacted while it reads
+
+
+def _document(ctx: click.Context, parameter: click.Parameter, value: str | None) -> int | str | None:
+    if value is None or value == "all":
+        return value
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", value):
+        raise click.BadParameter("expected the number of a document, from 1 on, or `all`")
+    return int(value)
 
 
 @click.command("import")
@@ -57,6 +65,19 @@ MAX_READINGS = 5  # attempts of an export whose revision is compacted while it r
     help="Whether a/b in FILE is one name, or b below a.  [default: name]",
 )
 @click.option(
+    "--document",
+    metavar="N|all",
+    callback=_document,
+    help="Of YAML with several documents, store the Nth, or all of them as a list.",
+)
+@click.option("--expand", is_flag=True, help="In .env, replace ${NAME} by the value of an earlier line.")
+@click.option("--multiline", is_flag=True, help="In INI, an indented line continues the value above it.")
+@click.option(
+    "--keep-types",
+    is_flag=True,
+    help='Store texts such as "5432" and "true" with their quotes, so that they are texts in an export.',
+)
+@click.option(
     "--in-flight",
     type=click.IntRange(1, 4096),
     default=256,
@@ -72,6 +93,7 @@ MAX_READINGS = 5  # attempts of an export whose revision is compacted while it r
 @click.pass_context
 def import_file(
     ctx: click.Context,
+    /,
     file: str | None,
     prefix: str,
     format_name: str | None,
@@ -83,6 +105,8 @@ def import_file(
     etcd_cert: str | None,
     etcd_key: str | None,
     etcd_user: str | None,
+    keep_types: bool,
+    **of_format: object,
 ) -> None:
     """Store the tree in FILE, with one key for each value.
 
@@ -90,8 +114,10 @@ def import_file(
     If FILE is -, standard input is read. A dump by `consul kv export` or `etcdctl get -w json` is recognised.
 
     FILE is UTF-8, or has a byte order mark. In JSON, comments and a comma after the last item are ignored. In
-    YAML, values are stored as they are written: NO, 1.10, 0644. Names in .env and .properties files are
-    stored whole, such as a.b. Dates, infinities and NaN of TOML become strings.
+    YAML, booleans are stored as true or false, also yes, no, on and off. Other values are stored as they are
+    written: 1.10, 0644. Names in .env and .properties files are stored whole, such as a.b.
+
+    A key holds only text. The command names each value that will have another type in an export.
 
     Without --replace, other keys of the store stay as they are. After a failure, repeat the command.
 
@@ -99,7 +125,9 @@ def import_file(
     """
     invocation: Invocation = ctx.obj
     if from_etcd is not None:
-        _refuse_with_etcd(ctx, "file", "prefix", "format_name", "slashes", "in_flight")
+        _refuse_with_etcd(
+            ctx, "file", "prefix", "format_name", "slashes", "in_flight", "keep_types", *of_format
+        )
         from kvstore.cli.etcd_reader import Access
         from kvstore.cli.import_from_etcd import import_etcd
 
@@ -113,8 +141,12 @@ def import_file(
     if not prefix.startswith("/"):
         with invocation.client() as client:
             path_bytes(client, prefix)
-    items = _items_of(file, prefix, format_name, slashes, replace)
-    _check(items)
+    given = {name: value for name, value in of_format.items() if value}
+    items = items_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
+    _store(invocation, items, prefix, in_flight, replace=replace)
+
+
+def _store(invocation: Invocation, items: list[Item], prefix: str, in_flight: int, *, replace: bool) -> None:
     progress = Count(len(items))
     if replace:
         with invocation.client() as client:
@@ -145,6 +177,8 @@ def export_prefix(invocation: Invocation, prefix: str, format_name: str) -> None
     This is the reverse of `assent import`. Strings that look like a number, true, false or null lose their
     quotes. A key with a value and keys below it has its own value under the name ~value.
 
+    If the keys have several levels, a .env file gets the names of `assent run`: DB_HOST for PREFIX/db/host.
+
     Only keys that begin with a slash are exported. `assent get --prefix` also shows others.
     """
     with invocation.client() as client, Progress("reading keys") as progress:
@@ -156,8 +190,25 @@ def export_prefix(invocation: Invocation, prefix: str, format_name: str) -> None
         if format_name in DUMPS:
             data = dump_of(items, root, format_name)
         else:
-            data = file_formats.dump(rebuild(((item.key, item.value) for item in items), prefix), format_name)
-    output.write_raw(data)
+            pairs = [(item.key, item.value) for item in items]
+            if format_name == "env":
+                pairs = _as_variables(pairs, root + b"/")
+            data = file_formats.dump(rebuild(pairs, prefix), format_name)
+    output.write_lines(data)
+
+
+def _as_variables(items: list[Item], root: bytes) -> list[Item]:
+    """Keys with several levels below `root` get the names that `run` gives them. Others keep their names."""
+    keys = [key for key, _value in items]
+    if not all(key.startswith(root) for key in keys) or not any(b"/" in key[len(root) :] for key in keys):
+        return items
+    try:
+        names = variable_names(keys, root)
+    except BadKey as error:
+        raise TreeError("the tree", str(error).removeprefix("bad key: ")) from None
+    for name in filter(chooses_code, names):
+        output.say(f"the file sets {name.decode()}, which decides what code a program runs")
+    return [(root + name, value) for name, (_key, value) in zip(names, items)]
 
 
 def _refuse_with_etcd(ctx: click.Context, *names: str) -> None:
@@ -184,12 +235,12 @@ class Count:
         if now >= self._next:
             self._next = now + PROGRESS_SECONDS
             self._said = True
-            click.echo(f"{self.done} of {output.counted(self.total, 'key')}", err=True)
+            output.say(f"{self.done} of {output.counted(self.total, 'key')}")
 
     def say(self) -> None:
         """Shows the final count, if any progress was shown before."""
         if self._said:
-            click.echo(f"{self.done} of {output.counted(self.total, 'key')}", err=True)
+            output.say(f"{self.done} of {output.counted(self.total, 'key')}")
 
 
 class Room:
@@ -245,7 +296,7 @@ def _put_all(invocation: Invocation, items: list[Item], in_flight: int, progress
         asyncio.run(put_all())
     except BaseException:
         total = output.counted(progress.total, "key")
-        click.echo(f"stopped after {progress.done} of {total}; import again to go on", err=True)
+        output.say(f"stopped after {progress.done} of {total}; import again to go on")
         raise
 
 
@@ -255,93 +306,3 @@ def _read_all(client: Client, root: bytes) -> list[KeyValue]:
         with suppress(Compacted):
             return list(client.walk(root))
     return list(client.walk(root))
-
-
-def _items_of(
-    file: str, prefix: str, format_name: str | None, slashes: str | None, replace: bool
-) -> list[Item]:
-    format_name = format_name or file_formats.format_of(file)
-    if format_name is None:
-        endings = ", .".join(file_formats.FORMATS)
-        raise click.UsageError(f"--format is needed, because the name {file!r} ends in none of .{endings}")
-    data, file = _read(file), "standard input" if file == "-" else file
-    text = file_formats.decode(data, file)
-    if not text.strip() and (replace or format_name != "toml"):
-        raise TreeError(file, "it is empty")  # typical of the output of a failed program
-    try:
-        with Progress("reading the file"):
-            tree = file_formats.parse(text, format_name)
-        # JSON and YAML write an empty table as {}. In other formats it means a file with only comments.
-        if tree == {} and format_name not in ("json", "yaml") and (replace or format_name != "toml"):
-            raise TreeError(WHOLE_FILE, "it has nothing but comments")
-        dump = items_of_dump(tree, prefix) if format_name in ("json", "yaml") else None
-    except TreeError as error:
-        where = file if error.where == WHOLE_FILE else f"{file}: {error.where}"
-        raise TreeError(where, error.reason) from None
-    if dump is not None:
-        store, items = dump
-        click.echo(f"{file} is a dump of {store}: its keys and values are stored below {prefix}", err=True)
-        return items
-    if slashes is None and _may_be_paths(tree):
-        example = next(iter(tree))
-        raise click.UsageError(
-            f"every name in {file} has a slash, such as {example!r}. With --slashes path they are paths, and "
-            "with --slashes name each is one name."
-        )
-    items = flatten(tree, prefix, slashes_separate=slashes == "path")
-    if not tree or not isinstance(tree, (dict, list)):
-        _tell_of_single_value(tree, items, file, replace)
-    elif slashes is None:
-        _tell_of_slashes(items, normal_prefix(prefix).encode())
-    return items
-
-
-def _tell_of_single_value(tree: Tree, items: list[Item], file: str, replace: bool) -> None:
-    """Reports that the file is a single value. Perhaps a program found nothing and wrote that, as jq does."""
-    for key, value in items:
-        written = shorten(value.decode(errors="replace"), 60, placeholder="…")
-        if replace and tree != {}:
-            raise TreeError(file, f"it is the single value {written!r}: store it with `assent put`")
-        click.echo(
-            f"{file} is the single value {written!r}, stored as {key.decode(errors='replace')}", err=True
-        )
-
-
-def _tell_of_slashes(items: list[Item], root: bytes) -> None:
-    example = next((key for key, _value in items if b"~1" in key[len(root) :]), None)
-    if example is not None:
-        written = example.decode(errors="replace")
-        click.echo(
-            f"a slash in a name is stored as ~1: {written}. Is it a path? Use --slashes path", err=True
-        )
-
-
-def _may_be_paths(tree: Tree) -> TypeGuard[dict[str, Tree]]:
-    """True for a table of single values whose names all have slashes: some tools dump a store like this."""
-    return (
-        isinstance(tree, dict)
-        and bool(tree)
-        and all("/" in name and not isinstance(value, (dict, list)) for name, value in tree.items())
-    )
-
-
-def _read(file: str) -> bytes:
-    try:
-        return read_standard_input() if file == "-" else Path(file).read_bytes()
-    except OSError as error:
-        raise TreeError(file, error.strerror or str(error)) from None
-
-
-def _check(items: list[Item]) -> None:
-    """Runs before the first put, so that an import which must fail stores nothing."""
-    known: set[bytes] = set()
-    for key, value in items:
-        where = ascii(key.decode("utf-8", "replace"))
-        if len(key) > MAX_KEY_BYTES:
-            raise TreeError(where, f"a key of {len(key)} bytes, more than {MAX_KEY_BYTES}")
-        if len(key) + len(value) > MAX_PUT_BYTES:
-            size_bytes = len(key) + len(value)
-            raise TreeError(where, f"key and value have {size_bytes} bytes, more than {MAX_PUT_BYTES}")
-        if key in known:
-            raise TreeError(where, "two names in the file stand for this key")
-        known.add(key)

@@ -16,7 +16,7 @@ from math import isfinite
 from typing import Any
 
 from kvstore.cli import lookalike_characters
-from kvstore.cli.tree_to_keys import WHOLE_FILE, Tree
+from kvstore.cli.tree_to_keys import WHOLE_FILE, Tree, Typed
 from kvstore.errors import TreeError
 
 # Reading JSON with comments takes a thousand times as long.
@@ -31,7 +31,7 @@ def parse(text: str, format_name: str) -> Tree:
     try:
         if format_name == "toml":
             return tomllib.loads(text, parse_float=_number)
-        tree: Tree = json.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=str)
+        tree: Tree = json.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=_number)
         return tree
     except tomllib.TOMLDecodeError as error:
         raise TreeError(WHOLE_FILE, f"not TOML: {error}{lookalike_characters.hint(text, error)}") from None
@@ -54,7 +54,7 @@ def _with_comments(text: str) -> Tree:
     """Reads JSON with comments and with commas after the last item, as editors and .NET do."""
     import json5
 
-    tree: Tree = json5.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=str)
+    tree: Tree = json5.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=_number)
     return tree
 
 
@@ -87,7 +87,7 @@ def _number(text: str) -> float | str:
         is_exact = isfinite(number) and Decimal(text) == Decimal(repr(number))
     except InvalidOperation:  # a huge exponent
         is_exact = False
-    return number if is_exact else text.replace("_", "")
+    return number if is_exact else Typed(text.replace("_", ""), "number")
 
 
 def _table(given: Iterable[tuple[str, Any]]) -> dict[str, Any]:

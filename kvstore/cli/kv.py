@@ -66,7 +66,7 @@ def put(invocation: Invocation, key: str, value: str, previous: bool, lease: int
         return
     output.write_line(f"revision {result.revision}".encode())
     if previous and before is not None:
-        output.write_line(before.value)
+        output.write_lines(before.value + b"\n")
 
 
 @click.command("get")
@@ -144,13 +144,13 @@ def get(
     if item is None:
         raise KeyNotFound(key)
     if raw:
-        output.write_raw(item.value)
+        output.write_lines(item.value)
     elif invocation.write_out == "json":
         output.write_json(item_json(item))
     elif invocation.write_out == "table":
         _write_items(invocation, [item], keys_only=False)
     else:
-        output.write_line(item.value)
+        output.write_lines(item.value + b"\n")
 
 
 def _pages_from(

@@ -35,5 +35,11 @@ def hint(text: str, error: Exception) -> str:
     """Returns a hint to add to a parser's message, if the line that it names has such a character."""
     numbers = [int(number) for number in re.findall(r"line (\d+)", str(error))]
     line = "".join(text.split("\n")[numbers[-1] - 1 : numbers[-1]]) if numbers else ""
-    found = _ANYWHERE.search(line)
-    return f". Is the character U+{ord(found[0]):04X} meant as a plain space or quote?" if found else ""
+    return question(line)
+
+
+def question(text: str, where: str = "") -> str:
+    """Returns a sentence to add to a message, if the text has such a character."""
+    if found := _ANYWHERE.search(text):
+        return f". Is the character U+{ord(found[0]):04X}{where} meant as a plain space or quote?"
+    return ""

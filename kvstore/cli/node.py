@@ -194,7 +194,7 @@ def status(ctx: click.Context) -> None:
             STATUS_HEADER, [[_cell(row[name.lower()]) for name in STATUS_HEADER] for row in rows]
         )
     for line in (*_strangers(rows), *trouble_lines(rows)):
-        click.echo(line, err=True)
+        output.say(line)
     if all(row["role"] == "unreachable" for row in rows):
         output.flush()
         raise Unreachable(invocation.endpoints, _why_unknown(invocation.endpoints))

@@ -1,20 +1,21 @@
 """Writes results: `simple` for people and pipes, `table` for people, `json` for programs.
 
-Keys and values are bytes. `simple` writes them unchanged. `table` escapes control characters, which would
-break its rows. JSON has text if they are UTF-8, and {"base64": "…"} otherwise.
+Keys and values are bytes. `simple` writes them unchanged into files and pipes. On a terminal, and in tables
+and messages, their control characters are escaped. JSON has text if they are UTF-8, and {"base64": "…"}
+otherwise.
 """
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import BinaryIO
 
-from kvstore.errors import AssentError
+import click
 
-_CONTROLS = re.compile(rb"[\x00-\x1f\x7f]")
+from kvstore.cli import escapes
+from kvstore.errors import AssentError
 
 
 class OutputFailed(AssentError):
@@ -40,16 +41,29 @@ def write_json(value: object, *, indent: int | None = None) -> None:
     """One JSON document and a newline."""
     import json
 
-    write_line(json.dumps(value, ensure_ascii=False, indent=indent).encode())
+    document = json.dumps(value, ensure_ascii=False, indent=indent)
+    write_raw((escapes.in_json(document) if sys.stdout.isatty() else document).encode() + b"\n")
 
 
 def write_line(*parts: bytes) -> None:
-    """Writes the parts with tabs between them, and a newline."""
+    """Writes the parts with tabs between them, and a newline. On a terminal, that is always one line."""
+    if sys.stdout.isatty():
+        parts = tuple(escapes.in_one_line(part).encode() for part in parts)
     write_raw(b"\t".join(parts) + b"\n")
 
 
+def write_lines(data: bytes) -> None:
+    """Writes a single value or a file, which keeps its lines on a terminal, too."""
+    write_raw(escapes.in_lines(data).encode() if sys.stdout.isatty() else data)
+
+
+def say(message: str) -> None:
+    """Writes one line to standard error. The message may have names and values in it."""
+    click.echo(escapes.in_one_line(message), err=True)
+
+
 def write_raw(data: bytes) -> None:
-    """Writes exactly these bytes, or raises an error."""
+    """Writes exactly these bytes, or raises an error. Not for what users have stored."""
     with _writing():
         stdout, rest = _binary_stdout(), memoryview(data)
         while rest:  # without a buffer (PYTHONUNBUFFERED), one write may take only a part
@@ -82,22 +96,11 @@ def write_table(header: Sequence[str], rows: Iterable[Sequence[bytes | str]], *,
 
     Control characters in cells are escaped: a newline as \\n.
     """
-    cells = [[cell.encode() for cell in header]]
-    cells += [
-        [_in_one_line(cell if isinstance(cell, bytes) else cell.encode()) for cell in row] for row in rows
-    ]
-    widths = [max(_width(row[column]) for row in cells) for column in range(len(header))]
+    cells = [list(header), *([escapes.in_one_line(cell) for cell in row] for row in rows)]
+    widths = [max(len(row[column]) for row in cells) for column in range(len(header))]
     for row in cells:
-        padded = [cell + b" " * (width - _width(cell)) for cell, width in zip(row, widths)]
-        write_raw(b"  ".join(padded).rstrip(b" ") + ending + b"\n")
-
-
-def _in_one_line(cell: bytes) -> bytes:
-    return _CONTROLS.sub(lambda found: repr(found[0])[2:-1].encode(), cell)
-
-
-def _width(cell: bytes) -> int:
-    return len(cell.decode("utf-8", "replace"))
+        padded = [cell.ljust(width) for cell, width in zip(row, widths)]
+        write_raw("  ".join(padded).rstrip(" ").encode() + ending + b"\n")
 
 
 def _binary_stdout() -> BinaryIO:

@@ -6,12 +6,12 @@ Knows the blocking client. So a program follows the store even if it reads its s
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import click
 
+from kvstore.cli import output
 from kvstore.cli.child_commands import (
     MOST_VARIABLE_BYTES,
     ChildCommand,
@@ -23,15 +23,15 @@ from kvstore.cli.exit_codes import BadKey
 from kvstore.cli.global_options import Invocation
 from kvstore.cli.kv import path_bytes
 from kvstore.cli.param_types import Seconds
+from kvstore.cli.variable_names import chooses_code, variable_names
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 
 if TYPE_CHECKING:
-    from kvstore.client import BlockingWatch, Client, KeyValue
+    from kvstore.client import BlockingWatch, Client
 
 _LOOK_SECONDS = 0.2  # how often to check whether the command has ended
 _QUIET_SECONDS = 0.3  # a restart waits this long after the last change: an import makes many changes
 _MOST_CHANGES = 100_000  # after this many changes the command starts again, even if more follow
-_NOT_IN_NAMES = re.compile(rb"[^A-Za-z0-9_]")
 
 
 @click.command("run", cls=CommandAfterDashes)
@@ -45,12 +45,24 @@ _NOT_IN_NAMES = re.compile(rb"[^A-Za-z0-9_]")
     metavar="SECONDS",
     help="How long COMMAND may take to end after SIGTERM.",
 )
+@click.option(
+    "--allow",
+    "allowed",
+    multiple=True,
+    metavar="VARIABLE",
+    help="Let a key set this variable, though it decides what code runs. May be repeated.",
+)
 @click.pass_context
-def run(ctx: click.Context, path: str, grace_seconds: float, command: tuple[str, ...]) -> None:
+def run(
+    ctx: click.Context, path: str, grace_seconds: float, allowed: tuple[str, ...], command: tuple[str, ...]
+) -> None:
     """Run COMMAND with the keys below PATH in its environment.
 
     The key PATH/db/host becomes the variable DB_HOST. When a value changes, COMMAND is ended and starts
     again. The exit code is that of COMMAND.
+
+    Whoever may write settings must not choose the code that COMMAND runs. So the variables PATH, HOME,
+    LD_PRELOAD, PYTHONPATH, NODE_OPTIONS and the like are left out, with a warning, unless --allow names them.
 
     Example: assent run /app/config -- ./serve
     """
@@ -61,7 +73,8 @@ def run(ctx: click.Context, path: str, grace_seconds: float, command: tuple[str,
     invocation: Invocation = ctx.obj
     with invocation.client() as client:
         root = normal_path(path_bytes(client, path)) + SEPARATOR
-        revision, variables = _read(client, root)
+        settings = Settings(client, root, allowed)
+        revision, variables = settings.read()
         with client.watch(root, prefix=True, start_revision=revision + 1) as changes:
             while True:
                 environment = {**os.environb, **invocation.child_environment(), **variables}
@@ -69,18 +82,18 @@ def run(ctx: click.Context, path: str, grace_seconds: float, command: tuple[str,
                     before = variables
                     while variables == before:
                         if _wait_for_change(changes, child):
-                            variables = _read_again(client, root, before, command[0])
+                            variables = _read_again(settings, before, command[0])
                         if (code := child.exit_code()) is not None:
                             ctx.exit(code)
-                click.echo(f"assent: {path} has changed: {command[0]} starts again", err=True)
+                output.say(f"assent: {path} has changed: {command[0]} starts again")
 
 
-def _read_again(client: Client, root: bytes, before: dict[bytes, bytes], command: str) -> dict[bytes, bytes]:
+def _read_again(settings: Settings, before: dict[bytes, bytes], command: str) -> dict[bytes, bytes]:
     """Returns the current variables, or `before` if a key cannot be turned into a variable."""
     try:
-        return _read(client, root)[1]
+        return settings.read()[1]
     except BadKey as error:
-        click.echo(f"assent: {error}. {command} goes on with what it has", err=True)
+        output.say(f"assent: {error}. {command} goes on with what it has")
         return before
 
 
@@ -97,27 +110,43 @@ def _wait_for_change(changes: BlockingWatch, child: ChildCommand) -> bool:
     return False
 
 
-def _read(client: Client, root: bytes) -> tuple[int, dict[bytes, bytes]]:
-    """The revision of what was read, and the variables."""
-    revision, items = 0, []
-    for page in client.pages(root):
-        revision = revision or page.revision
-        items += page.items
-    return revision, variables_of(items, root)
+class Settings:
+    """The keys below `root`, as variables. Owned by the command."""
+
+    def __init__(self, client: Client, root: bytes, allowed: Iterable[str]) -> None:
+        self._client = client
+        self._root = root
+        self._allowed = {os.fsencode(name.upper()) for name in allowed}
+        self._left_out: set[bytes] = set()  # at the last reading: their warnings have been shown
+
+    def read(self) -> tuple[int, dict[bytes, bytes]]:
+        """Returns the revision of what was read, and the variables.
+
+        Raises BadKey if a value cannot be put in an environment, or if two keys map to one name.
+        """
+        revision, items = 0, []
+        for page in self._client.pages(self._root):
+            revision = revision or page.revision
+            items += page.items
+        variables, left_out = {}, set()
+        for name, item in zip(variable_names([item.key for item in items], self._root), items):
+            shown = item.key.decode(errors="replace")
+            if chooses_code(name) and name not in self._allowed:
+                left_out.add(name)
+                if name not in self._left_out:
+                    _warn_of(shown, name.decode())
+            elif b"\0" in item.value or len(name) + len(item.value) > MOST_VARIABLE_BYTES:
+                raise BadKey(
+                    f"bad key: the value of {shown} has zero bytes or is too long for an environment"
+                )
+            else:
+                variables[name] = item.value
+        self._left_out = left_out
+        return revision, variables
 
 
-def variables_of(items: Iterable[KeyValue], root: bytes) -> dict[bytes, bytes]:
-    """Raises BadKey if a key or value cannot be put in an environment, or if two keys map to one name."""
-    keys: dict[bytes, bytes] = {}
-    variables: dict[bytes, bytes] = {}
-    for item in items:
-        name = _NOT_IN_NAMES.sub(b"_", item.key.removeprefix(root)).upper()
-        shown = item.key.decode(errors="replace")
-        if name in keys:
-            other = keys[name].decode(errors="replace")
-            raise BadKey(f"bad key: {other} and {shown} would both be {name.decode()}")
-        if b"\0" in item.value or len(name) + len(item.value) > MOST_VARIABLE_BYTES:
-            raise BadKey(f"bad key: the value of {shown} has zero bytes or is too long for an environment")
-        keys[name] = item.key
-        variables[name] = item.value
-    return variables
+def _warn_of(key: str, name: str) -> None:
+    output.say(
+        f"assent: {key} is left out, because {name} decides what code the command runs. "
+        f"Rename the key, or give --allow {name}"
+    )

@@ -12,7 +12,8 @@ name `~value`.
 Values: a string is stored as its UTF-8 text. Numbers, booleans and null are stored as JSON writes them, and
 an empty table or list as `{}` or `[]`. On the way back, a text that JSON would write in just this way becomes
 that number, boolean and so on. So the string "30" comes back as the number 30, but "1.10" and "yes" as
-strings. Release 0.1.0 stored the string "30" with its quotes, and that text still becomes the string.
+strings. With `keep_types`, the string "30" is stored with its quotes, as release 0.1.0 did, and that text
+becomes the string.
 
 Dates and times of TOML become strings, as do infinities and NaN, which JSON lacks. Bytes that are not UTF-8
 become lone surrogates, as in Python's file names, and turn back into the same bytes.
@@ -43,6 +44,18 @@ _UNESCAPED = {"~0": "~", "~1": "/"}
 _MARKED = re.compile(r'["\-0-9tfn]')
 
 
+class Typed(str):
+    """The text to store for a value that has another type in its file, such as the number 0644 in YAML."""
+
+    kind: str  # "number", "date" or "boolean"
+    written: str  # as in the file
+
+    def __new__(cls, text: str, kind: str, written: str | None = None) -> Typed:
+        made = super().__new__(cls, text)
+        made.kind, made.written = kind, written or text
+        return made
+
+
 def normal_prefix(prefix: str) -> str:
     """Turns "a/b", "/a/b" and "/a/b/" into "/a/b", and the root into ""."""
     path = prefix.strip(_SEPARATOR)
@@ -52,18 +65,30 @@ def normal_prefix(prefix: str) -> str:
 # ---------------------------------------------------------------- tree to keys
 
 
-def flatten(tree: Tree, prefix: str = "/", *, slashes_separate: bool = False) -> list[Item]:
+def flatten(
+    tree: Tree, prefix: str = "/", *, slashes_separate: bool = False, keep_types: bool = False
+) -> list[Item]:
     """The (key, value) of every leaf, in the order of the tree. Raises TreeError.
 
     An empty tree gives no key at the root, and one key at any other prefix. With `slashes_separate`, a slash
-    in a name stands for one more level.
+    in a name stands for one more level. With `keep_types`, a string that `rebuild` would change gets quotes.
     """
+    items: list[Item] = []
+    for path, leaf in leaves(tree, prefix, slashes_separate=slashes_separate):
+        text = encode_value(leaf, path)
+        if keep_types and type(leaf) is str and decode_value(text) != text:
+            text = json.dumps(text, ensure_ascii=False)
+        items.append((_encode(path, path), _encode(text, path)))
+    return items
+
+
+def leaves(tree: Tree, prefix: str, *, slashes_separate: bool) -> Iterator[tuple[str, Any]]:
+    """Yields the path and the value of every leaf, as `flatten` finds them. Raises TreeError."""
     root = normal_prefix(prefix)
     if not root and tree == {} and type(tree) is dict:
-        return []
+        return
     if not root and (type(tree) is not dict):
         raise TreeError("/", "only a table can be stored at the root: give a --prefix")
-    items: list[Item] = []
     pending: list[tuple[str, Any]] = [(root, tree)]
     while pending:
         path, node = pending.pop()
@@ -72,8 +97,7 @@ def flatten(tree: Tree, prefix: str = "/", *, slashes_separate: bool = False) ->
         elif isinstance(node, (list, tuple)) and node:
             pending.extend(reversed([(f"{path}/{index}", child) for index, child in enumerate(node)]))
         else:
-            items.append((_encode(path, path), _encode(encode_value(node, path), path)))
-    return items
+            yield path, node
 
 
 def _children(path: str, table: dict[Any, Any], slashes_separate: bool) -> Iterator[tuple[str, Any]]:
@@ -229,8 +253,7 @@ def decode_value(text: str) -> Tree:
     except ValueError:
         return text
     if isinstance(value, str):
-        # Release 0.1.0 put quotes around strings that would have been read as something else. All other
-        # quotes are part of the string.
+        # Only strings that would be read as something else get quotes. Other quotes are part of the string.
         was_quoted = decode_value(value) != value and json.dumps(value, ensure_ascii=False) == text
         return value if was_quoted else text
     return value if json.dumps(value) == text else text

@@ -98,7 +98,7 @@ def add(
         added = client.users.show(name)
     _show(invocation, added, key)
     if key is None and not no_key:
-        click.echo(f"assent: {name} has no key, because this cluster has none: see `assent keys`", err=True)
+        output.say(f"assent: {name} has no key, because this cluster has none: see `assent keys`")
 
 
 @user.command("list")
@@ -205,7 +205,7 @@ def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: 
 def _say_missing(text: str) -> None:
     """Reports that there was nothing to remove. That is not a failure: this may be the retry of a command
     whose answer was lost."""
-    click.echo(f"assent: {text}", err=True)
+    output.say(f"assent: {text}")
 
 
 # ---------------------------------------------------------------- keys

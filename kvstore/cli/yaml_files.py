@@ -1,7 +1,8 @@
 """Reads and writes trees as YAML.
 
-A value without quotes is taken as it is written: `NO`, `1.10` and `2024-05-06` stay text. Other readers turn
-them into a boolean, a different number and a date. Only null is told apart, as in JSON.
+A boolean is stored as `true` or `false`, however YAML 1.1 lets it be spelled: `False`, `no`, `off`. So no
+spelling has to be written without quotes, and the text "no" never becomes a boolean. Numbers and dates are
+stored as they are written, since `1.10` and `0644` may be a version and a mode.
 
 YAML takes nearly any text for a value, even the error message of a server. So a file that is one text needs
 quotes, and so does a text that looks like names or items with a missing space.
@@ -17,16 +18,20 @@ from typing import Any
 import yaml
 
 from kvstore.cli import lookalike_characters
-from kvstore.cli.tree_to_keys import WHOLE_FILE, Tree
+from kvstore.cli.tree_to_keys import WHOLE_FILE, Tree, Typed
 from kvstore.errors import TreeError
 
 # Aliases let a short file stand for any number of values.
 MOST_VALUES = 1_000_000
-_NULL = frozenset({"", "~", "null", "Null", "NULL"})
 _PLAIN = "tag:yaml.org,2002:"
+_KINDS = {_PLAIN + "int": "number", _PLAIN + "float": "number", _PLAIN + "timestamp": "date"}
+# `merge` and `value` are the tags of the texts << and =.
 _KNOWN_TAGS = frozenset(
-    {"!", *(_PLAIN + name for name in ("str", "int", "float", "bool", "null", "seq", "map"))}
+    {"!", *_KINDS, *(_PLAIN + name for name in ("str", "bool", "null", "seq", "map", "merge", "value"))}
 )
+# PyYAML takes these for texts, but other readers for numbers (YAML 1.2) or booleans.
+_NUMBER_ELSEWHERE = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?|0o[0-7]+")
+_BOOLEAN_ELSEWHERE = frozenset("yYnN")
 # Versions of YAML differ about whether these end a line.
 _LINE_ENDS = re.compile("[\x85\u2028\u2029]")
 # Several lines like this, without a space after the colon, are one text. A URL does not match.
@@ -35,10 +40,12 @@ _LOOKS_LIKE_A_NAME = re.compile(r"[\w.-]+:(?!//)[^ ]")
 _LOOKS_LIKE_A_TABLE = re.compile(r"[\w.-]+[:=](?!//)[^ ]|-(?![\d.]+$)[^ -]")
 _MISSING_SPACE = "write a space after the colon of a name or the dash of an item, or quotes around a text"
 # Without its C extension, PyYAML has only the slower loader.
-_Loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
+_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_MOST_LINES_NAMED = 10
 
 
-def parse(text: str, format_name: str) -> Tree:
+def parse(text: str, format_name: str, document: int | str | None = None) -> Tree:
+    """`document` chooses one of several documents, from 1 on. With "all", they become a list."""
     if found := _LINE_ENDS.search(text):
         line = text.count("\n", 0, found.start()) + 1
         escape = f"\\u{ord(found[0]):04x}"
@@ -46,22 +53,52 @@ def parse(text: str, format_name: str) -> Tree:
             f"line {line}", f'it has an odd end of a line: remove it, or write "{escape}" in quotes'
         )
     try:
-        root = yaml.compose(text, Loader=_Loader)
-        if root is None or _is_plain(root):
-            raise TreeError(WHOLE_FILE, _problem_of_single(root))
-        return _Reader(text).tree(root)
+        reader, trees = _Reader(text), []
+        for root in _documents(text, document):
+            if _is_plain(root):
+                raise TreeError(WHOLE_FILE, _problem_of_single(root))
+            trees.append(reader.tree(root))
+        return trees if document == "all" else trees[0]
     except yaml.MarkedYAMLError as error:
-        where, problem = "", " ".join(filter(None, (error.context, error.problem)))
-        if error.problem_mark is not None:
-            number = error.problem_mark.line
-            where = f"line {number + 1}: "
-            if re.match(" *\t", "".join(text.split("\n")[number : number + 1])):
-                problem = "it is indented with a tab: use spaces"
-        raise TreeError(WHOLE_FILE, f"not YAML: {where}{problem}") from None
+        raise TreeError(WHOLE_FILE, f"not YAML: {_problem_of_error(text, error)}") from None
     except yaml.YAMLError as error:
         raise TreeError(WHOLE_FILE, f"not YAML: {' '.join(str(error).split())}") from None
     except RecursionError:
         raise TreeError(WHOLE_FILE, "nested too deeply") from None
+
+
+def _documents(text: str, document: int | str | None) -> list[yaml.Node]:
+    """The chosen documents, at least one. Empty ones, as behind a last ---, do not count."""
+    roots = [root for root in yaml.compose_all(text, Loader=_Loader) if root.value or not _is_plain(root)]
+    if not roots:
+        raise TreeError(WHOLE_FILE, "it is empty")
+    if isinstance(document, int):
+        if document > len(roots):
+            raise TreeError(WHOLE_FILE, f"it has no document {document}: the last one is {len(roots)}")
+        return [roots[document - 1]]
+    if document is None and len(roots) > 1:
+        lines = ", ".join(str(root.start_mark.line + 1) for root in roots[:_MOST_LINES_NAMED])
+        more = ", …" if len(roots) > _MOST_LINES_NAMED else ""
+        raise TreeError(
+            WHOLE_FILE,
+            f"it has {len(roots)} documents, which begin in lines {lines}{more}. Choose one with "
+            f"--document 1 to {len(roots)}, or store them as a list with --document all",
+        )
+    return roots
+
+
+def _problem_of_error(text: str, error: yaml.MarkedYAMLError) -> str:
+    problem = " ".join(filter(None, (error.context, error.problem)))
+    if error.problem_mark is None:
+        return problem
+    number = error.problem_mark.line + 1
+    lines = text.split("\n")[:number]
+    if re.match(" *\t", "".join(lines[number - 1 :])):
+        return f"line {number}: it is indented with a tab: use spaces"
+    # Without a plain space after its colon a line is a text, and the parser fails only at the next line.
+    written = [(at, line) for at, line in enumerate(lines, 1) if line.strip(" ")[:1] not in ("", "#")]
+    questions = (lookalike_characters.question(line, f" in line {at}") for at, line in written[-2:])
+    return f"line {number}: {problem}{next(filter(None, questions), '')}"
 
 
 def _is_plain(node: yaml.Node) -> bool:
@@ -69,11 +106,13 @@ def _is_plain(node: yaml.Node) -> bool:
     return isinstance(node, yaml.ScalarNode) and node.style not in ("'", '"', "|", ">")
 
 
-def _problem_of_single(root: yaml.Node | None) -> str:
-    if root is None or not root.value:
-        return "it is empty"
+def _missing_space(node: yaml.Node) -> str:
+    return _MISSING_SPACE + lookalike_characters.question(node.value)
+
+
+def _problem_of_single(root: yaml.Node) -> str:
     if _LOOKS_LIKE_A_NAME.match(root.value):
-        return _MISSING_SPACE
+        return _missing_space(root)
     written = shorten(root.value, 60, placeholder="…")
     return f"it is only a text, {written!r}, and no table. Put the text in quotes to store it as a value"
 
@@ -92,12 +131,11 @@ class _Reader:
         if node.tag not in _KNOWN_TAGS:
             raise _at(node, f"the tag {node.tag.replace(_PLAIN, '!!')} cannot be stored")
         if isinstance(node, yaml.ScalarNode):
-            if not _is_plain(node):
-                return str(node.value)
-            if node.start_mark.line != node.end_mark.line and _LOOKS_LIKE_A_NAME.match(node.value):
-                raise _at(node, _MISSING_SPACE)
-            _check_plain(node)
-            return None if node.value in _NULL else str(node.value)
+            if _is_plain(node):
+                if node.start_mark.line != node.end_mark.line and _LOOKS_LIKE_A_NAME.match(node.value):
+                    raise _at(node, _missing_space(node))
+                _check_plain(node)
+            return self._scalar(node)
         if isinstance(node, yaml.SequenceNode):
             return [self.tree(item) for item in node.value]
         table: dict[str, Tree] = {}
@@ -118,6 +156,22 @@ class _Reader:
                 table[name] = self.tree(value_node)
         return merged | table if merged else table
 
+    def _scalar(self, node: yaml.ScalarNode) -> Tree:
+        text = str(node.value)
+        if node.tag == _PLAIN + "null":
+            return None
+        if node.tag == _PLAIN + "bool":
+            value = yaml.SafeLoader.bool_values.get(text.lower())
+            if value is None:
+                raise _at(node, f"{text!r} is no boolean")
+            return Typed("true" if value else "false", "boolean", text)
+        if node.tag in _KINDS:
+            return Typed(text, _KINDS[node.tag])
+        has_tag = "!" in self._text[node.start_mark.index : node.end_mark.index]
+        if _is_plain(node) and not has_tag and _NUMBER_ELSEWHERE.fullmatch(text):
+            return Typed(text, "number")
+        return text
+
     def _check_pair(self, name: yaml.Node, value: yaml.Node) -> None:
         """Refuses what only looks like a name and its value."""
         if _is_plain(name):
@@ -128,7 +182,7 @@ class _Reader:
         if not value.value and ":" not in between:
             raise _at(name, f"{name.value!r} has no colon with a space behind it, and so no value")
         if "\n" in between.partition(":")[2] and _LOOKS_LIKE_A_TABLE.match(value.value):
-            raise _at(value, _MISSING_SPACE)
+            raise _at(value, _missing_space(value))
 
     def _merged_tables(self, node: yaml.Node) -> Iterator[yaml.Node]:
         yield from node.value if isinstance(node, yaml.SequenceNode) else [node]
@@ -150,11 +204,13 @@ def _at(node: yaml.Node, problem: str) -> TreeError:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes a text in quotes if import would refuse it without them."""
+    """Writes a text in quotes if import would refuse it without them, or a reader take it for no text."""
 
 
 def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     style = '"' if _LINE_ENDS.search(text) or lookalike_characters.problem_of(text) else None
+    if text in _BOOLEAN_ELSEWHERE or _NUMBER_ELSEWHERE.fullmatch(text):
+        style = "'"
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 

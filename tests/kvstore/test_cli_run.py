@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,34 +14,73 @@ import pytest
 from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.cli.exit_codes import BadKey
-from kvstore.cli.run_with_environment import variables_of
-from kvstore.client import Client, KeyValue
+from kvstore.cli.run_with_environment import Settings
+from kvstore.client import Client
 from tests.kvstore.fake_clients import FakeCluster, WatchBatch, event
 from tests.kvstore.test_cli import run
 
 WAIT_SECONDS = 30
 
 
-def item(key: bytes, value: bytes) -> KeyValue:
-    return KeyValue(key, value, 1, 1, 1, 0)
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with ProcessCluster(tmp_path_factory.mktemp("run"), size=1) as cluster:
+        yield cluster
+
+
+def settings(values: dict[bytes, bytes], *allowed: str) -> Settings:
+    cluster = FakeCluster()
+    for key, value in values.items():
+        cluster.put(b"/app/" + key, value)
+    return Settings(cluster.client((), 1), b"/app/", allowed)
 
 
 def test_keys_become_variables() -> None:
-    items = [item(b"/app/db/host", b"a"), item(b"/app/log-level", b""), item(b"/app/PORT", b"\xff")]
-    assert variables_of(items, b"/app/") == {b"DB_HOST": b"a", b"LOG_LEVEL": b"", b"PORT": b"\xff"}
+    _, variables = settings({b"db/host": b"a", b"log-level": b"", b"PORT": b"\xff"}).read()
+    assert variables == {b"DB_HOST": b"a", b"LOG_LEVEL": b"", b"PORT": b"\xff"}
 
 
 @pytest.mark.parametrize(
-    ("items", "said"),
+    ("values", "said"),
     [
-        ([item(b"/app/a-b", b""), item(b"/app/a/b", b"")], "/app/a-b and /app/a/b would both be A_B"),
-        ([item(b"/app/a", b"x\0y")], "the value of /app/a has zero bytes"),
-        ([item(b"/app/a", b"x" * 140_000)], "or is too long for an environment"),
+        ({b"a-b": b"", b"a/b": b""}, "/app/a-b and /app/a/b would both be A_B"),
+        ({b"a": b"x\0y"}, "the value of /app/a has zero bytes"),
+        ({b"a": b"x" * 140_000}, "or is too long for an environment"),
     ],
 )
-def test_what_no_environment_can_have_is_refused(items: list[KeyValue], said: str) -> None:
+def test_what_no_environment_can_have_is_refused(values: dict[bytes, bytes], said: str) -> None:
     with pytest.raises(BadKey, match=said):
-        variables_of(items, b"/app/")
+        settings(values).read()
+
+
+@pytest.mark.parametrize(
+    "key", ["path", "ld/preload", "LD_LIBRARY_PATH", "dyld.insert-libraries", "pythonpath", "node/options"]
+)
+def test_a_key_chooses_no_code_and_is_named_once(key: str, capsys: pytest.CaptureFixture[str]) -> None:
+    harmless = {b"db/path": b"a", b"ldap/host": b"b", b"env": b"c", b"node/env": b"d"}
+    found = settings({key.encode(): b"/uploads", **harmless})
+    for _ in range(2):
+        assert found.read()[1] == {b"DB_PATH": b"a", b"LDAP_HOST": b"b", b"ENV": b"c", b"NODE_ENV": b"d"}
+    [warning] = capsys.readouterr().err.splitlines()
+    assert f"/app/{key} is left out" in warning and "--allow " in warning
+
+
+def test_a_command_keeps_its_path_unless_a_key_may_set_it(nodes: ProcessCluster) -> None:
+    with Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+        client.put("/own/path", "/uploads")
+        client.put("/own/ld/preload", "/uploads/a.so")
+    for words, path in (((), os.environ["PATH"]), (("--allow", "PATH"), "/uploads")):
+        done = subprocess.run(
+            [sys.executable, "-m", "kvstore.cli", "run", "/own", *words, "--", "/usr/bin/env"],
+            env={"PATH": os.environ["PATH"], "ASSENT_ENDPOINTS": nodes.endpoints[0]},
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_SECONDS,
+            check=True,
+        )
+        assert f"PATH={path}" in done.stdout.splitlines() and "LD_PRELOAD" not in done.stdout
+        assert "--allow LD_PRELOAD" in done.stderr
 
 
 def test_a_command_runs_once_for_each_event(tmp_path: Path) -> None:
@@ -58,13 +98,13 @@ def test_a_command_runs_once_for_each_event(tmp_path: Path) -> None:
     run(cluster, "watch", "/a", "--", "no-such-program", expect=exit_codes.COMMAND_UNUSABLE)
 
 
-def test_a_command_starts_again_with_changed_keys_and_ends_with_the_caller(tmp_path: Path) -> None:
-    with ProcessCluster(tmp_path, size=1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+def test_a_command_starts_again_with_changed_keys_and_ends_with_the_caller(nodes: ProcessCluster) -> None:
+    with Client(nodes.endpoints, timeout_seconds=30) as client:
         client.put("/app/name", "one")
         script = 'trap "echo ended $NAME; exit 9" TERM; echo begun $NAME; while :; do sleep 0.05; done'
         process = subprocess.Popen(
             [sys.executable, "-m", "kvstore.cli", "run", "/app", "--", "sh", "-c", script],
-            env={**os.environ, "PYTHONPATH": str(ROOT), "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)},
+            env={**os.environ, "PYTHONPATH": str(ROOT), "ASSENT_ENDPOINTS": ",".join(nodes.endpoints)},
             stdout=subprocess.PIPE,
             text=True,
         )

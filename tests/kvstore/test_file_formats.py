@@ -32,8 +32,8 @@ VARIANTS = {
 }
 
 
-def stored(data: bytes, format_name: str) -> dict[str, str]:
-    items = flatten(parse(decode(data, "the file"), format_name), "/p")
+def stored(data: bytes, format_name: str, **options: object) -> dict[str, str]:
+    items = flatten(parse(decode(data, "the file"), format_name, **options), "/p")
     return {key.decode().removeprefix("/p"): value.decode() for key, value in items}
 
 
@@ -50,11 +50,12 @@ def test_settings_are_read_however_they_were_saved(format_name: str, variant: st
     [
         (
             "yaml",
-            "country: NO\nversion: 1.10\nday: 2024-05-06\nmode: 0644\nid: '007'",
+            "country: 'NO'\nversion: 1.10\nday: 2024-05-06\nmode: 0644\nid: '007'",
             "NO 1.10 2024-05-06 0644 007",
         ),
         ("yaml", "a: &base {x: 1, y: 2}\nb: {<<: *base, y: 3}", "1 2 1 3"),
         ("yaml", "a: ~\nb:\nc: ''", "null null "),
+        ("yaml", "---\n# one document\na: <<\nb: =\n---\n", "<< ="),
         ("yaml", "- one\n- two", "one two"),
         ("json", '{\n  // why\n  "a": 1, /* and */ "b": [2, 3,],\n}', "1 2 3"),
         ("env", "export A=1\n# no\nB='$x #'\nC=\"two words\"\nD=\nE = 5", "1 $x # two words  5"),
@@ -92,7 +93,16 @@ LAUGHS = "a: &a [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + "".join(
         ("yaml", "a: \u201cb\u201d", "line 1: are \u201c and \u201d meant as quotes?"),
         ("yaml", 'a: "b\x85c"', "line 1: it has an odd end of a line"),
         ("yaml", "<<: {a: 1}\n<<: {a: 2}", "line 2: << occurs twice"),
-        ("yaml", "a: 1\n---\nb: 2", "expected a single document"),
+        (
+            "yaml",
+            "a: 1\n---\nb: 2",
+            "2 documents, which begin in lines 1, 3. Choose one with --document 1 to 2",
+        ),
+        ("yaml", "a: !!bool maybe", "line 1: 'maybe' is no boolean"),
+        ("yaml", "a:\n  b:\xa01\n\n  c: 2", "Is the character U+00A0 in line 2 meant as a plain space"),
+        ("yaml", "a: 1\nb:\xa02\n", "Is the character U+00A0 in line 2 meant as a plain space"),
+        ("yaml", "a:\n  b:\xa01", "Is the character U+00A0 meant as a plain space"),
+        ("yaml", "a:\n  -\xa0b", "Is the character U+00A0 meant as a plain space"),
         ("yaml", "a:\n\t- b", "not YAML: line 2: it is indented with a tab"),
         ("toml", "a\xa0= 1", "Is the character U+00A0 meant as a plain space or quote?"),
         ("yaml", "a: &a [*a]", "nested too deeply"),
@@ -104,7 +114,7 @@ LAUGHS = "a: &a [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + "".join(
         ("env", "A='\\\\server'", "line 1: programs differ about \\\\ and \\' in single quotes"),
         ("env", '{"a": 1,\n"b":"c=d"}', "line 1: '{\"a\": 1,' is not NAME=VALUE"),
         ("env", '{"b":"c=d"}', 'line 1: \'{"b":"c\' is no name'),
-        ("env", 'A=1\nB="${A}"', "line 2: is $ or ` part of the value?"),
+        ("env", 'A=1\nB="${A}"', "line 2: does ${A} stand for another value of the file? Then use --expand"),
         ("env", "A=`date`", "line 1: is $ or ` part of the value?"),
         ("env", '\nA="C:\\new\\table"', "line 2: programs differ about \\t in double quotes"),
         ("properties", "[s]\na=1", "line 1: is '[s]' the name of a section?"),
@@ -124,7 +134,9 @@ LAUGHS = "a: &a [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + "".join(
         ("properties", "a=1\na=2", "line 2: the name 'a' occurs twice"),
         ("properties", "a=\\u12", "Invalid \\u escape sequence"),
         ("ini", "a=1", "line 1: a [section] must come first"),
-        ("ini", "[s]\na=1\n  b=2", "[s] a: the line after it is indented"),
+        ("ini", "[s]\na=1\n  b=2", "[s] a: a line after it is indented"),
+        ("ini", "[s]\na=\n  {b:c=d}", "as in tox.ini and setup.cfg, use --multiline"),
+        ("ini", "[s]\na=\n\n  b", "line 4: '  b' is neither a [section] nor NAME=VALUE. If it continues"),
         ("ini", "[s]\na=1 ; one", "[s] a: is what follows ; or # a comment?"),
         ("ini", "[s]\na=; one", "[s] a: is what follows ; or # a comment?"),
         ("ini", "[s] a=1", "line 1: '[s] a=1' is more than a [section]"),
@@ -237,17 +249,20 @@ def _survives_or_is_refused(tree: Any, format_name: str) -> None:
         data = dump(tree, format_name)
     except TreeError:
         return
-    assert dict(flatten(parse(decode(data, ""), format_name), "/p")) == dict(flatten(tree, "/p"))
+    options = {"multiline": True} if format_name == "ini" else {}
+    assert dict(flatten(parse(decode(data, ""), format_name, **options), "/p")) == dict(flatten(tree, "/p"))
 
 
 @settings(max_examples=200, deadline=None)
 @given(st.sampled_from(FORMATS), st.text(max_size=40) | st.text("a:=-#'\"\\${}[]<*&!|>, \n\t1", max_size=40))
 def test_any_text_is_read_or_refused(format_name: str, text: str) -> None:
     """No other error, whatever the file."""
-    try:
-        flatten(parse(text, format_name), "/p")
-    except TreeError as error:
-        assert str(error)
+    option = {"yaml": {"document": "all"}, "env": {"expand": True}, "ini": {"multiline": True}}
+    for options in ({}, option.get(format_name, {})):
+        try:
+            flatten(parse(text, format_name, **options), "/p")
+        except TreeError as error:
+            assert str(error)
 
 
 @pytest.mark.parametrize(
@@ -258,7 +273,7 @@ def test_any_text_is_read_or_refused(format_name: str, text: str) -> None:
         ({"a b": "1"}, "env", "a b: is not the name of an environment variable"),
         ("text", "properties", "a single value is no properties file"),
         ({"a": "1", "b": "$x'"}, "env", "b: cannot be written as env and read back"),
-        ({"a": {"b": "1", "c": "l1\nl2"}}, "ini", "a/c: cannot be written as ini and read back"),
+        ({"a": {"b": "1", "c": "l1\n l2"}}, "ini", "a/c: cannot be written as ini and read back"),
     ],
 )
 def test_what_a_format_cannot_say_is_refused(tree: Tree, format_name: str, said: str) -> None:

@@ -1,0 +1,44 @@
+"""The names that keys have as environment variables, and which of these names are no mere settings. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from kvstore.cli.exit_codes import BadKey
+
+_NOT_IN_NAMES = re.compile(rb"[^A-Za-z0-9_]")
+# No such list is complete. It has the variables by which systems, shells and common runtimes find code.
+_CHOOSES_CODE = re.compile(
+    rb"""
+    PATH | HOME | SHELL | TMPDIR | XDG_(CONFIG|DATA)_(HOME|DIRS) | EDITOR | VISUAL | PAGER | BROWSER
+    | LESS(OPEN|CLOSE) | (SSH|SUDO)_ASKPASS | OPENSSL_(CONF|ENGINES|MODULES)
+    | LD_(PRELOAD|AUDIT|LIBRARY_PATH|ORIGIN_PATH|DEBUG|PROFILE).* | DYLD_.*
+    | LIBPATH | GCONV_PATH | GLIBC_TUNABLES | LOCPATH | NLSPATH
+    | BASH_ENV | BASH_FUNC_.* | BASHOPTS | SHELLOPTS | IFS | PS4 | PROMPT_COMMAND | CDPATH | FPATH | ZDOTDIR
+    | PYTHON(PATH|HOME|STARTUP|USERBASE|PLATLIBDIR|EXECUTABLE|INSPECT|BREAKPOINT|WARNINGS|PYCACHEPREFIX)
+    | NODE_(OPTIONS|PATH) | PERL5?LIB | PERL5(OPT|DB) | RUBY(LIB|OPT) | GEM_(HOME|PATH) | BUNDLE_GEMFILE
+    | CLASSPATH | JAVA_HOME | (_|JDK_)JAVA_OPTIONS | JAVA_(TOOL_OPTIONS|OPTS) | PHPRC | PHP_INI_SCAN_DIR
+    | LUA_(INIT|C?PATH).* | DOTNET_STARTUP_HOOKS | CORECLR_PROFILER.* | ERL_([AZ]?FLAGS|LIBS)
+    | GIT_(SSH|SSH_COMMAND|ASKPASS|EXEC_PATH|EXTERNAL_DIFF|PAGER|EDITOR|PROXY_COMMAND|CONFIG.*)
+    | ASSENT_(ENDPOINTS|KEYS)
+    """,
+    re.VERBOSE,
+)
+
+
+def variable_names(keys: Iterable[bytes], root: bytes) -> list[bytes]:
+    """The name of each key below `root`: DB_HOST for db/host. Raises BadKey if two keys have one name."""
+    named: dict[bytes, bytes] = {}
+    for key in keys:
+        name = _NOT_IN_NAMES.sub(b"_", key.removeprefix(root)).upper()
+        if name in named:
+            both = (named[name] + b" and " + key).decode(errors="replace")
+            raise BadKey(f"bad key: {both} would both be {name.decode()}")
+        named[name] = key
+    return list(named)
+
+
+def chooses_code(name: bytes) -> bool:
+    """True for a variable that decides what code a program runs, such as PATH and LD_PRELOAD."""
+    return _CHOOSES_CODE.fullmatch(name) is not None
