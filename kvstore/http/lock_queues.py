@@ -1,23 +1,22 @@
 """Locks and elections: which there are, who holds them, since when, and who waits.
 
-May know: the client, and from its lock queue how a contender's key is named. A lock is nothing but the keys
+May know: the client, and from it which keys are contenders. A lock is nothing but the keys
 of its contenders. So locks are found through leases, and each is read as its contenders read it.
 """
 
 from __future__ import annotations
 
-from operator import attrgetter
 from time import monotonic
 from typing import Final, NamedTuple
 
-from kvstore.client import AsyncClient, Compacted, KeyValue
-from kvstore.client.lock_queue import lock_of
+from kvstore.client import AsyncClient, Compacted, KeyValue, RangeResult
+from kvstore.client.aio.locks import carry_out
+from kvstore.client.contenders import find_all, lock_of
 from kvstore.http.lease_listing import Reading, read_leases
 
 MOST_LEASES: Final = 5000  # that are searched for the keys of contenders
 MOST_KEYS: Final = 100  # of one lease: a lock has a lease of its own, so others are for other things
 MOST_CONTENDERS: Final = 100  # of one answer
-MOST_SORTED: Final = 10_000  # keys below the name of a lock: more would have to be sorted each time
 MOST_REMEMBERED: Final = 10_000
 REST: Final = 20  # a result is reused for this many times its search time: thousands of leases cost a lot
 
@@ -65,23 +64,23 @@ class LockQueues:
         return self._found
 
     async def read(self, name: bytes, reading: Reading) -> Queue:
-        below = name + b"/"
-        page = await self._client.prefix(below, limit=MOST_CONTENDERS, **reading)
-        if page.more and page.count <= MOST_SORTED:
-            page = await self._client.prefix(below, limit=MOST_CONTENDERS, sort_by="create", **reading)
-        if page.count > MOST_SORTED or not page.items:
-            return Queue(name, page.count, [])
-        page.items.sort(key=attrgetter("create_revision"))
+        page = await self._contenders(name, reading)
+        if not page.items:
+            return Queue(name, 0, [])
         token = page.items[0].create_revision
         since = self._since.get((name, token))
         if since is None:
-            since = await self._held_since(below, token, page.revision, reading)
+            since = await self._held_since(name, token, page.revision, reading)
             self._since[name, token] = since
             if len(self._since) > MOST_REMEMBERED:
                 del self._since[next(iter(self._since))]
-        return Queue(name, page.count, page.items, *since)
+        return Queue(name, page.count, page.items[:MOST_CONTENDERS], *since)
 
-    async def _held_since(self, below: bytes, token: int, newest: int, reading: Reading) -> tuple[int, bool]:
+    async def _contenders(self, name: bytes, reading: Reading, revision: int = 0) -> RangeResult:
+        steps = find_all(name, revision=revision, keys_only=revision > 0, **reading)
+        return await carry_out(self._client, steps)
+
+    async def _held_since(self, name: bytes, token: int, newest: int, reading: Reading) -> tuple[int, bool]:
         """Returns the first revision at which nobody was ahead of the holder, who has the lock at `newest`.
 
         Contenders ahead of it can only leave, so a binary search finds that revision.
@@ -90,18 +89,11 @@ class LockQueues:
         middle = token  # most holders never had to wait
         while first < last:
             try:
-                before = await self._client.prefix(
-                    below,
-                    revision=middle,
-                    max_create_revision=token - 1,
-                    limit=1,
-                    keys_only=True,
-                    **reading,
-                )
+                earlier = await self._contenders(name, reading, middle)
             except Compacted as error:
                 first = middle = oldest = error.compact_revision
                 continue
-            if before.items:
+            if earlier.items and earlier.items[0].create_revision < token:
                 first = middle + 1
             else:
                 last = middle

@@ -20,6 +20,7 @@ from kvstore.http import key_history, lock_queues, store_as_json
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.revision_times import RevisionTimes
 from kvstore.http.store_as_json import closed_store_routes, store_routes
+from kvstore.recipes import ReadLock
 from tests.kvstore.fake_server import FakeCluster
 
 
@@ -357,14 +358,13 @@ def test_a_holder_from_before_the_compaction_has_had_the_lock_for_longer(run):
     run(scenario)
 
 
-def test_the_queue_of_a_name_with_very_many_keys_is_not_sorted(run, monkeypatch):
-    monkeypatch.setattr(lock_queues, "MOST_SORTED", 2)
-
+def test_a_lock_is_shown_with_its_contenders_and_no_other_keys(run):
     async def scenario(page: Page) -> None:
-        async with page.client.lock("/a"):
-            await put(page.client, "/a/b", "/a/c")
-            [lock] = (await page.ask("locks"))["locks"]
-            assert (lock["count"], lock["contenders"], lock["since"]) == (3, [], None)
+        await put(page.client, "/a/b", "/a/c")
+        async with page.client.lock("/a/inner"), ReadLock(page.client, "/a") as held:
+            outer, inner = (await page.ask("locks"))["locks"]
+            assert (outer["name"], outer["count"], outer["since_revision"]) == ("/a", 1, held.token)
+            assert (inner["name"], inner["count"]) == ("/a/inner", 1)
 
     run(scenario)
 
