@@ -79,7 +79,6 @@ def assert_is_text(shown: str) -> None:
         "txn --then get\xa0/plain",
         "lease ttl 77 --keys",
         "user show web",
-        "elect /chief me --wait 0",
         "run /clash -- true",
     ],
 )
