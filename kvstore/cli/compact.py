@@ -6,6 +6,7 @@ log on its own.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,7 @@ from kvstore.cli import exit_codes, output
 from kvstore.cli.global_options import Invocation
 from kvstore.cli.param_types import POSITIVE
 from kvstore.cli.progress import Progress
-from kvstore.errors import AssentError, BadRequest, SnapshotGone, Unreachable
+from kvstore.errors import AssentError, BadRequest, Compacted, SnapshotGone, Unreachable
 
 if TYPE_CHECKING:
     from kvstore.client import Client
@@ -34,8 +35,9 @@ if TYPE_CHECKING:
 def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple[str, ...]) -> None:
     """Discard the history before revision REV, which becomes the oldest that can be read.
 
-    The current values stay. With --log, each node in turn also takes a snapshot and drops its log before it.
-    Values that were replaced or deleted up to REV have then left its files. Backups still have them.
+    The current values stay. With --log, each node in turn also takes a snapshot and drops most of its log
+    before it. With both REV and --log, it drops all of that log: values that were replaced or deleted up to
+    REV have then left its files. Backups still have them.
     """
     if revision is None and not is_log:
         raise click.UsageError("give a revision REV, --log, or both")
@@ -46,20 +48,32 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
     code = exit_codes.OK
     with invocation.client() as client:
         if revision is not None:
-            with Progress("discarding history"):
-                at = client.compact(revision).revision
-            shown |= {"revision": at, "compact_revision": revision}
-            if invocation.write_out != "json":
-                output.write_line(f"compacted {revision}".encode())
+            shown |= _compact_history(invocation, client, revision, is_log=is_log)
         if is_log:
-            shown["logs"], code = _compact_logs(invocation, client, names)
+            shown["logs"], code = _compact_logs(invocation, client, names, purge=revision is not None)
     if invocation.write_out == "json":
         output.write_json(shown)
     ctx.exit(code)
 
 
+def _compact_history(
+    invocation: Invocation, client: Client, revision: int, *, is_log: bool
+) -> dict[str, int]:
+    try:
+        with Progress("discarding history"):
+            at = client.compact(revision).revision
+    except Compacted as error:
+        if not is_log:
+            raise
+        # The logs may still have that history, for example after this command has failed at one node.
+        revision, at = error.compact_revision, client.status().revision
+    if invocation.write_out != "json":
+        output.write_line(f"compacted {revision}".encode())
+    return {"revision": at, "compact_revision": revision}
+
+
 def _compact_logs(
-    invocation: Invocation, client: Client, names: tuple[str, ...]
+    invocation: Invocation, client: Client, names: tuple[str, ...], *, purge: bool
 ) -> tuple[list[dict[str, object]], int]:
     """The result of each node, and the exit code. A failure on one node does not stop the others."""
     from kvstore.cli.node import status_rows
@@ -74,18 +88,21 @@ def _compact_logs(
         if names and row["node"] not in names:
             continue
         try:
-            done.append(_compact_log(invocation, client, row))
+            done.append(_compact_log(invocation, client, row, purge=purge))
         except AssentError as error:
             click.echo(f"assent: {row['node'] or row['endpoint']}: {exit_codes.message_of(error)}", err=True)
             code = code or exit_codes.code_of(error) or exit_codes.GENERAL
     return done, code
 
 
-def _compact_log(invocation: Invocation, client: Client, row: dict[str, Any]) -> dict[str, object]:
+def _compact_log(
+    invocation: Invocation, client: Client, row: dict[str, Any], *, purge: bool
+) -> dict[str, object]:
     if row["role"] == "unreachable":
         raise Unreachable((row["endpoint"],))
+    take = partial(client.cluster.take_snapshot, row["endpoint"], timeout_seconds=invocation.timeout_seconds)
     with Progress(f"{row['node']} takes a snapshot"):
-        taken = _purge(client, row, invocation.timeout_seconds)
+        taken = _purge(take, row["node"]) if purge else take()
     if invocation.write_out != "json":
         text = f"{taken.node} has a snapshot at index {taken.log_index} of {taken.size_bytes} bytes"
         output.write_line(text.encode())
@@ -97,8 +114,7 @@ def _compact_log(invocation: Invocation, client: Client, row: dict[str, Any]) ->
     }
 
 
-def _purge(client: Client, row: dict[str, Any], timeout_seconds: float) -> TakenSnapshot:
-    take = partial(client.cluster.take_snapshot, row["endpoint"], timeout_seconds=timeout_seconds)
+def _purge(take: Callable[..., TakenSnapshot], node: str) -> TakenSnapshot:
     try:
         return take(purge=True)
     except SnapshotGone:
@@ -106,7 +122,7 @@ def _purge(client: Client, row: dict[str, Any], timeout_seconds: float) -> Taken
         return take(purge=True)
     except BadRequest:
         click.echo(
-            f"assent: {row['node']} runs an older release, which keeps deleted values in the last part of "
+            f"assent: {node} runs an older release, which keeps deleted values in the last part of "
             "its log: run this command again after its upgrade",
             err=True,
         )

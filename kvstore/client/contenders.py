@@ -18,11 +18,11 @@ from kvstore.client.calls import Call, Consistency, range_call
 from kvstore.client.results import KeyValue, RangeResult
 from kvstore.errors import Compacted
 from kvstore.protocol.key_paths import AFTER, below
+from kvstore.protocol.leases import queue_of
 
 READERS: Final = b"/read"
 WRITERS: Final = b"/write"
 PAGE_KEYS: Final = 1000
-_SIGN: Final = 1 << 63  # a client of etcd may choose a negative id, which is stored without this bit
 
 Result = TypeVar("Result")
 Span: TypeAlias = tuple[bytes, bytes]
@@ -43,26 +43,15 @@ def place_key(name: bytes, lease: int) -> bytes:
     return b"%s/%x" % (name, lease)
 
 
-def _queue_of(key: bytes, lease: int) -> bytes | None:
-    """Returns what comes before the lease's id in a key, or None if the key does not end with it.
-
-    Most clients write hexadecimal digits. etcd's client for Node.js writes decimal ones.
-    """
-    queue, slash, digits = key.rpartition(b"/")
-    number = lease - _SIGN if digits.startswith(b"-") else lease
-    is_named_after_lease = lease and slash and digits.lstrip(b"0") in (b"%x" % number, b"%d" % number)
-    return queue if is_named_after_lease else None
-
-
 def lock_of(key: bytes, lease: int) -> bytes:
     """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
-    queue = _queue_of(key, lease) or b""
+    queue = queue_of(key, lease) or b""
     return queue.removesuffix(READERS if queue.endswith(READERS) else WRITERS) or queue
 
 
 def contends(name: bytes, item: KeyValue) -> bool:
     """Tells whether a key is that of a contender for `name`."""
-    return _queue_of(item.key, item.lease) in (name, name + READERS, name + WRITERS)
+    return queue_of(item.key, item.lease) in (name, name + READERS, name + WRITERS)
 
 
 def find_all(

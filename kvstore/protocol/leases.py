@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import chain
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -24,12 +24,21 @@ from kvstore.protocol_codes import (
     RAISE_RESTORED,
 )
 
+_SIGN: Final = 1 << 63  # a client of etcd may choose a negative id, which is stored without this bit
+
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
-def is_place(key: bytes, lease: int) -> bool:
-    """Tells whether the key of this lease is named as the place of a contender is: `NAME/LEASE`."""
-    return key.endswith(b"/%x" % lease)
+def queue_of(key: bytes, lease: int) -> bytes | None:
+    """Returns what comes before the lease's id in a key, or None if the key does not end with it.
+
+    Such a key is a contender for a lock. Most clients write hexadecimal digits, and etcd's client for Node.js
+    decimal ones. The result of a logged RAISE_RESTORED depends on this rule.
+    """
+    queue, slash, digits = key.rpartition(b"/")
+    number = lease - _SIGN if digits.startswith(b"-") else lease
+    is_named_after_lease = lease and slash and digits.lstrip(b"0") in (b"%x" % number, b"%d" % number)
+    return queue if is_named_after_lease else None
 
 
 def grant_body(

@@ -13,7 +13,7 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from kvstore.protocol.leases import is_place
+from kvstore.protocol.leases import queue_of
 from kvstore.store.store import Store
 
 # A later time, after the year 2112, is taken for a wrong clock. This leaves as many revisions again below
@@ -52,7 +52,8 @@ def raise_store(store: Store, revision: int) -> Store:
     cluster would get such an old token again. So the keys of all contenders are created anew, in their order.
     """
     store = store.raised(revision)
-    keys = [key for lease in store.leases() for key in store.leased_keys(lease) if is_place(key, lease)]
+    leased = ((key, lease) for lease in store.leases() for key in store.leased_keys(lease))
+    keys = [key for key, lease in leased if queue_of(key, lease) is not None]
     if not keys:
         return store
     places = sorted(store.delete_keys(sorted(keys)), key=itemgetter(2, 0))

@@ -38,8 +38,8 @@ def test_compact_with_log_takes_deleted_values_off_every_disk_while_others_write
             said = assent(*compact, str(revision), "--log")
             assert len(said["logs"]) == 3 and files_with_secret(cluster) == []
         assert not busy.failures
-        assent(*compact, "--log")
-        assent(*compact, "--log")  # now the newest snapshot has the whole log
+        for _ in range(2):  # the second time, the newest snapshot has the whole log already
+            assert assent(*compact, str(revision - 1), "--log")["compact_revision"] == revision
         before = client.prefix("/")
         for name in cluster.names:
             cluster.kill(name)

@@ -46,6 +46,8 @@ class FakeCluster:
         self.past: dict[int, dict[bytes, KeyValue]] = {}  # by revision, as far as a test has kept it
         self.compacted: list[int] = []
         self.snapshots: list[str] = []  # of these nodes, in the order in which they were taken
+        self.purged: list[str] = []
+        self.purge_refusals: dict[str, Exception] = {}  # by node, each raised once
         self.watched_tree: tuple[bytes, int] | None = None
         self.asked_revisions: list[int] = []  # of children
         self.chosen: dict[str, Any] = {}  # the order and the bounds of the last pages
@@ -84,12 +86,15 @@ class FakeOperator:
     def __init__(self, cluster: FakeCluster) -> None:
         self._cluster = cluster
 
-    def take_snapshot(self, endpoint: str, *, timeout_seconds: float) -> TakenSnapshot:
+    def take_snapshot(self, endpoint: str, *, timeout_seconds: float, purge: bool = False) -> TakenSnapshot:
         found = self._cluster.statuses[endpoint]
         assert found is not None
         if found.fenced is not None:
             raise Fenced(f"{found.node} is fenced")
+        if purge and (refusal := self._cluster.purge_refusals.pop(found.node, None)):
+            raise refusal
         self._cluster.snapshots.append(found.node)
+        self._cluster.purged += [found.node] * purge
         return TakenSnapshot("00ff", found.node, found.applied_index, found.term, 1000)
 
 

@@ -536,3 +536,11 @@ def test_the_asyncio_face_takes_the_same_steps() -> None:
         return await drive_async(steps, ask, wait)
 
     assert asyncio.run(main()).keys == 5
+
+
+@pytest.mark.parametrize("error", [NoLeader("no leader is known"), DeadlineExceeded("no answer came")])
+def test_without_a_majority_the_error_names_the_way_that_works(error: AssentError) -> None:
+    nodes = Nodes()
+    nodes.fault = lambda endpoint, request: error
+    with pytest.raises(type(error), match="assent snapshot salvage"):
+        nodes.save(lambda data: None)

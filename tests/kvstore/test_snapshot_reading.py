@@ -14,6 +14,8 @@ from kvstore.protocol.snapshot_requests import (
     Close,
     Open,
     Opened,
+    Pending,
+    Purge,
     Read,
     SnapshotRequest,
     decode_opened,
@@ -204,3 +206,17 @@ def test_a_node_that_is_asked_for_a_snapshot_gives_up_its_log_behind_it(by_leade
     assert found.first_index > opened.log_index - 10
     others = [other for other in cluster.names if other != name]
     assert [cluster.disks[other].load().first_index for other in others] == [1, 1]
+
+
+def test_a_purge_is_pending_while_another_client_reads_an_older_snapshot() -> None:
+    cluster, other = MemoryCluster(1), b"another client.."
+    leader = cluster.leader()
+    put(cluster, leader, b"/a", b"secret")
+    old = open_at(cluster, leader, other)
+    put(cluster, leader, b"/a", b"harmless")
+    for _ in range(10):
+        assert isinstance(decode_opened(ask(cluster, leader, Purge(NONCE))), Pending)
+    ask(cluster, leader, Close(other))
+    opened = decode_opened(ask(cluster, leader, Purge(NONCE)))
+    assert isinstance(opened, Opened) and opened.log_index > old.log_index
+    assert cluster.disks[leader].load().first_index == opened.log_index + 1

@@ -456,3 +456,21 @@ def test_the_data_directory_opens_the_same_log(tmp_path: Path) -> None:
     assert snapshot is not None and snapshot.index == 2
     log.close()
     directory.close()
+
+
+def test_an_ended_segment_goes_with_the_next_compaction_unless_the_disk_is_full(
+    tmp_path: Path, monkeypatch
+) -> None:
+    log = filled(tmp_path / "wal")
+    with monkeypatch.context() as patch:
+        patch.setattr(OsFiles, "free_bytes", lambda *_: 0)
+        assert log.end_segment() is None
+    before = set(segments(tmp_path / "wal"))
+    assert log.end_segment() == 60
+    take(log, 60)
+    compact_wholly(log, 60)
+    log.close()
+    assert not before & set(segments(tmp_path / "wal"))
+    log, recovered = new_log(tmp_path / "wal")
+    assert (recovered.first_index, recovered.last_index, recovered.hard_state.term) == (61, 60, 1)
+    log.close()
