@@ -219,4 +219,4 @@ def test_a_purge_is_pending_while_another_client_reads_an_older_snapshot() -> No
     ask(cluster, leader, Close(other))
     opened = decode_opened(ask(cluster, leader, Purge(NONCE)))
     assert isinstance(opened, Opened) and opened.log_index > old.log_index
-    assert cluster.disks[leader].load().first_index == opened.log_index + 1
+    assert not any(b"secret" in body for _, _, body in cluster.disks[leader].load().entries)
