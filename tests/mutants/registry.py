@@ -17,12 +17,16 @@ first. `covers` has its numbers in tests/coverage_map.txt, if it has any. With `
 measured against it, too.
 
 The lines behind `file:` are a patch without numbers. A line with `-` goes, one with `+` comes, and one with a
-space stays. What stays and goes must be there exactly once.
+space stays. What stays and goes must be there exactly once. Comments count on neither side.
+
+A bug is planted only for safety, durability or rights: a wrong answer, a lost write, or a right that a user
+must not have.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -42,13 +46,23 @@ class Edit:
     new: list[str] = field(default_factory=list)
 
     def apply(self, text: str) -> str:
-        """The text with the bug in it; BadBug unless the lines are there exactly once."""
+        """The text with the bug and without comments; BadBug unless the lines are there exactly once."""
         # With a line break on both sides, so that lines match as a whole.
-        text, old = "\n" + text, "\n" + "\n".join(self.old) + "\n"
-        found = text.count(old)
-        if found != 1 or self.old == self.new:
+        text, old = "\n" + _code_of_file(text), "\n" + without_comments(self.old)
+        new, found = "\n" + without_comments(self.new), text.count(old)
+        if found != 1 or old == new:
             raise BadBug(f"{self.file}: these lines are there {found} times: {self.old}")
-        return text.replace(old, "\n" + "\n".join([*self.new, ""]))[1:]
+        return text.replace(old, new)[1:]
+
+
+def without_comments(lines: list[str]) -> str:
+    """Leaves out comments, and lines that have nothing else. ruff puts two spaces before a comment."""
+    return "".join(f"{line.partition('  # ')[0]}\n" for line in lines if not line.lstrip().startswith("#"))
+
+
+@cache
+def _code_of_file(text: str) -> str:
+    return without_comments(text.splitlines())
 
 
 @dataclass(slots=True)

@@ -53,3 +53,8 @@ def test_an_edit_must_fit_in_exactly_one_place() -> None:
 def test_a_section_that_lacks_something_is_refused(text: str) -> None:
     with pytest.raises(BadBug):
         parse("example", text)
+
+
+def test_comments_count_neither_in_the_source_nor_in_a_bug() -> None:
+    edit = Edit("x.py", old=["if a:  # as it was", "    b = 1"], new=["if a:", "    b = 2"])
+    assert edit.apply("if a:  # reworded\n    # and explained\n    b = 1\n") == "if a:\n    b = 2\n"
