@@ -2,7 +2,8 @@
 
 Owns the client connections, the pending requests and their limits, and the hint to the leader. Knows frames
 and the clock, but neither terms nor log positions. It does not decode bodies, except while space is low: that
-is done by the state machine, once they are committed.
+is done by the state machine, once they are committed. It hears what other nodes announce, and
+`node_gateway.py` adds what a node tells them.
 
 If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
 puts that number as a mark before each body, and the state machine judges by it. Only root's bodies have none.
@@ -12,24 +13,21 @@ from __future__ import annotations
 
 import logging
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from types import MappingProxyType
 from typing import Any
 
 import msgpack
 
 from actors import Actor, Address
 from kvstore import protocol
-from kvstore.gateway.alarm_list import Alarms, View, causes
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
-from kvstore.gateway.connected_nodes import Announce, MemberNews, Peers, StorageRefused
+from kvstore.gateway.connected_nodes import Announce, Peers, StorageRefused
 from kvstore.gateway.lease_renewals import LeaseRenewals, is_renewal
 from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.metrics import RequestMeter, series_of_status, total
 from kvstore.gateway.pending_requests import (
-    HANDOVER_TICKET,
     MAX_REQUESTS,
     STORAGE_IDS_TICKET,
     Batch,
@@ -72,10 +70,8 @@ from raft.actor_messages import (
     Refused,
     RoleChanged,
     SpaceChanged,
-    StatesDiffer,
     StateSize,
     StatusReport,
-    TransferLeadership,
 )
 
 log = logging.getLogger("assent.gateway")
@@ -89,7 +85,7 @@ _ROOT = bytes(KEY_NUMBER_BYTES)  # the number of root's key
 
 
 class GatewayActor(Actor):
-    """One per node. All that it holds is bounded: pending requests in number, bytes and time."""
+    """One per process that serves clients. Pending requests are bounded in number, bytes and time."""
 
     name = "gateway"
 
@@ -108,32 +104,21 @@ class GatewayActor(Actor):
         vitals: Callable[[], dict[str, object]],
         measure_loop: Callable[[], dict[str, object]] = dict,
         quota_bytes: int = 0,
-        is_open: bool = False,
-        spare_after_seconds: float = 0.0,
-        unix_time: Callable[[], float] = lambda: 0.0,
         guard: UserGuard | None = None,
-        hosts: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
         """`about` and `vitals()` are fields for the status: constants, and figures of the processes.
         `measure_loop()` returns series for METRICS.
 
-        With `is_open`, other machines reach the node without a key. `unix_time` is only for display.
-        `guard` belongs to a transport whose clients have keys, and is told which keys are known. A node that
-        waits to be added announces itself to the `hosts`: members with their peer endpoints.
+        `guard` belongs to a transport whose clients have keys, and is told which keys are known.
         """
         super().__init__()
         self._peers = Peers(self, announce, lambda node: self.membership.has_removed(node))
-        self._hosts = hosts
         self._storage_id = storage_id  # of this node's data directory
         self._about = about
         self._vitals = vitals
         self._measure_loop = measure_loop
         self._meter = RequestMeter()
         self._quota_bytes = quota_bytes
-        self._is_open = is_open
-        self._spare_after_seconds = spare_after_seconds
-        self._alarms = Alarms(unix_time)
-        self._differing: list[str] = []  # members whose state differs from this node's
         self._pending = PendingFrames()
         self._same_status: dict[int, list[int]] = {}  # further tickets for the answer to the first one
         self._unread_replies = UnreadReplies()
@@ -144,12 +129,10 @@ class GatewayActor(Actor):
         self._users_revision = 0  # 0: as far as this node knows, there never was a user
         self._is_leader = False
         self._leader_id: str | None = None
-        self._announce_at = 0.0
+        self._tend_at = 0.0
         self._due_at = 0.0  # the deadline that was set last
-        self._member_news: MemberNews | None = None  # for the other members; None: none is committed
         self._fence: NodeFenced | None = None
         self._out_of_service: Cause | None = None  # None: clients are served
-        self._is_handing_over: bool | None = None  # None: the node was not told to stop
         self.counters: Counter[str] = Counter()
         self._handlers = self._all_handlers()
 
@@ -167,7 +150,6 @@ class GatewayActor(Actor):
             ChangeRefused: self._on_change_refused,
             LeadershipTransferred: self._on_leadership_transferred,
             KnownKeys: self._on_known_keys,
-            StatesDiffer: self._on_states_differ,
             KeyInDoubt: self._on_key_in_doubt,
         }
 
@@ -193,18 +175,7 @@ class GatewayActor(Actor):
         self._handlers[StateSize] = self._space_alarm.note_size
         self._snapshot_requests = SnapshotRequests(self.node, cluster_id, send=send, answer=answer)
         self._handlers.update(self._snapshot_requests.handlers)
-        self._peers.visit(self._hosts, self.now())
         self.on_deadline()
-
-    def may_stop(self) -> bool:
-        """A leader that is told to stop first transfers its leadership. That takes milliseconds, while an
-        election takes more than an election timeout."""
-        if self._is_handing_over is None:
-            others = self.membership.configuration.voters - {self.node}
-            self._is_handing_over = self._is_leader and bool(others)
-            if self._is_handing_over:
-                self.send_local("replication", TransferLeadership(HANDOVER_TICKET, None))
-        return not self._is_handing_over
 
     def on_stop(self) -> None:
         """Refuses all pending requests, so that no client has to notice the end by a lost connection."""
@@ -216,55 +187,23 @@ class GatewayActor(Actor):
         now = self.now()
         self._propose(Batch(), now)
         self._check_keys(now)
-        if now >= self._announce_at:
-            self._announce_at = now + self._peers.pause_seconds(now)
-            self._peers.sweep(now)
-            for peer in self._peers.audience():
-                self.send(Address(peer, self.name), self._peers.own)
-            self._announce_space(now)
-            self._look_for_alarms(now)
-            if self._is_leader:
-                self.membership.note_storages(self._known_storage)
+        if now >= self._tend_at:
+            self._tend_at = now + self._peers.pause_seconds(now)
+            self._tend(now)
         self.membership.sweep(now)
         self._refuse_overdue(now)
         self._schedule(now)
 
-    def _announce_space(self, now: float) -> None:
+    def _tend(self, now: float) -> None:
+        """Called about once a second. Forgets what other nodes no longer say."""
+        self._peers.sweep(now)
         self._space_alarm.sweep(self.membership.configuration.members, now)
-        notice = self._space_alarm.take_notice()
-        if notice is not None:
-            # In a frame of its own: a node that does not know this message drops the whole frame.
-            self.flush()
-            for peer in self._peers.audience():
-                self.send(Address(peer, self.name), notice)
-            self.flush()
-
-    def _look_for_alarms(self, now: float) -> None:
-        view = View(
-            self.node,
-            self.membership.role_of(self.node),
-            self.membership.configuration,
-            self._leader_id,
-            silent=self._peers.silent(now),
-            spares=[name for name, role in self.membership.members().items() if role == "spare"],
-            spare_after_seconds=self._spare_after_seconds,
-            differing=self._differing,
-            refused_by=self._peers.refused_by,
-            fenced="" if self._fence is None else self._fence.reason,
-            low_on_space=self._space_alarm.low_nodes(),
-            exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
-            is_open=self._is_open,
-        )
-        self._alarms.judge(causes(view), now)
 
     def _schedule(self, now: float) -> None:
-        due = min(self._announce_at, now + SWEEP_SECONDS) if self._pending else self._announce_at
+        due = min(self._tend_at, now + SWEEP_SECONDS) if self._pending else self._tend_at
         others = self.membership.next_deadline(), self._renewals.due_at(), self._key_check.due_at
         self._due_at = min(due, *(at or due for at in others))
         self.set_deadline(self._due_at)
-
-    def _known_storage(self, node: str) -> int:
-        return self._storage_id if node == self.node else self.storage_of(node)
 
     # -- requests come in ------------------------------------------------------------------------------
 
@@ -466,7 +405,7 @@ class GatewayActor(Actor):
 
     def _own_figures(self) -> dict[str, object]:
         """The fields of the status that only the node's own process knows."""
-        return {**self._vitals(), "alarms": self._alarms.listed()}
+        return self._vitals()
 
     def _measured(self) -> dict[str, Any]:
         """Returns the measurements of this node's gateways and loops."""
@@ -485,32 +424,24 @@ class GatewayActor(Actor):
             handler = self._handlers.get(type(message))
             if handler is not None:
                 handler(message)
-            elif type(message) is Announce:
-                if not self._peers.hear(sender.node, message, self.now()):
-                    self.counters["malformed_announcement"] += 1
-            elif type(message) is SpaceNotice:
-                if sender.node in self.membership.configuration.members:
-                    self._space_alarm.note(sender.node, message, self.now())
-            elif type(message) is MemberNews:
-                if self._member_news is not None and message.index < self._member_news.index:
-                    self._tell_members([sender.node], self._member_news)
-                else:
-                    self._peers.hear_news(sender.node, message)
-            elif type(message) is StorageRefused:
-                self._peers.note_refusal(sender.node, message.known_storage_id, self.now())
+            else:
+                self._hear(sender.node, message)
         if not self._is_leader and (stranded := self.membership.stranded()):
             # A change may have made this leader step down, and this batch may have said that it is done.
             self.membership.sweep(self.now())
             for ticket in stranded:
                 self._refuse_ticket(ticket, Reason.OUTCOME_UNKNOWN)
 
-    def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
-        """Answers nodes that have a member's name and another data directory: they are not listened to."""
-        for sender, message in batch:
-            if type(message) is Announce:
-                known = f"{self.storage_of(sender.node):016x}"
-                self.send(Address(sender.node, self.name), StorageRefused(known))
-                self._tell_members(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now
+    def _hear(self, node: str, message: object) -> None:
+        """Takes a message from the gateway of another node."""
+        if type(message) is Announce:
+            if not self._peers.hear(node, message, self.now()):
+                self.counters["malformed_announcement"] += 1
+        elif type(message) is SpaceNotice:
+            if node in self.membership.configuration.members:
+                self._space_alarm.note(node, message, self.now())
+        elif type(message) is StorageRefused:
+            self._peers.note_refusal(node, message.known_storage_id, self.now())
 
     def _on_applied(self, message: Applied) -> None:
         if self._key_check.ticket and self._key_check.take_answer(message, self._users_revision):
@@ -546,8 +477,6 @@ class GatewayActor(Actor):
         if message.leader_id is not None:
             self._leader_id = message.leader_id
         for ticket in message.tickets:
-            if ticket == HANDOVER_TICKET:
-                self._is_handing_over = False
             self._refuse_ticket(ticket, Reason(message.reason))
 
     def _on_abandoned(self, message: Abandoned) -> None:
@@ -576,31 +505,13 @@ class GatewayActor(Actor):
         membership.follow(configuration, is_committed=message.is_committed, is_removed=message.is_removed)
         if is_new:
             self._peers.follow(configuration, message.index, now)
-            self._announce_at = now
-        self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
-        self._tell_members(self._peers.audience(), self._member_news)
+            self._tend_at = now
         membership.sweep(now)
         self._start_or_end_service()
         self._schedule(now)
 
-    def peer_found(self, node: str) -> None:
-        # A node that waits to be added connects to this one when it gets this.
-        self.send(Address(node, self.name), self._peers.own)
-        self._tell_members([node], self._member_news)
-
-    def _tell_members(self, nodes: list[str], news: MemberNews | None) -> None:
-        if news is not None:
-            self.flush()  # a frame of its own, as for SpaceNotice
-            for node in nodes:
-                self.send(Address(node, self.name), news)
-            self.flush()
-
     def _on_space_changed(self, message: SpaceChanged) -> None:
         self._space_alarm.note(self.node, SpaceNotice(message.is_low, message.free_bytes), self.now())
-        self._announce_space(self.now())
-
-    def _on_states_differ(self, message: StatesDiffer) -> None:
-        self._differing = message.nodes
 
     def _on_node_fenced(self, message: NodeFenced) -> None:
         self._fence = message
@@ -626,17 +537,12 @@ class GatewayActor(Actor):
         self.membership.on_changed(message)
 
     def _on_change_refused(self, message: ChangeRefused) -> None:
-        if message.ticket == HANDOVER_TICKET:
-            self._is_handing_over = False
-        elif message.ticket != STORAGE_IDS_TICKET:
+        if message.ticket != STORAGE_IDS_TICKET:
             self.membership.on_refused(message, self.now())
             self._schedule(self.now())
 
     def _on_leadership_transferred(self, message: LeadershipTransferred) -> None:
-        if message.ticket == HANDOVER_TICKET:
-            self._is_handing_over = False
-        else:
-            self.membership.on_transferred(message)
+        self.membership.on_transferred(message)
 
     # -- answers and refusals go out -------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.connected_nodes import Announce, StorageRefused
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.metrics import total
+from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.pending_requests import PendingFrames
 from kvstore.gateway.space_alarm import SpaceNotice
 from raft.actor_messages import (
@@ -119,7 +120,7 @@ def worker_name(number: int) -> str:
     return f"gateway-{number}"
 
 
-class HomeGateway(GatewayActor):
+class HomeGateway(NodeGateway):
     """The gateway in the node's own process, if there are workers. It has no clients."""
 
     def __init__(self, **about: Any) -> None:
@@ -239,9 +240,6 @@ class WorkerGateway(GatewayActor):
     def _measured(self) -> dict[str, Any]:
         """Returns nothing: the home gateway adds the measurements of all processes."""
         return {}
-
-    def _look_for_alarms(self, now: float) -> None:
-        """Left to the home gateway: a worker is not told when another node falls silent."""
 
     def may_stop(self) -> bool:
         """False while an answer may still be on its way here from the node's own process."""

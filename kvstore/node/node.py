@@ -44,7 +44,7 @@ from actors import (
 from kvstore import protocol
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.connected_nodes import Announce, MemberNews, StorageRefused
-from kvstore.gateway.gateway_actor import CLIENT_PORT, GatewayActor
+from kvstore.gateway.gateway_actor import CLIENT_PORT
 from kvstore.gateway.home_and_worker_gateways import (
     AT_HOME,
     HomeGateway,
@@ -53,6 +53,7 @@ from kvstore.gateway.home_and_worker_gateways import (
     worker_name,
 )
 from kvstore.gateway.metrics import series_of_loop
+from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.gateway.worker_processes import WorkerProcesses
 from kvstore.key_files import read_cluster_keys
@@ -321,7 +322,7 @@ def _make_gateway(
     clock: Clock,
     workers: Mapping[str, Vitals],
     guard: NodeGuard | None,
-) -> GatewayActor:
+) -> NodeGateway:
     process = process_vitals(clock)
 
     def vitals() -> dict[str, object]:
@@ -331,10 +332,17 @@ def _make_gateway(
     def measure() -> dict[str, object]:
         return {**series_of_loop(system), **tcp_segments()}
 
-    kind = HomeGateway if workers else GatewayActor
+    kind = HomeGateway if workers else NodeGateway
     about = _about_gateway(settings, origin, system, guard)
     about["measure_loop"] = measure
-    return kind(vitals=vitals, hosts=origin.hosts, **about)
+    return kind(
+        vitals=vitals,
+        hosts=origin.hosts,
+        is_open=settings.is_open,
+        spare_after_seconds=settings.spare_after_seconds,
+        unix_time=time.time,
+        **about,
+    )
 
 
 def _about_gateway(
@@ -357,9 +365,6 @@ def _about_gateway(
             "spare_after_seconds": settings.spare_after_seconds,
         },
         "quota_bytes": settings.quota_mib * MEBIBYTE,
-        "is_open": settings.is_open,
-        "spare_after_seconds": settings.spare_after_seconds,
-        "unix_time": time.time,
     }
 
 

@@ -1,0 +1,167 @@
+"""The gateway of a node's own process: beside serving clients, it speaks for its node to the other nodes.
+
+It announces the node's endpoints and its disk space, passes on news of the members, raises alarms, and hands
+leadership over before the node stops. Knows the members and the clock, and nothing of requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any
+
+from actors import Address
+from kvstore.gateway.alarm_list import Alarms, View, causes
+from kvstore.gateway.connected_nodes import Announce, MemberNews, StorageRefused
+from kvstore.gateway.gateway_actor import GatewayActor
+from kvstore.gateway.pending_requests import HANDOVER_TICKET
+from raft.actor_messages import (
+    ChangeRefused,
+    LeadershipTransferred,
+    MembershipChanged,
+    Refused,
+    SpaceChanged,
+    StatesDiffer,
+    TransferLeadership,
+)
+
+
+class NodeGateway(GatewayActor):
+    """One per node."""
+
+    def __init__(
+        self,
+        *,
+        is_open: bool = False,
+        spare_after_seconds: float = 0.0,
+        unix_time: Callable[[], float] = lambda: 0.0,
+        hosts: Mapping[str, str] = MappingProxyType({}),
+        **others: Any,
+    ) -> None:
+        """With `is_open`, other machines reach the node without a key. `unix_time` is only for display.
+
+        A node that waits to be added announces itself to the `hosts`: members with their peer endpoints.
+        """
+        super().__init__(**others)
+        self._hosts = hosts
+        self._is_open = is_open
+        self._spare_after_seconds = spare_after_seconds
+        self._alarms = Alarms(unix_time)
+        self._differing: list[str] = []  # members whose state differs from this node's
+        self._member_news: MemberNews | None = None  # for the other members; None: none is committed
+        self._is_handing_over: bool | None = None  # None: the node was not told to stop
+        self._handlers[StatesDiffer] = self._on_states_differ
+
+    def on_start(self) -> None:
+        self._peers.visit(self._hosts, self.now())
+        super().on_start()
+
+    # -- announcements and alarms ----------------------------------------------------------------------
+
+    def _tend(self, now: float) -> None:
+        super()._tend(now)
+        for peer in self._peers.audience():
+            self.send(Address(peer, self.name), self._peers.own)
+        self._announce_space()
+        self._look_for_alarms(now)
+        if self._is_leader:
+            self.membership.note_storages(self._known_storage)
+
+    def _known_storage(self, node: str) -> int:
+        return self._storage_id if node == self.node else self.storage_of(node)
+
+    def _on_space_changed(self, message: SpaceChanged) -> None:
+        super()._on_space_changed(message)
+        self._announce_space()
+
+    def _announce_space(self) -> None:
+        self._tell(self._peers.audience(), self._space_alarm.take_notice())
+
+    def _tell(self, nodes: list[str], message: object | None) -> None:
+        """Sends a frame of its own: a node that does not know a message drops the whole frame."""
+        if message is not None:
+            self.flush()
+            for node in nodes:
+                self.send(Address(node, self.name), message)
+            self.flush()
+
+    def _on_states_differ(self, message: StatesDiffer) -> None:
+        self._differing = message.nodes
+
+    def _look_for_alarms(self, now: float) -> None:
+        view = View(
+            self.node,
+            self.membership.role_of(self.node),
+            self.membership.configuration,
+            self._leader_id,
+            silent=self._peers.silent(now),
+            spares=[name for name, role in self.membership.members().items() if role == "spare"],
+            spare_after_seconds=self._spare_after_seconds,
+            differing=self._differing,
+            refused_by=self._peers.refused_by,
+            fenced="" if self._fence is None else self._fence.reason,
+            low_on_space=self._space_alarm.low_nodes(),
+            exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
+            is_open=self._is_open,
+        )
+        self._alarms.judge(causes(view), now)
+
+    def _own_figures(self) -> dict[str, object]:
+        return {**super()._own_figures(), "alarms": self._alarms.listed()}
+
+    # -- news of the members ---------------------------------------------------------------------------
+
+    def _on_membership_changed(self, message: MembershipChanged) -> None:
+        super()._on_membership_changed(message)
+        self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
+        self._tell(self._peers.audience(), self._member_news)
+
+    def peer_found(self, node: str) -> None:
+        # A node that waits to be added connects to this one when it gets this.
+        self.send(Address(node, self.name), self._peers.own)
+        self._tell([node], self._member_news)
+
+    def _hear(self, node: str, message: object) -> None:
+        if type(message) is not MemberNews:
+            super()._hear(node, message)
+        elif self._member_news is not None and message.index < self._member_news.index:
+            self._tell([node], self._member_news)
+        else:
+            self._peers.hear_news(node, message)
+
+    def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
+        """Answers nodes that have a member's name and another data directory: they are not listened to."""
+        for sender, message in batch:
+            if type(message) is Announce:
+                known = f"{self.storage_of(sender.node):016x}"
+                self.send(Address(sender.node, self.name), StorageRefused(known))
+                self._tell(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now
+
+    # -- the handover before a stop --------------------------------------------------------------------
+
+    def may_stop(self) -> bool:
+        """A leader that is told to stop first transfers its leadership. That takes milliseconds, while an
+        election takes more than an election timeout."""
+        if self._is_handing_over is None:
+            others = self.membership.configuration.voters - {self.node}
+            self._is_handing_over = self._is_leader and bool(others)
+            if self._is_handing_over:
+                self.send_local("replication", TransferLeadership(HANDOVER_TICKET, None))
+        return not self._is_handing_over
+
+    def _on_refused(self, message: Refused) -> None:
+        if HANDOVER_TICKET in message.tickets:
+            self._is_handing_over = False
+        super()._on_refused(message)
+
+    def _on_change_refused(self, message: ChangeRefused) -> None:
+        if message.ticket == HANDOVER_TICKET:
+            self._is_handing_over = False
+        else:
+            super()._on_change_refused(message)
+
+    def _on_leadership_transferred(self, message: LeadershipTransferred) -> None:
+        if message.ticket == HANDOVER_TICKET:
+            self._is_handing_over = False
+        else:
+            super()._on_leadership_transferred(message)
