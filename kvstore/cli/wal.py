@@ -31,14 +31,6 @@ _DIRECTORY = click.argument(
 )
 BACKUP = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
 
-# The operations in a log, and in its transactions.
-OPERATION_NAMES = (
-    *("PUT", "DELETE", "OPEN_SESSION", "CLOSE_SESSION", "COMPACT", "RAISE_REVISION", "TXN", "RANGE"),
-    *("LEASE_GRANT", "LEASE_REVOKE", "LEASE_KEEPALIVE", "LEASE_TICK", "LEASE_EXPIRE", "CHANGE_USER"),
-    "RAISE_RESTORED",
-)
-
-
 # How far the end of a log can be trusted. docs/disk.md explains the limit.
 CLEAN = "clean: a last record vouches for what was written before it"
 NOT_CLEAN = "not clean: if the last writes were replaced by zeros, this check cannot notice it"
@@ -322,13 +314,11 @@ def _command(body: bytes, values: bool) -> dict[str, Any]:
 def _operation(operation: list[Any], values: bool) -> dict[str, Any]:
     """Describes a command, or one of the operations in a transaction."""
     from kvstore import protocol_codes
+    from kvstore.protocol.operations import OPERATIONS
     from kvstore.protocol.rights_in_words import change_fields
 
     kind, *arguments = operation
-    name = next(
-        (name for name in OPERATION_NAMES if getattr(protocol_codes, name) == kind), f"operation {kind}"
-    )
-    row: dict[str, Any] = {"operation": name.lower()}
+    row: dict[str, Any] = {"operation": OPERATIONS[kind].name}
     if kind == protocol_codes.PUT:
         row |= {"key": output.json_bytes(arguments[0]), "value_bytes": len(arguments[1])}
         if values:

@@ -4,8 +4,8 @@ May know: the bodies of commands, and their results; no socket, thread or event 
 "/app", the key "/app/config" is "/config". Its methods make calls like those of any client. This module adds
 the path to the keys of a call, and strips it from those of the result.
 
-Each command has to be listed here, with the places of its keys. All others are refused. So no command leaves
-the part because somebody forgot it.
+`kvstore/protocol/operations.py` says where each operation has its keys. One that does not say so is refused.
+So no command leaves the part because somebody forgot it.
 """
 
 from __future__ import annotations
@@ -34,19 +34,10 @@ from kvstore.client.tree_calls import tree_path
 from kvstore.errors import BadRequest
 from kvstore.protocol import range_is_inverted
 from kvstore.protocol.key_paths import SEPARATOR, below
+from kvstore.protocol.operations import OPERATIONS, Keys
 
 _pack: Final[Callable[[Any], bytes]] = msgpack.packb
 _SESSION_FIELDS: Final = 3  # before the operation of a write: session, sequence, acknowledged_below
-# These have no keys. Leases belong to no part: their ids are those of the cluster.
-_WITHOUT_KEYS: Final = frozenset(
-    {
-        protocol_codes.LEASE_GRANT,
-        protocol_codes.LEASE_REVOKE,
-        protocol_codes.LEASE_KEEPALIVE,
-        protocol_codes.LEASE_TIME_TO_LIVE,
-        protocol_codes.LEASE_LIST,
-    }
-)
 
 
 class Part:
@@ -73,18 +64,19 @@ class Part:
 
     def _command(self, operation: int, *arguments: Any) -> tuple[Any, ...]:
         """Returns the operation with the path prefixed to its keys."""
-        if operation in _WITHOUT_KEYS:
+        keys = OPERATIONS[operation].keys
+        if keys is Keys.NONE:  # leases belong to no part: their ids are those of the cluster
             return operation, *arguments
-        if operation == protocol_codes.PUT:
+        if keys is Keys.KEY:
             key, *rest = arguments
             return operation, self.key(key), *rest
-        if operation in (protocol_codes.DELETE, protocol_codes.RANGE):
+        if keys is Keys.RANGE:
             key, end, *rest = arguments
             return operation, *self.span(key, end), *rest
-        if operation == protocol_codes.CHILDREN:
+        if keys is Keys.PATH:
             path, *rest = arguments
             return operation, self.path + path, *rest
-        if operation in (protocol_codes.TXN, protocol_codes.READ_TXN):
+        if keys is Keys.TRANSACTION:
             compares, then, otherwise = map(_unpacked, arguments)
             return (
                 operation,
@@ -153,7 +145,7 @@ def has_keys(call: Call) -> bool:
         return False
     body = call.body if call.encode is None else call.encode(0, 0, 0, flags=0)
     start = _SESSION_FIELDS if call.kind == protocol_codes.WRITE else 0
-    return msgpack.unpackb(body)[start] not in _WITHOUT_KEYS
+    return OPERATIONS[msgpack.unpackb(body)[start]].keys is not Keys.NONE
 
 
 def consistency_of(call: Call) -> Consistency:

@@ -11,8 +11,9 @@ from typing import Any, Final
 
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.protocol import CODE_NAMES, MalformedFrame, split_results
+from kvstore.protocol.operations import WRITES
 from kvstore.protocol.rights_in_words import change_fields
-from kvstore.protocol_codes import CHANGE_USER, COMPACT, LEASE_REVOKE, OK, PERMISSION_DENIED, RAISE_REVISION
+from kvstore.protocol_codes import CHANGE_USER, OK, PERMISSION_DENIED
 
 log = logging.getLogger("assent.audit")
 
@@ -20,11 +21,6 @@ MOST_LINES: Final = 10  # about refusals, in each period
 PERIOD_SECONDS: Final = 10.0
 ROOT: Final = "root"
 
-_OPERATIONS: Final = {
-    COMPACT: "compact",
-    LEASE_REVOKE: "lease_revoke",
-    RAISE_REVISION: "raise_revision",
-}
 # How the result of a refused request begins: a msgpack array of code and text.
 _DENIED: Final = bytes((0x92, PERMISSION_DENIED))
 
@@ -86,7 +82,7 @@ class Audit:
         if code != OK:
             return
         if operation != CHANGE_USER:
-            request = f"{_OPERATIONS[operation]}({arguments[0]})"
+            request = f"{WRITES[operation].name}({arguments[0]})"
             log.info("event=operated who=%r index=%d request=%s outcome=ok", who, index, request)
         elif about[-1]:
             what = " ".join(f"{name}={value!r}" for name, value in change_fields(arguments).items())

@@ -17,10 +17,11 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Final
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.gateway.permission_queries import taken_apart
 from kvstore.protocol.command_decoding import decode_write, error_result
+from kvstore.protocol.operations import WRITES
 from raft.actor_messages import StateSize
 
 log = logging.getLogger("assent.space")
@@ -29,18 +30,6 @@ log = logging.getLogger("assent.space")
 REPORT_EXPIRY_SECONDS: Final = 5.0
 # How long the gateway may decode bodies in one turn; the rest is refused. One transaction may take 20 ms.
 MAX_DECODE_SECONDS: Final = 0.025
-# These take no more than a record in the log. Most of them free space, or keep existing data alive.
-ALLOWED_OPERATIONS: Final = frozenset(
-    {
-        protocol.DELETE,
-        protocol.OPEN_SESSION,
-        protocol.CLOSE_SESSION,
-        protocol.COMPACT,
-        protocol.LEASE_REVOKE,
-        protocol.LEASE_KEEPALIVE,
-        protocol_codes.CHANGE_USER,  # a key may have to be removed at once
-    }
-)
 
 
 @dataclass(slots=True)
@@ -186,4 +175,4 @@ def _is_allowed(body: bytes) -> bool:
     command = decode_write(taken_apart(body)[1])
     if not isinstance(command, list):
         return False
-    return command[3] in ALLOWED_OPERATIONS or (command[3] == protocol.TXN and not command[4].has_put)
+    return WRITES[command[3]].allowed_when_full or (command[3] == protocol.TXN and not command[4].has_put)

@@ -25,6 +25,7 @@ from kvstore.protocol import (
     PUT,
 )
 from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_write, error_result
+from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_mark
 from kvstore.protocol_codes import CHANGE_USER, MARK, MARK_BYTES, RAISE_RESTORED
 from kvstore.state_machine.authorization import Judge
@@ -123,16 +124,19 @@ class StoreMachine(BaseStateMachine):
         self._result_bytes = 0  # of all results of one call of apply_some()
         self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
         self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are not
-        self._commands: dict[int, Callable[[list[Any]], bytes]] = {
+        commands: dict[int, Callable[[list[Any]], bytes]] = {
             PUT: self._put,
             protocol.DELETE: self._delete,
-            protocol.COMPACT: partial(self._noted, self._compact),
+            protocol.COMPACT: self._compact,
             protocol.TXN: self._transact,
-            protocol.RAISE_REVISION: partial(self._noted, self._raise_revision),
+            protocol.RAISE_REVISION: self._raise_revision,
             RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
-            CHANGE_USER: partial(self._noted, self._change_user),
+            CHANGE_USER: self._change_user,
             **self._leases.writes,
-            protocol.LEASE_REVOKE: partial(self._noted, self._leases.writes[protocol.LEASE_REVOKE]),
+        }
+        self._commands = {
+            operation: partial(self._noted, execute) if WRITES[operation].audited else execute
+            for operation, execute in commands.items()
         }
         # For an audit log: actions of operators and administrators that were not collected yet. None: there
         # is no such log. Not part of the replicated state.
@@ -318,7 +322,8 @@ class StoreMachine(BaseStateMachine):
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
         """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
         owner = self._leases.owner
-        is_own = command[3] == protocol.LEASE_REVOKE and self.leases.owner_of(command[4]) == owner
+        operation, first_argument = command[3:5]
+        is_own = operation == protocol.LEASE_REVOKE and self.leases.owner_of(first_argument) == owner
         result = execute(command)
         if self.notes is not None and not is_own:
             writer = split_mark(self._mark)[0] if owner else 0

@@ -16,9 +16,9 @@ from pathlib import Path
 from kvstore import protocol, protocol_codes
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
-from kvstore.cli.wal import OPERATION_NAMES
 from kvstore.protocol import leases
 from kvstore.protocol.command_decoding import decode_write
+from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import mark_of, split_mark, user_body, users_body
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION as STATE_VERSION
 from raft.core.entries import EntryBatch, HardState
@@ -199,7 +199,7 @@ def operation_of(body: bytes) -> str:
     command = decode_write(split_mark(body)[1])
     if isinstance(command, bytes):
         return "unreadable"
-    return next(name for name in OPERATION_NAMES if getattr(protocol_codes, name) == command[3]).lower()
+    return WRITES[command[3]].name
 
 
 def make_backup(target: Path) -> dict[str, object]:

@@ -19,10 +19,10 @@ from click.testing import CliRunner
 from kvstore import protocol, protocol_codes
 from kvstore.backup.restore import restore_node
 from kvstore.cli import cli
-from kvstore.cli.wal import OPERATION_NAMES
 from kvstore.protocol import command_decoding as operations
 from kvstore.protocol import leases as protocol_lease
 from kvstore.protocol.command_decoding import decode_write
+from kvstore.protocol.operations import READS, WRITES
 from kvstore.protocol.users import split_mark, users_body
 from kvstore.state_machine import snapshot_format
 from raft.core.entries import EntryBatch, HardState
@@ -264,8 +264,8 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         found |= {command[3] for command in commands if not isinstance(command, bytes)}
         disk.close()
         data.close()
-    elsewhere = "RANGE", "RAISE_RESTORED"  # in a transaction, and in the log of a restored node
-    assert found == {getattr(protocol_codes, name) for name in OPERATION_NAMES if name not in elsewhere}
+    assert found == WRITES.keys() - {protocol_codes.RAISE_RESTORED}, "which the restored node has"
+    assert READS.keys() == operations._READ_CHECKS.keys()
     assert found == operations._WRITE_CHECKS.keys() | {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
 
 

@@ -1,0 +1,62 @@
+"""The facts of each operation of the store, stated once.
+
+The log's dump, the space alarm, the audit log and `Client.under()` read them here. What an operation does is
+in `kvstore/state_machine/`, and the checks of its arguments are in `command_decoding.py`.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from kvstore import protocol_codes as codes
+
+
+class Keys(Enum):
+    """Where the arguments of an operation name keys."""
+
+    NONE = auto()  # nowhere, and a client of any part of the store may use it
+    KEY = auto()  # the first argument
+    RANGE = auto()  # the first two: key and range_end
+    PATH = auto()  # the first argument is a path
+    TRANSACTION = auto()  # in its compares and operations
+    WHOLE = auto()  # it concerns the whole store or cluster, so a client of one part may not use it
+
+
+class Operation(NamedTuple):
+    name: str
+    keys: Keys = Keys.WHOLE
+    # It takes no more than a record in the log, so it is allowed while a disk or the quota is full. Most such
+    # commands free space, or keep existing data alive.
+    allowed_when_full: bool = False
+    audited: bool = False
+
+
+WRITES: Final = {
+    codes.PUT: Operation("put", Keys.KEY),
+    codes.DELETE: Operation("delete", Keys.RANGE, allowed_when_full=True),
+    codes.TXN: Operation("txn", Keys.TRANSACTION),  # one without a put is allowed when full, too
+    codes.OPEN_SESSION: Operation("open_session", allowed_when_full=True),
+    codes.CLOSE_SESSION: Operation("close_session", allowed_when_full=True),
+    codes.COMPACT: Operation("compact", allowed_when_full=True, audited=True),
+    codes.RAISE_REVISION: Operation("raise_revision", audited=True),
+    # A key may have to be removed at once.
+    codes.CHANGE_USER: Operation("change_user", allowed_when_full=True, audited=True),
+    codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),
+    codes.LEASE_REVOKE: Operation("lease_revoke", Keys.NONE, allowed_when_full=True, audited=True),
+    codes.LEASE_KEEPALIVE: Operation("lease_keepalive", Keys.NONE, allowed_when_full=True),
+    # Only a leader proposes these:
+    codes.LEASE_TICK: Operation("lease_tick"),
+    codes.LEASE_EXPIRE: Operation("lease_expire"),
+    codes.RAISE_RESTORED: Operation("raise_restored"),
+}
+READS: Final = {
+    codes.RANGE: Operation("range", Keys.RANGE),
+    codes.CHILDREN: Operation("children", Keys.PATH),
+    codes.READ_TXN: Operation("read_txn", Keys.TRANSACTION),
+    codes.WATCH_HISTORY: Operation("watch_history"),  # the watches of a part name their range themselves
+    codes.LEASE_TIME_TO_LIVE: Operation("lease_time_to_live", Keys.NONE),
+    codes.LEASE_LIST: Operation("lease_list", Keys.NONE),
+    codes.USERS: Operation("users"),
+}
+OPERATIONS: Final = WRITES | READS
