@@ -16,8 +16,8 @@ FIRST  ?= 1
 SECONDS ?= 30
 PICKS  ?= 24
 MINUTES ?= 5
-FIGURES := footprint watch_latency growth pysyncobj fanout watchers leases idle_cluster command_line pauses restart \
-  snapshots page_latency metrics_scrape overwrite catch_up steps parts shares layers timeline floor curves \
+FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
+  snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
   distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 

@@ -1,8 +1,8 @@
 """Measures what takes the processor time of a request: leader, followers and load, by thread.
 
 `python -m bench.shares`. The result is in microseconds for each request. The system counts them for each
-thread, so Python's thread and those of libzmq are told apart. `bench.layers` shows what the time is spent
-on. The latency of a lone request shows how much of it is waiting.
+thread, so Python's thread and those of libzmq are told apart.
+The latency of a single request shows how much of it is waiting.
 """
 
 from __future__ import annotations

@@ -1,19 +1,14 @@
-"""What an idle cluster, a call of the command line and each part of a request cost, and the least that a put
-can cost: what is judged, and a small run of each."""
+"""What an idle cluster, a call of the command line and each thread cost: what is judged, and small runs."""
 
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from bench import command_line, floor, idle_cluster, metrics_scrape, shares
+from bench import command_line, idle_cluster, metrics_scrape, shares
 from bench.harness import exit_code
-from bench.peers import etcd_python_load
-from bench.peers.etcd_load import put_request, request_body
 
 
 @pytest.mark.parametrize(
@@ -106,40 +101,3 @@ def test_what_a_thread_took_is_told_by_operation() -> None:
         "Python": 500,
         "libzmq": 250,
     }
-
-
-def test_a_small_run_of_the_floor(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """With its synced files: a floor that keeps nothing would be lower than any put."""
-    monkeypatch.setattr(floor, "machine", lambda directory: "a machine")
-    monkeypatch.setattr(floor, "find_etcd", lambda: None)
-    assert floor.main(["--rounds", "1", "--puts", "20", "--directory", str(tmp_path)]) == 0
-    told = dict(line.split(" p50 ") for line in capsys.readouterr().out.splitlines()[2:])
-    assert list(map(str.strip, told)) == ["floor", "assent"]
-    assert all(float(each.removesuffix(" ms")) > 0 for each in told.values())
-
-
-# A package of the same name, whose server takes one request alone.
-GRPC = """
-class Channel:
-    def __enter__(self): return self
-    def __exit__(self, *raised): pass
-    def unary_unary(self, method): return lambda body, timeout: {(method, body): b""}[PUT, REQUEST]
-class Ready:
-    def result(self, timeout): pass
-def insecure_channel(address): return Channel()
-def channel_ready_future(channel): return Ready()
-"""
-
-
-def test_etcd_is_asked_from_python_for_what_h2load_asks_it(tmp_path: Path) -> None:
-    request = put_request(256)
-    (tmp_path / "grpc.py").write_text(f"PUT, REQUEST = '/etcdserverpb.KV/Put', {request!r}\n{GRPC}")
-    words = [sys.executable, etcd_python_load.__file__, "127.0.0.1:1", "20", request.hex()]
-    ran = subprocess.run(
-        words, env={"PYTHONPATH": str(tmp_path)}, capture_output=True, text=True, timeout=30, check=True
-    )
-    seconds = json.loads(ran.stdout)
-    assert len(seconds) == 20 and min(seconds) > 0
-    assert request_body("put", 256).endswith(request)
