@@ -17,14 +17,17 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from random import Random
 
+from tests.lab.etcd_client import EtcdFace
 from tests.lab.faces import AsyncFace, BlockingFace, Face
 from tests.lab.files import read_whole, write_whole
+from tests.lab.processes import LIFE
 from tests.lab.records import Notebook
+from tests.lab.sentinel import Sentinel
 from tests.lab.workers import Follower, Holder, Lessee, Room, Worker, Writer
 
 POLL_SECONDS = 0.05
+ETCD_CLIENTS = 2  # of each process, behind those of Assent's own protocol
 WRITE, SETTLE, LISTEN = "write", "settle", "listen"  # the phases of a round
-LIFE = "ASSENT_LAB_LIFE"  # in the environment: how often the process was started
 WRITTEN, HEARD = "written", "heard"  # what a client process answers
 
 
@@ -35,6 +38,7 @@ class Plan:
     name: str
     seed: int
     endpoints: list[list[str]]  # of each of its clients
+    fronts: dict[str, str]  # their addresses, by host
     directory: str  # where all histories are
     orders: str
     answer: str
@@ -68,7 +72,7 @@ class ClientProcess:
         self._faces: list[Face] = []
 
     async def run(self) -> None:
-        self._faces = [self._new_face(number) for number in range(len(self._plan.endpoints))]
+        self._faces = [self._new_face(number) for number in range(len(self._plan.endpoints) + ETCD_CLIENTS)]
         while True:
             await self._until(lambda orders: orders.round > self._last_round)
             self._last_round = self._orders.round
@@ -76,7 +80,9 @@ class ClientProcess:
             await self._renew_one()
 
     def _new_face(self, number: int) -> Face:
-        """Every second one blocks."""
+        """Every second one blocks. Of the clients of etcd, every second one requires a leader."""
+        if number >= len(self._plan.endpoints):
+            return EtcdFace(list(self._plan.fronts.values()), requires_leader=number % 2 == 0)
         endpoints = self._plan.endpoints[number]
         return AsyncFace(endpoints) if number % 2 else BlockingFace(endpoints, self._pool)
 
@@ -99,7 +105,8 @@ class ClientProcess:
         path = Path(plan.directory) / f"{orders.round:04}-{self._name}.history"
         notebook = Notebook(path)
         room = Room(notebook, orders.base.encode(), orders.first_revision, plan.pause_seconds)
-        writers, followers = self._workers(room)
+        workers, followers = self._workers(room)
+        writers = [*workers, *(Sentinel(host, front, room) for host, front in plan.fronts.items())]
         tasks = [asyncio.create_task(self._watched(worker, notebook)) for worker in (*writers, *followers)]
         await self._until(lambda now: now.phase != WRITE)
         room.is_writing = False
@@ -118,6 +125,8 @@ class ClientProcess:
         for number, face in enumerate(self._faces):
             name = f"{self._name}.{number}"
             kinds = [Writer, Writer, (Holder, Lessee)[number // 2 % 2]]
+            if face.is_etcd:
+                kinds = [Writer, Holder, Lessee]
             writers += [
                 kind(face, room, f"{name}.{place}", Random(self._random.random()))
                 for place, kind in enumerate(kinds)
@@ -125,7 +134,7 @@ class ClientProcess:
             followers.append(Follower(face, room, f"{name}.w", Random(self._random.random())))
         return writers, followers
 
-    async def _watched(self, worker: Worker, notebook: Notebook) -> None:
+    async def _watched(self, worker: Worker | Sentinel, notebook: Notebook) -> None:
         """An error that is none of the library's own is a defect, and is judged as one."""
         try:
             await worker.run()

@@ -22,6 +22,8 @@ TIMEOUT_SECONDS = 4.0
 class Face(ABC):
     """One client. Owned by its process, and used by several workers at once."""
 
+    is_etcd = False
+
     @abstractmethod
     async def ask(self, call: Callable[[Any], Any]) -> Any:
         """Returns what the call does, or raises its error."""

@@ -24,6 +24,8 @@ from tests.lab.switch import USUAL, Settings
 MOST_AT_ONCE = 3
 BETWEEN_SECONDS = 0.7  # from one fault to the next, on average
 SHORTEST_SECONDS, LONGEST_SECONDS = 0.1, 4.0
+CUT_SECONDS = 2.0, 18.0  # of a cut from the nodes: long enough to see a watch that stays silent
+FRONT = "{} front"  # the name of the front of a host
 FEW_FILES = 128
 NOBODY = "10.77.0.250"
 CUT = Settings(loss=1.0)
@@ -33,7 +35,7 @@ Undo = Callable[[], None]
 
 
 class Processes(Protocol):
-    """The nodes and clients, each named as its host. `start` uses `Host.start`."""
+    """The nodes and clients, each named as its host, and the fronts. `start` uses `Host.start`."""
 
     def kill(self, name: str) -> None: ...
     def start(self, name: str) -> None: ...
@@ -75,6 +77,7 @@ class Nemesis:
         *,
         servers: Sequence[str],
         clients: Sequence[str] = (),
+        has_fronts: bool = False,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self.records: list[Fault] = []
@@ -100,6 +103,13 @@ class Nemesis:
         }
         if clients:
             self._kinds |= {"kill client": self._kill, "pause client": self._pause}
+        if has_fronts:
+            self._kinds |= {
+                "kill front": lambda name, rng: self._kill(FRONT.format(name), rng),
+                "pause front": lambda name, rng: self._pause(FRONT.format(name), rng),
+            }
+        if has_fronts and lab.is_isolated:
+            self._kinds["cut from nodes"] = self.cut_from_nodes
         if lab.is_isolated:
             self._kinds |= {
                 "hardened /proc": self._hardened_proc,
@@ -139,10 +149,12 @@ class Nemesis:
         is_for_client, is_for_leader = kind.endswith("client"), rng.random() < 0.5
         host = rng.choice(self._clients if is_for_client else self._servers)
         lasts = SHORTEST_SECONDS * (LONGEST_SECONDS / SHORTEST_SECONDS) ** rng.random()
+        if kind == "cut from nodes":
+            lasts = rng.uniform(*CUT_SECONDS)
         if is_for_leader and not is_for_client:
             host = self._processes.leader() or host
         claims = self._claims(kind, host)
-        taken = {CLAIMS["kill"].format(name) for name in self.spared}
+        taken = {CLAIMS[each].format(name) for each in ("kill", "kill front") for name in self.spared}
         taken = taken.union(*(each.claims for each in self._under_way))
         has_room = len(self._under_way) < self.most_at_once and now >= self._rests_until
         if has_room and not claims & taken:
@@ -253,6 +265,10 @@ class Nemesis:
     def _isolated(self, name: str, _: Random) -> Undo:
         return self._impair(self._links_of(name), CUT)
 
+    def cut_from_nodes(self, name: str, _: Random | None = None) -> Undo:
+        """The node and the front of a host lose all other nodes, but clients still reach them."""
+        return self._impair([link for link in self._links_of(name) if set(link) <= set(self._servers)], CUT)
+
     def _halves(self, name: str, rng: Random) -> Undo:
         """Each host hears its own half only. Clients are on either side."""
         others = [each for each in (*self._servers, *self._clients) if each != name]
@@ -299,6 +315,9 @@ CLAIMS = {
     "pause client": "process of {}",
     "few open files": "process of {}",
     "hardened /proc": "process of {}",
+    "kill front": "front of {}",
+    "pause front": "front of {}",
+    "cut from nodes": "majority",
     "full disk": "disk of {}",
     "lost name": "name {}",
     "silent name server": "name server",

@@ -30,6 +30,8 @@ EXPECTED: Final = frozenset(
     | {"OutcomeUnknown", "ConflictWithLeader", "DeadlineExceeded", "SessionExpired", "SequenceForgotten"}
     | {"SpaceExceeded", "HeldByAnother", "NotHeld", "LeaseNotFound"}
 )
+# A front ends a watch that it cannot serve within 12 of its own beats, which are no slower than the glances.
+MOST_SILENT_GLANCES = 20
 MOST_COMPLAINTS = 5  # of each check; the first ones tell enough
 
 
@@ -208,6 +210,31 @@ def watches_without_gap(evidence: Evidence) -> list[str]:
     return complaints
 
 
+def no_silent_watch(evidence: Evidence) -> list[str]:
+    """No watch that requires a leader stays open and silent while a majority commits changes of its keys.
+
+    A glance counts if a put of such a key was acknowledged since the glance before it.
+    """
+    commits = sorted(
+        call.seen.returned
+        for call in evidence.round.calls
+        if call.seen.kind == "put"
+        and call.seen.is_done
+        and call.seen.key.startswith(evidence.base + b"/k/tally/")
+    )
+    complaints = []
+    for silence in evidence.round.silences:
+        missed = [bisect_left(commits, at) for at in silence.glances]
+        glances = sum(later > earlier for earlier, later in pairwise(missed))
+        if glances > MOST_SILENT_GLANCES:
+            seconds = silence.glances[-1] - silence.glances[0]
+            complaints.append(
+                f"{silence.name} requires a leader, and was open and silent for {seconds:.1f} s, "
+                f"in which {missed[-1] - missed[0]} puts of its keys were acknowledged"
+            )
+    return complaints
+
+
 # ---------------------------------------------------------------- locks and leases
 
 
@@ -331,6 +358,7 @@ CHECKS: Final[dict[str, Callable[[Evidence], list[str]]]] = {
     "nothing lost": nothing_lost,
     "errors": no_strange_errors,
     "watches": watches_without_gap,
+    "silent watches": no_silent_watch,
     "one holder": one_holder,
     "lock tokens": tokens_rise,
     "leases": leases_outlive_promises,

@@ -1,4 +1,4 @@
-"""The processes of a run: nodes, clients and witness, each on its host.
+"""The processes of a run: nodes, fronts, clients and witness, each on its host.
 
 Knows the command line of a node, and which processes should run. It tells which of them ended though nobody
 killed them. Nodes can be killed, started, paused and resumed by name, as the faults want it.
@@ -18,13 +18,15 @@ from typing import Any, Final
 
 import psutil
 
-from tests.lab.clients import LIFE
+from tests.lab.faults import FRONT
 from tests.lab.files import read_whole
 from tests.lab.hosts import Host
 from tests.lab.report import Measured
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENT_PORT, PEER_PORT, WATCH_PORT = 7001, 7101, 7201
+ETCD_PORT = 2379
+LIFE = "ASSENT_LAB_LIFE"  # in the environment of a process: how often it was started
 LOG_TAIL_LINES = 15
 # How a node may end by itself, to be started again: exit code, words of its log, and the cause. A silent name
 # server is no such cause: nodes wait for their own names.
@@ -44,6 +46,11 @@ class Supervised:
     life: int = 0  # how often it was started
     process: subprocess.Popen[bytes] | None = None  # None: it was killed
     is_paused: bool = False
+    is_front: bool = False
+
+    @property
+    def name(self) -> str:
+        return FRONT.format(self.host.name) if self.is_front else self.host.name
 
     def start(self, open_files: int | None = None) -> None:
         if self.process is None:
@@ -87,7 +94,7 @@ class Supervised:
             return None
         with suppress(psutil.Error):  # it has just ended, or the system does not show it to this user
             seen = psutil.Process(self.process.pid)
-            return Measured(self.host.name, self.life, seen.num_fds(), int(seen.memory_info().rss))
+            return Measured(self.name, self.life, seen.num_fds(), int(seen.memory_info().rss))
         return None
 
     def log_tail(self) -> str:
@@ -152,11 +159,18 @@ class Nodes:
         return int(revision) if leader else None
 
 
-class Victims:
-    """Nodes and clients, as the faults of a run know them: by the names of their hosts."""
+def front_of(host: Host, logs: Path, program: str = "kvstore.cli") -> Supervised:
+    """A front that is told only the node of its host. It is not that node's child, so each can fail alone."""
+    flags = [f"--endpoints=tcp://{host.address}:{CLIENT_PORT}", f"--listen={host.address}:{ETCD_PORT}"]
+    command = [sys.executable, "-m", program, "etcd", "--insecure", *flags]
+    return Supervised(host, command, logs / f"{host.name}-front.log", is_front=True)
 
-    def __init__(self, nodes: Nodes, clients: Sequence[Supervised]) -> None:
-        self._by_name = nodes.by_name | {each.host.name: each for each in clients}
+
+class Victims:
+    """Nodes, fronts and clients, as the faults of a run know them: by name."""
+
+    def __init__(self, nodes: Nodes, others: Sequence[Supervised]) -> None:
+        self._by_name = nodes.by_name | {each.name: each for each in others}
         self.leader = nodes.leader
 
     def kill(self, name: str) -> None:

@@ -30,6 +30,7 @@ class Call:
 
     seen: Seen
     is_local: bool = False  # it asked for what one node has
+    is_etcd: bool = False  # it went to a front
     error: str = ""
     applied: str = ""  # of one that failed: NO or MAYBE
     message: str = ""
@@ -55,6 +56,14 @@ class Hold:
 
 
 @dataclass(slots=True)
+class Silence:
+    """A watch that requires a leader was open and heard nothing, though its front answered at these times."""
+
+    name: str
+    glances: list[float] = field(default_factory=list)
+
+
+@dataclass(slots=True)
 class Round:
     """All that the clients wrote down in one round."""
 
@@ -62,6 +71,7 @@ class Round:
     watches: list[Recorded] = field(default_factory=list)
     heard_out: list[bool] = field(default_factory=list)  # of each watch: had it time to hear of everything?
     holds: list[Hold] = field(default_factory=list)
+    silences: list[Silence] = field(default_factory=list)
     defects: list[str] = field(default_factory=list)  # errors of clients that no fault explains
 
 
@@ -123,6 +133,7 @@ class _Reader:
         self._calls: dict[int, Call] = {}
         self._watches: dict[int, int] = {}  # places in the list of watches
         self._holds: dict[int, Hold] = {}
+        self._silences: dict[int, Silence] = {}
 
     def read(self, path: Path) -> None:
         for line in path.read_bytes().splitlines(keepends=True):
@@ -131,8 +142,8 @@ class _Reader:
                 getattr(self, f"_on_{what}")(number, fields)
 
     def _on_call(self, number: int, fields: dict[str, Any]) -> None:
-        is_local = fields.pop("is_local", False)
-        self._calls[number] = call = Call(Seen(self._client, **_decoded(fields)), is_local)
+        is_local, is_etcd = fields.pop("is_local", False), fields.pop("is_etcd", False)
+        self._calls[number] = call = Call(Seen(self._client, **_decoded(fields)), is_local, is_etcd)
         self._found.calls.append(call)
 
     def _on_answer(self, number: int, fields: dict[str, Any]) -> None:
@@ -168,6 +179,13 @@ class _Reader:
 
     def _watch(self, number: int) -> Recorded:
         return self._found.watches[self._watches[number]]
+
+    def _on_silence(self, number: int, fields: dict[str, Any]) -> None:
+        self._silences[number] = silence = Silence(fields["name"])
+        self._found.silences.append(silence)
+
+    def _on_glance(self, number: int, fields: dict[str, Any]) -> None:
+        self._silences[number].glances.append(fields["at"])
 
     def _on_hold(self, number: int, fields: dict[str, Any]) -> None:
         fields["name"] = fields["name"].encode("latin-1")
@@ -209,6 +227,8 @@ def outcomes(calls: Iterable[Call]) -> Counter[str]:
     for call in calls:
         counts[call.seen.kind] += 1
         counts["all"] += 1
+        counts["etcd"] += call.is_etcd and call.seen.is_done
+        counts["no leader"] += call.is_etcd and call.error == "NoLeader"
         if not call.seen.is_done:
             counts["refused" if call.applied == NO else "unknown"] += 1
     return counts

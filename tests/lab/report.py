@@ -89,6 +89,7 @@ class Report:
         kinds = ", ".join(f"{times} {kind}" for kind, times in counts.most_common() if kind not in NO_KINDS)
         yield from wrap(kinds, WIDTH, initial_indent="  ", subsequent_indent="  ")
         yield f"  {counts['refused']} refused, {counts['unknown']} with an unknown outcome"
+        yield f"  fronts answered {counts['etcd']}, and said “no leader” {counts['no leader']} times"
         if counts["undecided"]:
             yield f"  {counts['undecided']} histories of one key were too tangled to check them by values"
         for cause, times in self.ends.items():
@@ -109,7 +110,9 @@ class Report:
 
 
 # Counts that are no operations.
-NO_KINDS: Final = frozenset({"all", "refused", "unknown", "event", "follower", "undecided", "revision"})
+NO_KINDS: Final = frozenset(
+    {"all", "refused", "unknown", "event", "follower", "undecided", "revision"} | {"etcd", "no leader"}
+)
 
 
 def _seconds(seconds: float | None) -> str:

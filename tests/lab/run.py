@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -21,7 +22,7 @@ from tests.lab.clients import HEARD, LISTEN, SETTLE, WRITE, WRITTEN, Orders
 from tests.lab.faults import MOST_AT_ONCE, Nemesis
 from tests.lab.files import read_whole, write_whole
 from tests.lab.hosts import Host, Lab
-from tests.lab.processes import CLIENT_PORT, Nodes, Supervised, Victims
+from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Nodes, Supervised, Victims, front_of
 from tests.lab.report import Report, growth
 
 NODES: Final = ("n1", "n2", "n3")
@@ -47,6 +48,7 @@ class Settings:
     isolated: bool | None = None
     pause_seconds: float = 0.05  # between the operations of a client's worker
     clients: str = "tests.lab.clients"  # the module of the client processes
+    fronts: Mapping[str, str] = field(default_factory=dict)  # by host: another module than the command line
 
 
 def spared(number: int) -> list[str]:
@@ -73,16 +75,19 @@ class Run:
         has_names = lab.is_isolated and settings.seed % 2 == 0
         self._nodes = Nodes(hosts, directory, directory / "status.json", has_names=has_names)
         self._clients = [self._client(lab.hosts[name], number) for number, name in enumerate(CLIENTS)]
-        victims = Victims(self._nodes, self._clients)
-        self._nemesis = Nemesis(lab, victims, Random(settings.seed), servers=NODES, clients=CLIENTS)
+        fronts = [front_of(host, directory, settings.fronts.get(host.name, "kvstore.cli")) for host in hosts]
+        self._processes = [*self._nodes.by_name.values(), *fronts, *self._clients]
+        victims = Victims(self._nodes, [*fronts, *self._clients])
+        random = Random(settings.seed)
+        self.nemesis = Nemesis(lab, victims, random, servers=NODES, clients=CLIENTS, has_fronts=True)
         self._next_revision = 1
-        for process in (*self._nodes.by_name.values(), *self._clients, self._witness("status")):
+        for process in (*self._processes, self._witness("status")):
             process.start()
 
     # -- processes -------------------------------------------------------------------------------------
 
     def _client(self, host: Host, number: int) -> Supervised:
-        """A process with four clients, each of which finds the nodes in another way."""
+        """A process with four clients, each of which finds the nodes in another way, and clients of etcd."""
         hosts = [self._lab.hosts[name] for name in NODES]
         places = [[each.address for each in hosts], [hosts[number].address]]
         if self._lab.is_isolated:
@@ -93,6 +98,7 @@ class Run:
             name=host.name,
             seed=self._settings.seed,
             endpoints=[[f"tcp://{place}:{CLIENT_PORT}" for place in some] for some in places],
+            fronts={each.name: f"{each.address}:{ETCD_PORT}" for each in hosts},
             directory=str(self._directory),
             orders=str(self._orders),
             answer=str(self._answer(host.name)),
@@ -127,32 +133,33 @@ class Run:
             while not is_last:
                 left, whole = until - time.monotonic(), self._settings.round_seconds
                 is_last = left < 1.5 * whole
-                self._round(max(left, whole / 2) if is_last else whole, is_last=is_last)
+                seconds = max(left, whole / 2) if is_last else whole
+                self.play_round(partial(self._watch_over, seconds, self.nemesis.step), is_last=is_last)
         except NotRecovered as error:
             self.report.complaints.append(str(error))
         self._note_statuses()
         self.report.complaints += growth(self.report.measured)
         return self.report
 
-    def _round(self, seconds: float, *, is_last: bool) -> None:
+    def play_round(self, trouble: Callable[[], None], *, is_last: bool) -> None:
+        """The clients work for as long as `trouble` takes."""
         number = self.report.rounds + 1
         base = f"/lab/{number}"
         orders = Orders(number, WRITE, base, self._next_revision)
         orders.give(self._orders)
         is_calm = number % 2 == 1  # one fault at a time, and time to recover
-        self._nemesis.most_at_once = 1 if is_calm else MOST_AT_ONCE
-        self._nemesis.rest_seconds = CALM_SECONDS if is_calm else 0.0
-        self._nemesis.spared = spared(number)
-        self._watch_over(seconds, self._nemesis.step)
-        self._nemesis.heal()
+        self.nemesis.most_at_once = 1 if is_calm else MOST_AT_ONCE
+        self.nemesis.rest_seconds = CALM_SECONDS if is_calm else 0.0
+        self.nemesis.spared = spared(number)
+        trouble()
+        self.nemesis.heal()
         self._watch_over(CALM_SECONDS)
         Orders(number, SETTLE, base, self._next_revision).give(self._orders)
         self._wait("the last answers of all clients", lambda: self._have_answered(number, WRITTEN))
         heard = self._agree()
         Orders(number, LISTEN, base, self._next_revision, heard).give(self._orders)
         self._wait("the last events of all watches", lambda: self._have_answered(number, HEARD))
-        processes = (*self._nodes.by_name.values(), *self._clients)
-        self.report.measured += [found for each in processes if (found := each.measure())]
+        self.report.measured += [found for each in self._processes if (found := each.measure())]
         self._judge(number, base, heard, is_last=is_last)
         self.report.rounds = number
         self._note_statuses()
@@ -201,8 +208,8 @@ class Run:
         for check, complaints in verdict["complaints"].items():
             self.report.complaints += [f"round {number}, {check}: {complaint}" for complaint in complaints]
         self._next_revision = verdict["next_revision"]
-        faults, self._nemesis.records = self._nemesis.records, []
-        self.report.add_faults(faults, verdict["silences"], one_at_a_time=self._nemesis.most_at_once == 1)
+        faults, self.nemesis.records = self.nemesis.records, []
+        self.report.add_faults(faults, verdict["silences"], one_at_a_time=self.nemesis.most_at_once == 1)
         if not self._next_revision:
             raise NotRecovered(f"round {number} could not be ended")
         if not verdict["complaints"]:
@@ -221,14 +228,14 @@ class Run:
 
     def _note_ends(self) -> None:
         """Processes that ended though nobody killed them. They are started again."""
-        for process in (*self._nodes.by_name.values(), *self._clients):
+        for process in self._processes:
             code = process.exit_code()
             if code is None:
                 continue
             if cause := process.cause_of_end():
                 self.report.ends[cause] += 1
             else:
-                what = f"{process.host.name} ended by itself with {code}:\n{process.log_tail()}"
+                what = f"{process.name} ended by itself with {code}:\n{process.log_tail()}"
                 self.report.complaints.append(what)
             process.kill()
             process.start()

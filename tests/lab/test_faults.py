@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.lab.faults import Nemesis, both
+from tests.lab.faults import FRONT, Nemesis, both
 from tests.lab.switch import USUAL, Settings
 
 SERVERS, CLIENTS = ["n1", "n2", "n3"], ["c1", "c2"]
@@ -35,7 +35,7 @@ class MadeUpLab:
 
     def __init__(self, *, is_isolated=True):
         self.is_isolated = is_isolated
-        self.hosts = {name: MadeUpHost() for name in (*SERVERS, *CLIENTS)}
+        self.hosts = {name: MadeUpHost() for name in (*SERVERS, *CLIENTS, *map(FRONT.format, SERVERS))}
         self.links = {}
         self.names = "speaks"
         self.switch = SimpleNamespace(change=self._change)
@@ -79,7 +79,9 @@ class MadeUpLab:
 def suffer(lab, seed, seconds=600.0, rounds=10, spared=()):
     """The faults of some rounds, after each of which everything has to be as before."""
     clock = SimpleNamespace(now=0.0)
-    nemesis = Nemesis(lab, lab, Random(seed), servers=SERVERS, clients=CLIENTS, now=lambda: clock.now)
+    nemesis = Nemesis(
+        lab, lab, Random(seed), servers=SERVERS, clients=CLIENTS, has_fronts=True, now=lambda: clock.now
+    )
     nemesis.spared = list(spared)
     at_once = 0
     for number in range(1, rounds + 1):
@@ -97,7 +99,7 @@ def suffer(lab, seed, seconds=600.0, rounds=10, spared=()):
 def test_everything_is_as_before_when_all_faults_are_healed(seed):
     records = suffer(MadeUpLab(), seed)
     assert records == suffer(MadeUpLab(), seed), "the same seed brought other faults"
-    assert len({fault.kind for fault in records}) == 20
+    assert len({fault.kind for fault in records}) == 23
     assert all(fault.begun <= fault.ended for fault in records)
 
 
@@ -109,15 +111,24 @@ def test_without_isolation_only_processes_suffer():
         "kill client",
         "pause client",
         "few open files",
+        "kill front",
+        "pause front",
     }
 
 
 def test_processes_of_a_host_that_is_spared_live_on():
     records = suffer(MadeUpLab(), 1, spared=["n2", "c1"])
     of_processes = {"kill", "pause", "few open files", "hardened /proc", "kill client", "pause client"}
+    of_processes |= {"kill front", "pause front"}
     assert {fault.host for fault in records if fault.kind in of_processes} == {"n1", "n3", "c2"}
     assert "kill all nodes" not in {fault.kind for fault in records}
     assert any(fault.host == "n2" for fault in records), "its network is not spared"
+
+
+def test_clients_still_reach_a_host_that_is_cut_from_the_nodes():
+    lab = MadeUpLab()
+    Nemesis(lab, lab, Random(1), servers=SERVERS, clients=CLIENTS).cut_from_nodes("n1")
+    assert set(lab.links) == {("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")}
 
 
 def test_two_faults_of_a_link_add_up():

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import time
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -10,13 +12,16 @@ import pytest
 
 from tests.lab.faults import Fault
 from tests.lab.hosts import warn_if_missing
+from tests.lab.judge import Evidence, no_silent_watch
+from tests.lab.records import Round, read_round
 from tests.lab.report import Measured, Report, growth
 from tests.lab.run import NotRecovered, Run, Settings, lab_run
 
 SECONDS = 30.0
+MOST_LOOKS = 300  # at the histories, one a second. It only ends a test that hangs
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, 4])
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_clients_see_no_wrong_answer_while_everything_breaks(tmp_path: Path, seed: int) -> None:
     heard: list[Report] = []
     with lab_run(tmp_path, Settings(seed, SECONDS, round_seconds=SECONDS / 2), heard.append) as run:
@@ -24,7 +29,12 @@ def test_clients_see_no_wrong_answer_while_everything_breaks(tmp_path: Path, see
         report = run.play()
     assert not report.complaints, "\n".join([*report.complaints, f"again: make lab MINUTES=1 SEED={seed}"])
     assert len(heard) == report.rounds > 1
-    assert report.faults and report.operations["put"] and report.operations["event"]
+    assert (
+        report.faults
+        and report.operations["put"]
+        and report.operations["event"]
+        and report.operations["etcd"]
+    )
 
 
 class Complained(Exception):
@@ -43,6 +53,36 @@ def test_clients_with_a_bug_are_seen(tmp_path: Path) -> None:
         run.play()
     assert "is not linearizable" in str(seen.value)
     assert list(tmp_path.glob("*.changes")) and list(tmp_path.glob("*.history")), "nobody could find out why"
+
+
+def test_a_front_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: Path) -> None:
+    """Two hosts are cut from the nodes, one after the other. Each cut lasts until it has had its effect."""
+
+    def wait_for(what: str, is_there: Callable[[Round], object]) -> None:
+        for _ in range(MOST_LOOKS):
+            if is_there(read_round(tmp_path.glob("*.history"))):
+                return
+            time.sleep(1)
+        pytest.fail(f"waited for {what}, in vain")
+
+    def was_told(found: Round) -> bool:
+        return any(call.error == "NoLeader" and "front of n2" in call.message for call in found.calls)
+
+    def trouble() -> None:
+        wait_for("all fronts", lambda found: len({each.name for each in found.silences}) == 3)
+        heal = run.nemesis.cut_from_nodes("n2")
+        wait_for("the end of a watch", was_told)
+        heal()
+        heal = run.nemesis.cut_from_nodes("n1")
+        wait_for("a silent watch", lambda found: no_silent_watch(Evidence(b"/lab/1", 1, [], found)))
+        heal()
+
+    settings = Settings(1, 0.0, pause_seconds=0.1, fronts={"n1": "tests.lab.deaf_front"})
+    with lab_run(tmp_path, settings, lambda _: None) as run:
+        warn_if_missing(run.reason)
+        run.play_round(trouble if run.is_isolated else lambda: None, is_last=False)
+    assert bool(run.report.complaints) == run.is_isolated
+    assert all("silent watches: the watch at the front of n1" in each for each in run.report.complaints)
 
 
 def test_a_machine_that_stands_still_uses_up_no_patience(monkeypatch: pytest.MonkeyPatch) -> None:

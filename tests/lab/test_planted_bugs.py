@@ -11,8 +11,8 @@ import pytest
 from kvstore.client import KeyValue
 from kvstore.client.results import Event, NodeStatus
 from kvstore.protocol import EVENT_DELETE, EVENT_PUT, prefix_range
-from tests.lab.judge import CHECKS, Evidence, Statuses, complaints_of
-from tests.lab.records import NO, Call, Hold, Round
+from tests.lab.judge import CHECKS, MOST_SILENT_GLANCES, Evidence, Statuses, complaints_of
+from tests.lab.records import NO, Call, Hold, Round, Silence
 from tests.simulator.history import Seen
 from tests.watching.validators import Recorded
 
@@ -157,6 +157,12 @@ def the_last_event_never_comes(evidence: Evidence) -> None:
     del evidence.round.watches[0].batches[-1]
 
 
+def a_front_ignores_that_a_leader_is_required(evidence: Evidence) -> None:
+    glances = [100.0 + number for number in range(MOST_SILENT_GLANCES + 2)]
+    evidence.round.silences.append(Silence("the watch", glances))
+    evidence.round.calls += [Call(Seen("c", "put", TALLY, at, returned=at + 0.5)) for at in glances]
+
+
 def a_token_falls(evidence: Evidence) -> None:
     first, second = [hold for hold in evidence.round.holds if hold.kind == "lock"]
     first.token, second.token = second.token, first.token
@@ -196,6 +202,7 @@ BUGS: dict[Callable[[Evidence], None], str] = {
     an_acknowledged_put_is_lost: "nothing lost",
     an_event_is_lost: "watches",
     the_last_event_never_comes: "watches",
+    a_front_ignores_that_a_leader_is_required: "silent watches",
     a_token_falls: "lock tokens",
     an_old_token_writes: "lock tokens",
     a_lock_has_two_holders: "one holder",
@@ -216,6 +223,16 @@ def test_a_removal_that_only_a_read_names_is_that_of_the_delete_without_an_answe
     read.revision = delete.revision
     delete.returned, delete.revision, delete.deleted = math.inf, 0, 0
     assert complaints_of(evidence) == {}
+
+
+def test_a_watch_may_be_silent_while_nothing_is_committed_or_its_front_does_not_answer() -> None:
+    evidence = honest()
+    a_front_ignores_that_a_leader_is_required(evidence)
+    [silence] = evidence.round.silences
+    unanswered = [silence.glances[0], silence.glances[-1]]
+    for glances in (unanswered, [at + 1000 for at in silence.glances]):
+        silence.glances = glances
+        assert CHECKS["silent watches"](evidence) == []
 
 
 @pytest.mark.parametrize("plant", BUGS, ids=lambda plant: plant.__name__)

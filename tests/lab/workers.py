@@ -80,7 +80,9 @@ class Worker(ABC):
     ) -> Any:
         """Asks, and writes down what comes of it. Returns None after an error."""
         notebook = self._room.notebook
-        number = notebook.begin("call", kind=kind, key=key, called=time.monotonic(), **fields)
+        number = notebook.begin(
+            "call", kind=kind, key=key, called=time.monotonic(), is_etcd=self._face.is_etcd, **fields
+        )
         try:
             result = await self._face.ask(call)
         except AssentError as error:
