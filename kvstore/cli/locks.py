@@ -170,7 +170,7 @@ def _campaign(
     from kvstore.client import HeldByAnother
 
     if sys.stderr.isatty() and (holder := election.leader()) is not None:
-        click.echo(f"assent: waiting: {HeldBy(name, holder)}", err=True)
+        output.say(f"assent: waiting: {HeldBy(name, holder)}")
     on_lost = None if guard is None else guard.end
     try:
         return election.campaign(value, wait_seconds=wait_seconds, on_lost=on_lost)

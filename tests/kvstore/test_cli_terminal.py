@@ -80,6 +80,7 @@ def assert_is_text(shown: str) -> None:
         "lease ttl 77 --keys",
         "user show web",
         "run /clash -- true",
+        "elect /chief me --wait 0",
     ],
 )
 def test_a_name_or_value_among_others_stays_in_its_line(nodes: ProcessCluster, command: str) -> None:
