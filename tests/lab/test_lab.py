@@ -18,7 +18,7 @@ from tests.lab.report import Measured, Report, growth
 from tests.lab.run import NotRecovered, Run, Settings, lab_run
 
 SECONDS = 30.0
-MOST_LOOKS = 300  # at the histories, one a second. It only ends a test that hangs
+MOST_LOOKS = 600  # at the histories, two a second. It only ends a test that hangs
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -62,7 +62,7 @@ def test_a_front_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: 
         for _ in range(MOST_LOOKS):
             if is_there(read_round(tmp_path.glob("*.history"))):
                 return
-            time.sleep(1)
+            time.sleep(0.5)
         pytest.fail(f"waited for {what}, in vain")
 
     def was_told(found: Round) -> bool:
