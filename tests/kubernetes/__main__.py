@@ -15,6 +15,7 @@ from pathlib import Path
 from tests.etcd.steps import play
 from tests.kubernetes.api_server import ApiServer, FrontedCluster
 from tests.kubernetes.campaign import Campaign
+from tests.kubernetes.cut_machines import cut_each_machine
 
 
 def main() -> int:
@@ -34,6 +35,11 @@ def main() -> int:
                 play(Campaign(cluster, server).steps)
             finally:
                 server.stop()
+
+        def watches_go_on_while_a_machine_is_cut_off() -> str:
+            return cut_each_machine(options.programs and options.programs.absolute(), directory / "cut")
+
+        play([watches_go_on_while_a_machine_is_cut_off])
     except Exception:
         traceback.print_exc()
         print(f"\nThe logs are in {directory}")
