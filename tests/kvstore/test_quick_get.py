@@ -142,7 +142,9 @@ def test_no_part_of_a_value_is_written_twice(monkeypatch: pytest.MonkeyPatch, ro
         return counts.pop()
 
     monkeypatch.setattr(quick_get, "quick_get", lambda *_: VALUE)
-    monkeypatch.setattr(quick_get, "os", SimpleNamespace(isatty=lambda _: False, environ={}, fsencode=str.encode, write=write))
+    monkeypatch.setattr(
+        quick_get, "os", SimpleNamespace(isatty=lambda _: False, environ={}, fsencode=str.encode, write=write)
+    )
     if room:
         with pytest.raises(SystemExit, match="only in part: No space left"):
             quick_get.run(["get", "/a"])
