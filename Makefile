@@ -16,12 +16,13 @@ FIRST  ?= 1
 SECONDS ?= 30
 PICKS  ?= 24
 MINUTES ?= 5
+PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
   snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
   distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run test sim faults lab kubernetes patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run test sim faults lab kubernetes pythons patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -33,6 +34,8 @@ help:
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
 	@echo "make kubernetes  the API server of Kubernetes before a cluster whose leader is killed, and whose"
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
+	@echo "make pythons [PYTHONS=3.13]  a short tour with keys, front and page on conda-forge's Python 3.12,"
+	@echo "              3.13 and 3.14; needs micromamba"
 	@echo "make suites  the tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose"
 	@echo "              leaders are killed; three minutes"
 	@echo "make patroni  PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;"
@@ -86,6 +89,15 @@ $(VENV)/suites/.made:
 	python3 -m venv $(VENV)/suites
 	$(VENV)/suites/bin/pip install --quiet --disable-pip-version-check etcd3gw psycopg2-binary \
 	  'tooz[ipc,redis,mysql,zookeeper,memcached,kubernetes]' fixtures testtools oslotest pytest
+	touch $@
+
+pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
+	for each in $(PYTHONS); do echo "Python $$each"; \
+	  $(VENV)/pythons/$$each/bin/python -m pytest tests/cluster/test_short_tour.py || exit; done
+
+$(VENV)/pythons/%/.made: setup.cfg
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
+	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check -e '.[http]' 'pytest>=9'
 	touch $@
 
 patroni: $(VENV)/.test

@@ -71,7 +71,7 @@ spec:
         - {name: ASSENT_NODE_KEYS, value: /keys/cluster.key}
         # Kubernetes asks there how the node is, and so can everyone else. All other ports are encrypted.
         - {name: ASSENT_HTTP, value: "0.0.0.0:7301"}
-        - {name: ASSENT_INSECURE, value: "true"}
+        - {name: ASSENT_HTTP_PUBLIC, value: "true"}
         # For `kubectl exec assent-0 -- assent status`.
         - {name: ASSENT_KEYS, value: /keys/root.key}
         ports:

@@ -17,8 +17,10 @@ groups:
   - name: assent
     rules:
       - alert: AssentNoLeader
-        # Nobody who answers knows a leader, or nobody answers.
-        expr: (max by (job) (assent_raft_has_leader) or 0 * max by (job) (up{job="assent"})) == 0
+        # Nobody who answers knows a leader, or nobody answers, or Prometheus finds no node to ask.
+        expr: >
+          (max by (job) (assent_raft_has_leader) or 0 * max by (job) (up{job="assent"})) == 0
+          or absent(up{job="assent"})
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -38,6 +40,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+          runbook: docs/operations.md#member_silent
+
+      - alert: AssentMemberMissing
+        # A pod that is deleted, or not placed yet, has no address. So it is no target, and has no `up`.
+        expr: max by (job) (sum by (job, instance) (assent_raft_members)) - count by (job) (up{job="assent"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus finds no address for {{ $value }} of the members"
           runbook: docs/operations.md#member_silent
 
       - alert: AssentAlarm

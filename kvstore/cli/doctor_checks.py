@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli.status_alarms import ToldAlarm, merged
-from kvstore.http.problems_and_remedies import REMEDIES
+from kvstore.http.problems_and_remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
@@ -30,6 +30,10 @@ FULL_SHARE: Final = 0.8  # of the open files
 SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 
+_IF_LOST: Final = (
+    ' If their data is lost for good, follow "A lost majority" in docs/operations.md: stop a node that is '
+    "left, and save its data with `assent snapshot salvage`."
+)
 # Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
 _LOST_FRAMES: Final = {
     "connection_refused": "It has as many clients as its open files allow. Raise that limit.",
@@ -214,6 +218,8 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         remedy = (
             f"Start {missing}." if missing else "Look whether the nodes reach each other: `assent status`."
         )
+        if len(heard) <= len(voters) // 2:
+            remedy += _IF_LOST
         if not voters:
             remedy = "Begin a cluster with `assent cluster init`, or add the node: `assent member add`."
         yield CheckResult(ERROR, "quorum", f"no majority answers: {cluster.read_error}", remedy)
@@ -362,7 +368,8 @@ def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence
         return result, absent[alarm.subject].remedy
     if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
         return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
-    return result, _advice(alarm.name, alarm.subject, max(status.revision for status in cluster.statuses))
+    revision = max(status.revision for status in cluster.statuses)
+    return result, _advice(remedy_name(alarm.name, alarm.text), alarm.subject, revision)
 
 
 def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:

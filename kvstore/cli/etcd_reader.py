@@ -13,6 +13,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
+from textwrap import shorten
 from typing import Any, Final, NamedTuple
 
 from kvstore.errors import AssentError
@@ -20,6 +21,8 @@ from kvstore.errors import AssentError
 PAGE_BYTES: Final = 4 << 20  # the target size of a page
 MOST_ROWS: Final = 4000  # of a page
 FIRST_ROWS: Final = 50  # of the first page, when the size of values is not known yet
+_MOST_ERROR_BYTES: Final = 65_536
+_DENIED: Final = "etcdserver: permission denied"
 _NEEDS_LOGIN: Final = "etcdserver: user name is empty"  # etcd's error without a login
 
 
@@ -68,6 +71,9 @@ class EtcdSource:
         if self.url.startswith("https:"):
             try:
                 self._tls = ssl.create_default_context(cafile=access.ca)
+                # Trust what etcdctl trusts. From 3.13 on, Python refuses a CA of plain `openssl req -x509`.
+                self._tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+                self._tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
                 if access.certificate:
                     self._tls.load_cert_chain(access.certificate, access.key)
             except OSError as error:
@@ -126,15 +132,26 @@ class EtcdSource:
 
 def _reason(error: urllib.error.HTTPError) -> str:
     """Returns etcd's message from the body of an error, or else the HTTP status."""
+    body = ""
     try:
-        said = json.loads(error.read())
+        body = error.read(_MOST_ERROR_BYTES).decode(errors="replace")
+        said = json.loads(body)
         text = said.get("message") or said.get("error")
-    except (OSError, ValueError, AttributeError):
+    except (OSError, ValueError, AttributeError, http.client.HTTPException):
         text = None
     if error.code == 404 and not text:
         return "it has no /v3 gateway. Is it an etcd of version 3.4 or later?"
+    if "CommonName" in body:
+        return (
+            "its JSON gateway takes no client certificate that has a common name (CN). Give one without, "
+            "of the same authority, and log in with --etcd-user NAME:PASSWORD"
+        )
+    if not text and body.strip() and error.headers.get_content_type() == "text/plain":
+        return f"{error.code} {error.reason}: {shorten(body, 200, placeholder='…')}"
     if text == _NEEDS_LOGIN:
         return "it has users. Give one that may read all keys: --etcd-user NAME:PASSWORD"
+    if text == _DENIED:
+        return f"{text}. Log in as a user that may read all keys and list all leases, such as root"
     return str(text or f"{error.code} {error.reason}")
 
 

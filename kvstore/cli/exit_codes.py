@@ -5,8 +5,10 @@ Errors are listed by name, so that this module need not import the modules that 
 
 from __future__ import annotations
 
+import re
+
 from kvstore import default_endpoints
-from kvstore.errors import AssentError, Unreachable
+from kvstore.errors import AssentError, PermissionDenied, Unreachable
 
 OK = 0
 GENERAL = 1
@@ -29,6 +31,12 @@ COMMAND_UNUSABLE = 127
 INTERRUPTED = 130
 BROKEN_PIPE = 141
 TERMINATED = 143
+
+# A node's refusal of a prefix, to a user who has this right for the path of the same name.
+_PREFIX_OF_OWN_PATH = (
+    r'may not (?P<verb>read|write) all that begins with "(?P<path>.*[^/])": it may '
+    r"(?:.*, )?(?:(?P=verb)|write) (?P=path)(?:,|$)"
+)
 
 # If several classes of an error are in the table, the most specific one decides.
 _CODES = {
@@ -125,6 +133,11 @@ def message_of(error: Exception) -> str:
     text = str(error) or type(error).__name__
     if type(error) is Unreachable and ",".join(error.endpoints) == default_endpoints.LOCAL_CLUSTER:
         return f"{text}. `assent up` runs a cluster there; --endpoints or ASSENT_ENDPOINTS names another one"
+    if type(error) is PermissionDenied and (found := re.search(_PREFIX_OF_OWN_PATH, text)):
+        path = found["path"]
+        return (
+            f"{text}. That prefix also covers keys such as {path}-x: write {path}/ for the keys below {path}"
+        )
     if code_of(error) == OUTCOME_UNKNOWN and type(error).__name__ != "ChangeUnfinished":
         return f"{text} (the write may or may not have been applied)"
     return text

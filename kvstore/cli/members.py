@@ -122,11 +122,13 @@ def demote(ctx: click.Context, name: str, force: bool) -> None:
 def remove(ctx: click.Context, name: str, force: bool) -> None:
     """Remove a member for good.
 
-    Its name can never be used again in this cluster.
+    Its name can never be used again in this cluster. In a cluster with keys, its machine can still do
+    everything until `assent keys rotate` has replaced the cluster's key.
     """
     with ctx.obj.client() as client, Progress("changing members"):
         changed = client.cluster.remove_member(name, force=force)
     _show(ctx.obj, changed)
+    _advise_new_key(ctx.obj, name)
 
 
 @member.command("update")
@@ -181,6 +183,16 @@ def replace(ctx: click.Context, old: str, new: str, endpoint: str) -> None:
     _show(ctx.obj, changed)
     if is_unchanged:
         click.echo(f"assent: nothing was replaced: {old} runs with the data that the cluster knows", err=True)
+    elif new not in ("", old):
+        _advise_new_key(ctx.obj, old)
+
+
+def _advise_new_key(invocation: Invocation, name: str) -> None:
+    if invocation.keys is not None:
+        output.say(
+            f"assent: the machine of {name} still has cluster.key, which allows everything, and a copy of "
+            "the data. Unless you trust or erase that machine, replace the key: `assent keys rotate`"
+        )
 
 
 def _find_member(invocation: Invocation, client: Client, name: str) -> Member | None:
@@ -220,7 +232,7 @@ def change_membership(ctx: click.Context, members: str, force: bool) -> None:
     """Make exactly these nodes the voters, in one step.
 
     New nodes need their peer endpoint, as in n4=tcp://HOST:PORT, and catch up first. Voters that are not
-    named leave for good. Learners stay.
+    named leave for good, but keep the cluster's key: see `assent keys rotate`. Learners stay.
     """
     wanted: dict[str, str] = {}
     for part in members.split(","):

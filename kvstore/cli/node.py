@@ -98,7 +98,15 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     help="A TOML file with these settings.",
 )
 @_flags
-@click.option("--insecure", is_flag=True, default=None, help="Allow addresses that other machines can reach.")
+@click.option(
+    "--http-public", is_flag=True, default=None, help="Allow an --http address that other machines can reach."
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    default=None,
+    help="Allow all addresses that other machines can reach, even without keys or TLS.",
+)
 @click.pass_context
 def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
     """Run one node of a cluster until Ctrl-C or SIGTERM.

@@ -126,7 +126,10 @@ def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> st
         return "This server can be reached from other machines, so it shows no keys"
     if keys is not None and (is_beside or keys.name == ROOT):
         command = "assent http --listen 127.0.0.1:7309 --keys FILE"  # a node here may have the usual port
-        return f"To see keys, run `{command}` with the key of a user who may read them"
+        return (
+            "This page has no login, so it shows no keys of an encrypted cluster. "
+            f"To see keys, run `{command}` with the key of a user who may read them"
+        )
     return ""
 
 

@@ -56,6 +56,7 @@ class View(NamedTuple):
     low_on_space: Collection[str] = ()
     exceeded_quota_bytes: int = 0  # 0: the store has no quota, or is below it
     is_open: bool = False  # other machines reach the node, and need no key
+    has_keys: bool = False  # then only the port for clients of etcd can be open, and it asks for passwords
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -79,7 +80,11 @@ def causes(view: View) -> dict[Key, str]:
     if view.refused_by:
         other, reason = min(view.refused_by.items())
         found["refused", node] = f"{other} ignores {node}: {reason}"
-    if view.is_open:
+    if view.is_open and view.has_keys:
+        found["insecure", node] = (
+            f"clients of etcd reach {node} without TLS, so others can read their passwords"
+        )
+    elif view.is_open:
         found["insecure", node] = f"everyone who reaches {node} can read and change all data"
     return found
 

@@ -97,6 +97,7 @@ class App:
                 time.time(),
                 span_seconds=int(asked) if asked.isdecimal() and len(asked) < 9 else None,
                 shows_store=not self._closed_because,
+                store_hint=self._closed_because,
             )
         )
 

@@ -41,7 +41,7 @@ class Second(NamedTuple):
     """What all nodes together did in one second."""
 
     at: int
-    writes: float  # requests that were answered
+    writes: float  # requests that were served, and not refused
     reads: float
     write_seconds: float | None = None  # 99 % were answered within this time; None: there were none
     read_seconds: float | None = None

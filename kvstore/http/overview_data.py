@@ -14,6 +14,7 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
                   `newest` has these four of the newest second
     endpoints     for ASSENT_ENDPOINTS
     shows_store   the page may show keys, leases, locks and watches
+    store_hint    why it may not, and how to see them; empty if it may
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ def overview(
     *,
     span_seconds: int | None = None,
     shows_store: bool = False,
+    store_hint: str = "",
 ) -> dict[str, Any]:
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
     shown. The default is 5 minutes while the process is young, and an hour after that."""
@@ -70,6 +72,7 @@ def overview(
         "rates": _rates(seconds, now, min(max(span_seconds, 1), MAX_SECONDS)),
         "endpoints": ",".join(node.endpoint for node in nodes if node.endpoint),
         "shows_store": shows_store,
+        "store_hint": store_hint,
     }
 
 

@@ -120,6 +120,12 @@ REMEDIES: Final = {
         "Give the nodes keys, or let them listen on this machine alone:",
         "assent keys new",
     ),
+    "without_tls": Remedy(
+        "warning",
+        "Clients of etcd send their passwords to {subject} unencrypted",
+        "Start {subject} with --etcd-tls-cert and --etcd-tls-key, and without --insecure. For metrics that "
+        "other machines read, --http-public is enough.",
+    ),
 }
 _UNKNOWN: Final = Remedy("warning", "", "To see what to do:", "assent doctor")  # an alarm of a later version
 
@@ -138,6 +144,11 @@ class Finding(NamedTuple):
     advice: str
     command: str
     since: float  # Unix time; 0: unknown
+
+
+def remedy_name(alarm_name: str, text: str) -> str:
+    """Returns the row of REMEDIES for an alarm. `insecure` has two causes."""
+    return "without_tls" if alarm_name == "insecure" and "without TLS" in text else alarm_name
 
 
 def findings(nodes: Sequence[SeenNode], now: float, happenings: Sequence[Happening] = ()) -> list[Finding]:
@@ -268,4 +279,4 @@ def _alarms(nodes: Sequence[SeenNode], now: float) -> Iterator[tuple[str, str, s
                 if has_leader and not hears.get(subject):
                     yield "cut_off", subject, text, since
             elif has_leader or not is_led or subject == reporter:
-                yield name, subject, text, since
+                yield remedy_name(name, text), subject, text, since

@@ -46,7 +46,9 @@ class Rates:
         if at < last:
             self.seconds.clear()  # somebody has set the clock
         if is_known:
-            figures = rates[WRITES], rates[READS], quantile(times[WRITES]), quantile(times[READS])
+            # Refusals are timed, too. Where nothing was served, these quick times would mislead.
+            write_seconds, read_seconds = (quantile(times[each]) if rates[each] else None for each in rates)
+            figures = rates[WRITES], rates[READS], write_seconds, read_seconds
             first = max(last + 1, at - MOST_GAP_SECONDS) if self.seconds else at
             self.seconds += [Second(second, *figures) for second in range(first, at + 1)]
         del self.seconds[:-KEPT_SECONDS]
@@ -118,8 +120,8 @@ def quantile(histogram: Sequence[float], share: float = MOST) -> float | None:
 
 
 def _answered(metrics: Any, kind: str) -> list[float]:
-    """How many requests of this kind were answered, with whatever code."""
-    return [sum(metrics.get("client_requests_total", {}).get(kind, {}).values())]
+    """How many requests of this kind were served. With refusals, a cluster without a leader looks busy."""
+    return [metrics.get("client_requests_total", {}).get(kind, {}).get("ok", 0)]
 
 
 def _times(metrics: Any, kind: str) -> Sequence[float]:

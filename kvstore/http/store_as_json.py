@@ -38,6 +38,7 @@ from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
+from kvstore.http.problems_and_remedies import is_heard
 from kvstore.http.revision_times import RevisionTimes
 from kvstore.protocol_codes import ADMINISTERS, READS, TREE
 
@@ -347,20 +348,22 @@ class _Store:
     async def watches(self, _: Question, __: Reading) -> Found:
         """Each node's figures about its watchers. Nodes count streams, and do not report what is watched."""
         await self._observer.attend()
-        return {
-            "at": time.time(),
-            "nodes": [
-                {
-                    "name": node.name or node.endpoint,
-                    "watchers": node.status.watchers if node.status else None,
-                    **{
-                        series: node.metrics.get(f"watch_{series}")
-                        for series in ("streams", "messages_total", "dropped_total")
-                    },
-                }
-                for node in sorted(self._observer.nodes, key=lambda each: (each.name, each.endpoint))
-            ],
-        }
+        now = time.time()
+        nodes = sorted(self._observer.nodes, key=lambda each: (each.name, each.endpoint))
+        return {"at": now, "nodes": [_watch_figures(node, now) for node in nodes]}
+
+
+def _watch_figures(node: SeenNode, now: float) -> Found:
+    """A silent node has none: its last answer says nothing about the present."""
+    status, metrics = (node.status, node.metrics) if is_heard(node, now) else (None, {})
+    return {
+        "name": node.name or node.endpoint,
+        "watchers": status.watchers if status else None,
+        **{
+            series: metrics.get(f"watch_{series}")
+            for series in ("streams", "messages_total", "dropped_total")
+        },
+    }
 
 
 def _lease(lease: SeenLease, most_keys: int) -> Found:

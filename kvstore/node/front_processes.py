@@ -15,7 +15,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from types import TracebackType
 from typing import Final
 
@@ -57,7 +57,7 @@ class SideProcess:
             **flags,
         }
         words = [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
-        if settings.insecure:
+        if settings.insecure or (command == "http" and settings.http_public):
             words.append("--insecure")
         self._command = [sys.executable, "-m", "kvstore.cli", command, *words]
         if guard is not None:
@@ -117,10 +117,12 @@ class SideProcess:
 
 def _nameless_file() -> int:
     """Returns the descriptor of an empty file that only this user can read."""
-    if sys.platform == "linux":
-        descriptor = os.memfd_create("client.key")
-        os.fchmod(descriptor, 0o600)
-        return descriptor
+    # Only Linux has files in memory, and some builds of Python lack the function even there.
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):
+        with suppress(OSError):  # a sandbox may forbid it
+            descriptor = os.memfd_create("client.key")
+            os.fchmod(descriptor, 0o600)
+            return descriptor
     descriptor, name = tempfile.mkstemp()
     os.unlink(name)
     return descriptor

@@ -97,6 +97,7 @@ class NodeSettings:
     etcd_tls_client_ca: Path | None = None
     http: str = ""  # host:port for metrics, health and the page; empty: there are none
     http_hosts: tuple[str, ...] = ()  # further names by which browsers find them
+    http_public: bool = False  # other machines may reach them; unlike `insecure`, this opens nothing else
     log_format: str = "text"
     log_level: str = "info"
     insecure: bool = False
@@ -365,6 +366,7 @@ _SETTINGS = (
     _Setting("etcd_tls_client_ca", _file, "a certificate in PEM format", None, False),
     _Setting("http", _address, "host:port (port 1 to 65535)", "", False),
     _Setting("http_hosts", _hosts, "names of hosts, separated by commas", (), False),
+    _Setting("http_public", _flag, "true or false", False, False),
     _Setting("log_format", _one_of("text", "json"), "text or json", "text", False),
     _Setting("log_level", _one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS), "info", False),
     _Setting("insecure", _flag, "true or false", False, False),
@@ -377,6 +379,7 @@ _FOR_A_SINGLE_NODE = frozenset(
         *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
+        "http_public",
         *("log_format", "log_level", "insecure"),
     }
 )
@@ -594,13 +597,15 @@ def _check_reach(values: dict[str, object], sources: dict[str, str], problems: l
     if not open_planes:
         return
     wrong = " and ".join(open_planes.values())
-    wrong += ". This is refused, because connections have neither encryption nor authentication"
-    expected = (
-        "--keys, a loopback address (tcp://127.0.0.1:port), a socket file (ipc://path), or --insecure where "
-        "the network itself keeps everyone else out"
-    )
-    if "etcd" in open_planes:
-        expected += "; for etcd, --etcd-tls-client-ca is enough"
+    if values.get("keys"):  # so only the address for etcd is open
+        wrong += ". This is refused, because passwords and data of etcd's clients would not be encrypted"
+        ways = "--etcd-tls-cert and --etcd-tls-key, a loopback address (127.0.0.1:port)"
+    else:
+        wrong += ". This is refused, because connections have neither encryption nor authentication"
+        ways = "--keys, a loopback address (tcp://127.0.0.1:port), a socket file (ipc://path)"
+    expected = f"{ways}, or --insecure where the network itself keeps everyone else out"
+    if "etcd" in open_planes and not values.get("keys"):
+        expected += "; etcd needs --etcd-tls-cert and --etcd-tls-key, with --keys or --etcd-tls-client-ca"
     came_from = ", ".join(dict.fromkeys(sources[plane] for plane in open_planes))
     problems.append(Problem(", ".join(open_planes), wrong, expected, came_from))
 
@@ -608,7 +613,7 @@ def _check_reach(values: dict[str, object], sources: dict[str, str], problems: l
 def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
     """No other machine may reach the page. Client keys do not protect it, because browsers have none."""
     address = values.get("http")
-    if not address:
+    if not address or values.get("http_public"):
         return
     # While its name is unknown, the process that serves the page waits for it, and then looks again.
     why = endpoints.reach(endpoints.parse_endpoint(f"tcp://{address}"), is_asked_again=True)
@@ -616,7 +621,7 @@ def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], pro
         wrong = (
             f"{address!r} can be reached from other machines ({why}), and everyone there could see the nodes"
         )
-        expected = "a loopback address, or --insecure where the network itself keeps everyone else out"
+        expected = "a loopback address, or --http-public. Others then see how the nodes are, but no keys"
         problems.append(Problem("http", wrong, expected, sources["http"]))
 
 

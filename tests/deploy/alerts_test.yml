@@ -63,6 +63,32 @@ tests:
               summary: The cluster has no leader, so nothing can be written
               runbook: docs/operations.md#no_leader
 
+  - name: one pod is deleted, and later all
+    interval: 15s
+    input_series:
+      - {series: 'up{job="assent", instance="n1"}', values: 1x40 stale}
+      - {series: 'up{job="assent", instance="n2"}', values: 1x20 stale}
+      - {series: 'assent_raft_has_leader{job="assent", instance="n1"}', values: 1x40 stale}
+      - {series: 'assent_raft_members{job="assent", instance="n1", role="voter"}', values: 1x40 stale}
+      - {series: 'assent_raft_members{job="assent", instance="n1", role="learner"}', values: 1x40 stale}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AssentMemberMissing}
+      - eval_time: 8m
+        alertname: AssentMemberMissing
+        exp_alerts:
+          - exp_labels: {job: assent, severity: warning}
+            exp_annotations:
+              summary: Prometheus finds no address for 1 of the members
+              runbook: docs/operations.md#member_silent
+      - {eval_time: 8m, alertname: AssentNoLeader}
+      - eval_time: 12m
+        alertname: AssentNoLeader
+        exp_alerts:
+          - exp_labels: {job: assent, severity: critical}
+            exp_annotations:
+              summary: The cluster has no leader, so nothing can be written
+              runbook: docs/operations.md#no_leader
+
   - name: a node serves HTTP, and its neighbour, the node itself, does not answer
     interval: 15s
     input_series:

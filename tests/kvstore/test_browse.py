@@ -450,20 +450,21 @@ def test_a_wrong_question_gets_a_sentence(run, path):
     run(scenario)
 
 
-def test_each_node_tells_of_its_watchers(run):
+def test_each_node_that_answers_tells_of_its_watchers(run):
     async def scenario(page: Page) -> None:
         status = await page.client.status()
+        metrics = {"watch_streams": 2, "watch_dropped_total": 1}
         page.observer.nodes = [
             SeenNode("n2", "tcp://b"),
-            SeenNode(
-                "n1", "tcp://a", status._replace(watchers=3), {"watch_streams": 2, "watch_dropped_total": 1}
-            ),
+            SeenNode("n1", "tcp://a", status._replace(watchers=3), metrics, answered_at=time.time() + 3600),
+            SeenNode("n3", "tcp://c", status._replace(watchers=3), metrics, answered_at=time.time() - 60),
         ]
         answer = await page.ask("watches")
         assert time.time() - answer["at"] < 60
         assert answer["nodes"] == [
             {"name": "n1", "watchers": 3, "streams": 2, "messages_total": None, "dropped_total": 1},
             {"name": "n2", "watchers": None, "streams": None, "messages_total": None, "dropped_total": None},
+            {"name": "n3", "watchers": None, "streams": None, "messages_total": None, "dropped_total": None},
         ]
 
     run(scenario)

@@ -16,8 +16,9 @@ from kvstore import errors
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
 from kvstore.client import Alarm, ClusterMismatch, KeyRefused
-from kvstore.gateway.alarm_list import ALARMS
+from kvstore.gateway.alarm_list import ALARMS, View, causes
 from kvstore.protocol.metric_names import BUCKETS
+from raft import Configuration
 from tests.kvstore.fake_clients import FakeCluster
 from tests.kvstore.test_cli import ENDPOINTS, status_of
 
@@ -255,3 +256,20 @@ def test_without_a_cluster_it_says_why_nobody_answers(listener: str, tmp_path: P
         "a program listens there, but it hangs or is no node",
         "nothing listens there",
     ]
+
+
+def test_without_a_majority_the_way_to_the_data_is_named() -> None:
+    def remedy(*nodes: AskedNode) -> str:
+        found = findings(*nodes, read_error=errors.NoLeader("no leader is known at the moment"))
+        return next(each.remedy for each in found if each.check == "quorum")
+
+    assert "Start n2, n3." in remedy(seen(1)) and "assent snapshot salvage" in remedy(seen(1))
+    assert "salvage" not in remedy(seen(1), seen(2))
+
+
+@pytest.mark.parametrize(("has_keys", "remedy"), [(False, "assent keys new"), (True, "--etcd-tls-cert")])
+def test_an_open_node_is_told_what_it_lacks(has_keys: bool, remedy: str) -> None:
+    view = View("n1", "voter", Configuration(["n1"]), "n1", is_open=True, has_keys=has_keys)
+    alarms = [Alarm(*key, text, 0) for key, text in causes(view).items()]
+    [found] = [each for each in findings(seen(1, alarms=alarms)) if each.check == "alarm"]
+    assert remedy in found.remedy and ("all data" in found.found) != has_keys

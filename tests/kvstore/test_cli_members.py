@@ -10,8 +10,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
+from kvstore.cli.global_options import Invocation
 from kvstore.client import Member, Membership, NodeStatus
 from kvstore.errors import BadRequest, ChangeRefused, ChangeUnfinished, NotMember, OutcomeUnknown, Unreachable
+from kvstore.key_files import ClusterKeys, new_pair
 
 ENDPOINTS = [f"tcp://127.0.0.1:700{number}" for number in (1, 2, 3)]
 PEERS = [f"tcp://127.0.0.1:710{number}" for number in (1, 2, 3)]
@@ -297,3 +299,15 @@ def test_init_wants_endpoints_with_its_names(cluster: Pretended) -> None:
         said = run(cluster, "cluster", "init", "--cluster", members, expect=exit_codes.USAGE).stderr
         assert f"--cluster: {members!r}: expected" in said
     assert cluster.asked == []
+
+
+@pytest.mark.parametrize("words", [("remove", "n3"), ("replace", "n3", "n4")])
+def test_a_member_that_leaves_an_encrypted_cluster_keeps_its_key(
+    cluster: Pretended, words: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert run(cluster, "member", *words).stderr == ""
+    keys = ClusterKeys(new_pair()).root_client()
+    monkeypatch.setattr(Invocation, "keys", property(lambda _: keys))
+    monkeypatch.setattr(Invocation, "client", lambda _: cluster.client((), 5))
+    said = run(cluster, "member", *words).stderr
+    assert "the machine of n3 still has cluster.key" in said and "assent keys rotate" in said

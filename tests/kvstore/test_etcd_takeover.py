@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import email
+import io
 import socket
 import threading
+import urllib.error
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -222,3 +225,26 @@ def test_an_etcd_that_has_users_says_with_which_option_to_log_in(both):
     both.etcd.users.require_login()
     with pytest.raises(SourceFailed, match=r"it has users.* --etcd-user NAME:PASSWORD"):
         both.take_over()
+
+
+@pytest.mark.parametrize(
+    ("body", "said"),
+    [
+        (
+            b"CommonName of client sending a request against gateway will be ignored",
+            r"common name.*--etcd-user",
+        ),
+        (
+            b"Client sent an HTTP request to an HTTPS server.\n",
+            "400 Bad Request: Client sent an HTTP request",
+        ),
+    ],
+)
+def test_a_refusal_in_plain_text_is_explained(body, said, monkeypatch):
+    def refuse(request, **_):
+        headers = email.message_from_string("Content-Type: text/plain; charset=utf-8")
+        raise urllib.error.HTTPError(request.full_url, 400, "Bad Request", headers, io.BytesIO(body))
+
+    monkeypatch.setattr("urllib.request.urlopen", refuse)
+    with nobody() as address, pytest.raises(SourceFailed, match=said):
+        EtcdSource(address, Access(), 5).latest_revision()

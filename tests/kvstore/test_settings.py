@@ -531,7 +531,7 @@ def test_a_page_that_others_can_reach_must_be_wanted(tmp_path: Path) -> None:
 def test_an_address_for_etcd_that_others_can_reach_needs_certificates_of_clients(tmp_path: Path) -> None:
     file = __file__  # whether it has a certificate is found out at the start
     open_ = {**ENOUGH, "etcd": "0.0.0.0:2379"}
-    assert "for etcd, --etcd-tls-client-ca is enough" in refused(open_)
+    assert "--etcd-tls-client-ca" in refused(open_)
     pair = {"etcd_tls_cert": file, "etcd_tls_key": file}
     assert "can be reached" in refused({**open_, **pair})
     settings = load_settings({**open_, **pair, "etcd_tls_client_ca": file}, {})
@@ -540,4 +540,12 @@ def test_an_address_for_etcd_that_others_can_reach_needs_certificates_of_clients
     keys = tmp_path / "cluster.key"
     write_cluster_keys(keys, ClusterKeys(new_pair()))
     assert load_settings({**open_, **pair, "keys": str(keys)}, {}).etcd  # its clients have to log in
-    assert "can be reached" in refused({**open_, "keys": str(keys)})
+    said = refused({**open_, "keys": str(keys)})
+    assert "expected --etcd-tls-cert and --etcd-tls-key" in said and "--keys" not in said
+
+
+def test_a_public_page_opens_nothing_else() -> None:
+    public = {**ENOUGH, "http": "0.0.0.0:7301", "http_public": True}
+    assert not load_settings(public, {}).is_open
+    assert refused({**public, "etcd": "0.0.0.0:2379"}).startswith("etcd: ")
+    assert refused({**public, "client": "tcp://0.0.0.0:7001"}).startswith("client: ")

@@ -63,6 +63,15 @@ def test_one_look_says_that_all_is_well(page):
     assert "What to do" not in shown.run("document.body.innerText")
 
 
+def test_a_page_without_keys_says_why_where_their_tab_would_be(browser):
+    with PageServer(closed_because="To see keys, run `assent http`") as closed:
+        browser.open(closed.address)
+        hint = "document.querySelector('#store-hint:not([hidden])')"
+        assert browser.wait_for(f"{hint}?.innerText") == "To see keys, run assent http."
+        assert browser.run(f"{hint}.querySelector('code').innerText") == "assent http"
+        browser.open("about:blank")  # before the server ends
+
+
 def test_what_is_wrong_comes_with_the_command_to_type_and_a_key_press_copies_it(page):
     shown = page(member_down)
     assert headline(shown) == "n2 does not answer"

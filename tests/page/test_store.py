@@ -88,10 +88,8 @@ def test_a_change_is_shown_without_asking(page, server):
 
 def test_a_deleted_key_still_has_its_past(page):
     shown = page("#keys/app/old")
-    assert "This key has no value." in text_of(shown, "article p")
-    shown.wait_for("!!document.querySelector('article section button')")
-    shown.run("document.querySelector('article section button').click()")
     shown.wait_for("document.querySelector('tbody')?.innerText.includes('deleted')")
+    assert "This key was deleted." in text_of(shown, "article p")
 
 
 def test_the_tree_is_walked_by_keys_alone(page):

@@ -74,9 +74,18 @@ export class KeyView {
     this.#isPast = this.#revision !== "";
     this.#render();
     const newest = answer.record?.revision ?? 0;
-    if (!this.#revision && newest !== this.#history.newest) await this.#readHistory({}, newest);
+    const isNew = !this.#revision && newest !== this.#history.newest;
+    if (isNew) await this.#readHistory({}, newest);
     else if (this.#history.newest < 0) await this.#readHistory({}, 0);
+    if (isNew && key === this.#key && !answer.record && !answer.below) await this.#findDeletion();
     if (key === this.#key) await this.#readBase();
+  }
+
+  /** Without this, a deleted key looks like one that never existed. */
+  async #findDeletion() {
+    const { versions, then, go_on_at } = this.#history;
+    if (versions.length || then !== "absent" || go_on_at <= 1) return;
+    await this.#readHistory({ revision: go_on_at, search: 1 });
   }
 
   /** Reads more of the history. With `newest`, reads it anew, because the key has changed. */
@@ -148,7 +157,8 @@ export class KeyView {
   }
 
   #absence(below) {
-    const text = this.#isPast ? "This key did not exist then. " : "This key has no value. ";
+    const now = this.#history.versions[0]?.is_delete ? "This key was deleted. " : "This key has no value. ";
+    const text = this.#isPast ? "This key did not exist then. " : now;
     return make("p", {}, text, below > 0 && [this.#linkBelow(below), " below it."]);
   }
 

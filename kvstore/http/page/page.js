@@ -54,6 +54,15 @@ function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Says why the parts of the store are missing. A command stands between backticks. */
+function showHint(text) {
+  const hint = document.querySelector("#store-hint");
+  if (hint.dataset.text === text) return; // somebody may have selected the command
+  hint.dataset.text = text;
+  hint.hidden = !text;
+  hint.replaceChildren(...`${text}.`.split("`").map((part, at) => (at % 2 ? make("code", {}, part) : part)));
+}
+
 follow((overview) => {
   state.dataset.level = overview.level;
   say(state.querySelector("h1"), overview.headline);
@@ -62,6 +71,7 @@ follow((overview) => {
   for (const link of document.querySelectorAll("nav a:not([href='#cluster'])")) {
     link.hidden = !overview.shows_store;
   }
+  showHint(overview.store_hint ?? "");
 });
 document.querySelector(".skip").onclick = (event) => {
   event.preventDefault(); // its address would name no part

@@ -146,7 +146,7 @@ def test_requests_are_counted_by_second_over_all_nodes(nodes: FakeNodes) -> None
     def answered(writes: int, reads: int) -> None:
         """By n1 and n2 each, each write within 0.1 ms, and each read within 0.2 ms."""
         times = {"write": [writes, *[0] * 16, 1.0], "read": [0, reads, *[0] * 15, 1.0]}
-        counts = {"write": {"ok": writes - 1, "not_leader": 1}, "read": {"ok": reads}}
+        counts = {"write": {"ok": writes, "not_leader": 7 * writes}, "read": {"ok": reads}}
         series = {"client_requests_total": counts, "client_request_seconds": times}
         nodes.series = {ENDPOINTS[0]: series, ENDPOINTS[1]: series}
 
@@ -160,6 +160,16 @@ def test_requests_are_counted_by_second_over_all_nodes(nodes: FakeNodes) -> None
     assert (before.at, before.writes, before.reads) == (START + 2, 60.0, 100.0)
     assert before.write_seconds == pytest.approx(0.000099) and before.read_seconds == pytest.approx(0.000199)
     assert (after.at, after.writes, after.reads, after.read_seconds) == (START + 3, 10.0, 0.0, None)
+
+
+def test_refused_requests_give_neither_a_rate_nor_a_time(nodes: FakeNodes) -> None:
+    observer = observer_of(nodes)
+    for refused in (0, 50):
+        counts, times = {"read": {"ok": 0, "no_leader": refused}}, {"read": [refused, *[0] * 16, 1.0]}
+        nodes.series = {ENDPOINTS[0]: {"client_requests_total": counts, "client_request_seconds": times}}
+        looks(nodes, observer, 1)
+    newest = observer.rates.seconds[-1]
+    assert (newest.reads, newest.read_seconds) == (0, None)
 
 
 def test_the_time_of_syncs_is_that_of_the_last_minute(nodes: FakeNodes) -> None:
