@@ -103,6 +103,7 @@ class NodeGateway(GatewayActor):
             low_on_space=self._space_alarm.low_nodes(),
             exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
             is_open=self._is_open,
+            has_keys=self._guard is not None,
         )
         self._alarms.judge(causes(view), now)
 
