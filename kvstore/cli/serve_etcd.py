@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,7 +18,7 @@ from kvstore.cli.global_options import Invocation
 from kvstore.cli.param_types import parse_address
 
 if TYPE_CHECKING:
-    from kvstore.client import AsyncClient
+    from kvstore.client import AsyncClient, ClusterMismatch
     from kvstore.etcd.server import Server
     from kvstore.etcd.shared_client_and_header import Front
     from kvstore.etcd.tls import Certificate
@@ -32,6 +33,7 @@ _DANGER = (
     "where the network itself keeps everyone else out."
 )
 _SILENCE_SECONDS = 2.0  # a warning is logged if no node answers for this long
+_FAREWELL_SECONDS = 0.2  # for watches to send their end, before their streams are closed
 _LOG_LEVELS = ["debug", "info", "warning", "error"]
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -89,6 +91,8 @@ def etcd(
     other calls two seconds.
     """
     from kvstore.cli.http_and_etcd_startup import ending_signals, open_port
+    from kvstore.etcd.call_counters import CallCounters
+    from kvstore.etcd.method_table import BY_PATH
     from kvstore.etcd.server import MOST_CONNECTIONS, Server
     from kvstore.etcd.shared_client_and_header import Front
     from kvstore.etcd.worker_processes import Processes
@@ -98,8 +102,8 @@ def etcd(
     invocation: Invocation = ctx.obj
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
-    certificate = _certificate(tls_cert, tls_key, tls_client_ca)
     configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
+    certificate = _certificate(tls_cert, tls_key, tls_client_ca)
     most_connections = connections_of_front(MOST_CONNECTIONS)
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
@@ -107,12 +111,14 @@ def etcd(
 
     scheme = "http" if certificate is None else "https"
     url = "" if listen.is_wildcard else f"{scheme}://{listen.host}:{listen.port}"
+    traffic = CallCounters(processes, BY_PATH)
 
     def serve(number: int, lifeline: int | None) -> None:
+        traffic.take_row(number)
         asyncio.run(_serve(invocation, make_server, listeners[number], lifeline, ending))
 
     def make_server(client: AsyncClient, listener: socket.socket) -> Server:
-        front = Front(client, beside or "", url, needs_login=needs_login)
+        front = Front(client, beside or "", url, needs_login=needs_login, traffic=traffic)
         return Server(front, listener, certificate, most_connections)
 
     if processes == 1:
@@ -153,19 +159,62 @@ async def _serve(
         loop.add_signal_handler(number, stopping.set)
     if lifeline is not None:
         loop.add_reader(lifeline, stopping.set)
-    async with invocation.async_client() as client:
-        server = make_server(client, listener)
-        front = server.front
-        serving = asyncio.create_task(_start(front, server, invocation.endpoints))
-        ending = asyncio.create_task(stopping.wait())
-        await asyncio.wait([serving, ending], return_when=asyncio.FIRST_COMPLETED)
-        if serving.done():
-            serving.result()
-            await ending
-        serving.cancel()
-        await server.stop()
-        await front.close()
-        log.info("stopped")
+    ending = asyncio.create_task(stopping.wait())
+    while not stopping.is_set():  # once for each cluster: a restore makes another one
+        async with invocation.async_client() as client:
+            server = make_server(client, listener.dup())  # the port stays open between two clusters
+            serving = asyncio.create_task(_serve_cluster(invocation, server))
+            await asyncio.wait([serving, ending], return_when=asyncio.FIRST_COMPLETED)
+            if stopping.is_set():
+                listener.close()
+                serving.cancel()
+            await server.stop()
+            await server.front.close()
+            if not stopping.is_set():
+                serving.result()
+    log.info("stopped")
+
+
+async def _serve_cluster(invocation: Invocation, server: Server) -> None:
+    """Returns when a restored cluster has taken the place of the front's.
+
+    Raises ClusterMismatch for a cluster that is behind the former one: clients would miss its changes, and
+    notice nothing.
+    """
+    from kvstore.etcd.contact import BEAT_SECONDS
+
+    front = server.front
+    await _start(front, server, invocation.endpoints)
+    revision = 0
+    while not revision:
+        await asyncio.sleep(BEAT_SECONDS)
+        mismatch = front.contact.other_cluster()
+        revision = front.contact.raised_to if mismatch is None else await _revision_of(invocation, mismatch)
+    front.retire(revision)
+    await asyncio.sleep(_FAREWELL_SECONDS)
+    if mismatch is not None and revision < front.revision:
+        log.error(
+            "event=cluster_replaced revision=%d is below %d, which clients have seen: restart them, and then "
+            "this front",
+            *(revision, front.revision),
+        )
+        raise mismatch
+    log.warning(
+        "event=cluster_replaced revision=%d watches end as compacted, and clients connect again", revision
+    )
+
+
+async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
+    """Returns the revision of the other cluster, or 0 while it does not serve."""
+    from kvstore.client import AssentError
+    from kvstore.etcd.contact import revision_call
+
+    with suppress(AssentError):
+        async with invocation.async_client() as client:
+            revision: int = (await client._ask(revision_call(), None)).revision
+            if client._engine.core.links.cluster_id == other.found_cluster_id:
+                return revision
+    return 0
 
 
 async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> None:
@@ -180,8 +229,7 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
         await server.start()
         log.info("started pid=%d listen=%s try=%r", os.getpid(), server.address, server.example)
 
-    is_beside_node = bool(front.node)
-    if not is_beside_node:
+    if not front.is_beside_node:
         await listen()
     starting = asyncio.create_task(front.start())
     await asyncio.wait([starting], timeout=_SILENCE_SECONDS)
@@ -190,7 +238,7 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
         await starting
         log.info("event=answered node=%s", front.node)
     starting.result()
-    if is_beside_node:
+    if front.is_beside_node:
         await listen()
     collect_and_freeze()
     use_large_pages()

@@ -34,6 +34,7 @@ ROLE_EXISTS: Final = FAILED_PRECONDITION, "etcdserver: role name already exists"
 ROLE_NOT_FOUND: Final = FAILED_PRECONDITION, "etcdserver: role name not found"
 NOT_GRANTED: Final = FAILED_PRECONDITION, "etcdserver: permission is not granted to the role"
 NO_PERMISSION: Final = INVALID_ARGUMENT, "etcdserver: permission not given"
+HASH_GIVEN: Final = INVALID_ARGUMENT, "etcdserver: hashedPassword is not supported: send the password itself"
 
 _BOTH: Final = READS | WRITES
 _ALLOWS: Final = {PermissionType.READ: READS, PermissionType.WRITE: WRITES, PermissionType.READWRITE: _BOTH}
@@ -95,7 +96,7 @@ async def authenticate(
         raise Refusal(*NOT_ENABLED)
     password_hash = b"" if user is None else user.password
     if not await front.passwords.run(is_right, request.password, password_hash) or user is None:
-        raise front.logins.refuse_password(request.name)
+        raise front.logins.refuse_password(request.name, caller)
     return messages.AuthenticateResponse(header=front.header(), token=front.logins.token_for(user))
 
 
@@ -124,6 +125,8 @@ async def user_add(
         raise Refusal(*NO_NAME)
     if request.name.startswith(ROLE):
         raise Refusal(INVALID_ARGUMENT, f"etcdserver: the name of a user cannot begin with {ROLE!r}")
+    if request.hashedPassword and not request.password:
+        raise Refusal(*HASH_GIVEN)
     users = front.client_of(caller).users
     has_password = request.password and not (request.options and request.options.no_password)
     password_hash = await front.passwords.run(hashed, request.password) if has_password else b""
@@ -166,6 +169,8 @@ async def user_change_password(
 ) -> messages.AuthUserChangePasswordResponse:
     """Also invalidates all tokens of the user."""
     name = _known(request.name)
+    if request.hashedPassword and not request.password:
+        raise Refusal(*HASH_GIVEN)
     password_hash = await front.passwords.run(hashed, request.password) if request.password else b""
     change = front.client_of(caller).users.set_password(name, password_hash)
     await _unless(assent.UserNotFound, USER_NOT_FOUND, change)

@@ -23,7 +23,8 @@ from kvstore.client.calls import Consistency
 from kvstore.client.users import users_call
 from kvstore.etcd.grpc_errors import DENIED, INVALID_TOKEN, NO_NAME, WRONG_PASSWORD, Refusal
 from kvstore.etcd.method import Caller
-from kvstore.etcd.tokens import Token, is_genuine, sign
+from kvstore.etcd.seals import Seals
+from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
 
 log = logging.getLogger("assent.audit")
 
@@ -34,6 +35,7 @@ TOKEN_SECONDS: Final = 300.0  # how long a token stays valid after its last use,
 MOST_USERS: Final = 1000  # in the cache
 MOST_TOKENS: Final = 10_000  # whose last use is remembered
 AUDIT_SECONDS: Final = 1.0
+CLOCK_SECONDS: Final = 60.0  # between two log lines about the age of tokens
 NO_DEADLINE: Final = float("inf")
 
 
@@ -47,6 +49,7 @@ class Logins:
         """
         self.must_log_in = needs_login is True
         self.revision = -1  # the users revision at which the caches below are valid
+        self.store_revision = 0  # `revision` has all changes of users that the log has before this one
         self._users: dict[str, User | None] = {}  # by name; None: there is no such user
         self._genuine: dict[str, Token] = {}  # verified tokens, by the text that clients send
         self._known_at = float("-inf")  # when the cluster was asked last
@@ -57,11 +60,15 @@ class Logins:
         self._following: asyncio.Task[None] | None = None
         self._wrong_passwords = 0  # since the last log line about them
         self._told_at = float("-inf")
+        self._age_told_at = float("-inf")
+        self._seals = Seals(client._keys)
+        self._takes_unsealed = False
+        self._catching_up: asyncio.Task[None] | None = None
         self._client = client
         self.needs_login = needs_login
 
     async def close(self) -> None:
-        running = [*self._asking.values(), *([self._following] if self._following else [])]
+        running = [*self._asking.values(), *filter(None, [self._following, self._catching_up])]
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
@@ -95,12 +102,21 @@ class Logins:
         user = self._users[name]
         if token is not None:
             self._check(token, text, user)
-            if not (self._is_in_use(token) or any_age):
+            if not (self._is_in_use(token, caller) or any_age):
                 raise Refusal(*INVALID_TOKEN)
         if user is None or name.startswith(ROLE):
             raise Refusal(*DENIED)
         caller.user, caller.user_name = user.number, user.name
+        caller.password_hash = b"" if token is None else user.password
         return True
+
+    async def check_password(self, caller: Caller) -> None:
+        """Raises Refusal if the caller has logged in with a password that its user no longer has."""
+        if caller.password_hash and self.must_log_in:
+            name = caller.user_name
+            user = self._users[name] if name in self._users else await self.learn(name, "local", NO_DEADLINE)
+            if user is None or user.password != caller.password_hash:
+                raise Refusal(*INVALID_TOKEN)
 
     def _check(self, token: Token, text: str, user: User | None) -> None:
         """Remembers a genuine token, because a client sends it with each call. Raises Refusal for others."""
@@ -108,15 +124,27 @@ class Logins:
             return
         if user is None or not is_genuine(token, user.password):
             raise Refusal(*INVALID_TOKEN)
+        secrets = self._seals.secrets
+        if secrets and not self._takes_unsealed and not has_seal(token, secrets):
+            raise Refusal(*INVALID_TOKEN)
         if len(self._genuine) >= MOST_TOKENS:
             self._genuine.clear()
         self._genuine[text] = token
 
-    def _is_in_use(self, token: Token) -> bool:
+    def _is_in_use(self, token: Token, caller: Caller) -> bool:
         """Returns whether the token was issued, or used at this front, within TOKEN_SECONDS."""
         now = monotonic()
         used_at = self._used_at.pop(token, float("-inf"))
-        if abs(time() - token.made_at) > TOKEN_SECONDS and now - used_at > TOKEN_SECONDS:
+        age_seconds = time() - token.made_at
+        if abs(age_seconds) > TOKEN_SECONDS and now - used_at > TOKEN_SECONDS:
+            if used_at < 0 and now - self._age_told_at >= CLOCK_SECONDS:  # perhaps another front has made it
+                self._age_told_at = now
+                log.log(
+                    logging.WARNING if age_seconds < 0 else logging.INFO,
+                    "event=token_expired user=%r address=%s age_seconds=%d if its client has just logged in, "
+                    "the clocks of the fronts differ: set them right",
+                    *(token.name, caller.address, age_seconds),
+                )
             return False
         if len(self._used_at) >= MOST_TOKENS:
             del self._used_at[next(iter(self._used_at))]
@@ -147,6 +175,8 @@ class Logins:
     ) -> User | None:
         """Returns what the cluster knows of a user, and remembers it."""
         asked_at = monotonic()
+        if self._seals.renew():
+            self._genuine.clear()
         try:
             found: UserList = await self._client._ask(users_call(name, consistency), timeout_seconds)
         except assent.BadRequest:
@@ -171,6 +201,7 @@ class Logins:
             if consistency == "linearizable":
                 self._known_at = max(self._known_at, asked_at)
             self._users[name] = user
+        self.store_revision = max(self.store_revision, found.revision)
         return user
 
     def client_of(self, caller: Caller) -> AsyncClient:
@@ -188,17 +219,40 @@ class Logins:
 
     def token_for(self, user: User) -> str:
         """Issues a token for a user who has given the right password."""
-        return str(sign(user.name, int(time()), user.password))
+        return str(sealed(sign(user.name, int(time()), user.password), self._seals.secrets))
 
-    def refuse_password(self, name: str) -> Refusal:
+    def take_unsealed(self, is_needed: bool) -> None:
+        """Tokens without a seal are needed while a member has a front of version 0.2, which makes them."""
+        if self._takes_unsealed and not is_needed:
+            self._genuine.clear()
+        self._takes_unsealed = is_needed
+
+    def refuse_password(self, name: str, caller: Caller) -> Refusal:
         """Notes a wrong password in the audit log: once a second at most, since anybody can send them."""
         self._wrong_passwords += 1
         if monotonic() - self._told_at >= AUDIT_SECONDS:
-            log.warning("event=login_refused user=%.100r passwords=%d", name, self._wrong_passwords)
+            told = name, self._wrong_passwords, caller.address
+            log.warning("event=login_refused user=%.100r passwords=%d address=%s", *told)
             self._told_at, self._wrong_passwords = monotonic(), 0
         return Refusal(*WRONG_PASSWORD)
 
     # -- changes -----------------------------------------------------------------------------------------
+
+    async def learn_up_to(self, store_revision: int) -> None:
+        """Returns when all changes of users are known that the log has before this revision of the store."""
+        while self.store_revision < store_revision:
+            if self._catching_up is None or self._catching_up.done():
+                self._catching_up = asyncio.create_task(self._catch_up(store_revision))
+            await asyncio.shield(self._catching_up)
+
+    async def _catch_up(self, store_revision: int) -> None:
+        """One question serves all watches. Any node that has this revision can answer it."""
+        try:
+            await self.learn(ROOT, "local", NO_DEADLINE)
+            if self.store_revision < store_revision:
+                await self.learn(ROOT, "linearizable", NO_DEADLINE)
+        except assent.AssentError:
+            await asyncio.sleep(FRESH_SECONDS)
 
     async def wait_for_change(self, revision: int) -> None:
         """Returns when the users revision differs from `revision`."""

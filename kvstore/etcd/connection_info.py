@@ -14,6 +14,7 @@ class Connection(asyncio.Protocol):
 
     transport: asyncio.Transport
     certified_name: str = ""  # the common name in the client's certificate, if clients need one
+    address: str = ""  # of the client
 
     def __init__(self, others: set[Connection]) -> None:
         self._others = others
@@ -22,6 +23,7 @@ class Connection(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self.transport = transport
         self.certified_name = _common_name(transport.get_extra_info("peercert"))
+        self.address = address_text(transport.get_extra_info("peername"))
         self._others.add(self)
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -30,6 +32,14 @@ class Connection(asyncio.Protocol):
     @abstractmethod
     def stop(self) -> None:
         """Accepts no more requests. Ends streams now, and the connection once other calls are answered."""
+
+
+def address_text(address: object) -> str:
+    """Writes the address of a socket as HOST:PORT. It is unknown if the other side has left already."""
+    if not isinstance(address, tuple):
+        return "unknown"
+    host, port, *_ = address
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _common_name(certificate: dict[str, Any] | None) -> str:

@@ -12,13 +12,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from time import monotonic
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from kvstore import client as assent
-from kvstore.client.calls import Call
+from kvstore.client.calls import Call, Consistency
 from kvstore.client.transactions import Tree, transaction_call
 from kvstore.client.watch_state import ClusterWatch, Phase, Watch
 from kvstore.etcd.grpc_errors import NO_LEADER, Refusal
@@ -31,11 +31,13 @@ LOST_BEATS: Final = 6  # without an answer of the majority; longer than an elect
 ELECTIONS: Final = 4  # the same in election timeouts, if that is longer
 MOVE_BEATS: Final = 4  # a watch that is behind, and stands still for so long, goes to another node
 STALLED_BEATS: Final = 10  # and after so long, its stream ends if that requires a leader
+# No cluster is that fast. A restore raises the revision to the time in microseconds.
+MOST_REVISIONS_PER_SECOND: Final = 500_000
 
 
-def revision_call() -> Call:
-    """A linearizable read that tells only the revision. It names no key, and so needs no right."""
-    call = transaction_call(Tree((), (), ()))
+def revision_call(consistency: Consistency = "linearizable") -> Call:
+    """A read that tells only the revision. It names no key, and so needs no right."""
+    call = transaction_call(Tree((), (), ()), consistency)
     call.is_internal = True  # also if the client takes no more calls
     return call
 
@@ -46,6 +48,9 @@ class Contact:
     def __init__(self, client: assent.AsyncClient) -> None:
         self.is_lost = False
         self.election_seconds = 0.0  # the election timeout of the nodes, once it is known
+        # The revision after a leap, or 0. A second restore of one file may keep the id of the cluster, while
+        # its term and its users go back.
+        self.raised_to = 0
         self._client = client
         self._silent_beats = 0  # since a majority has answered
         self._revision = 0  # the highest that a majority had answered with at the last beat
@@ -93,13 +98,24 @@ class Contact:
             self._guard_of[watching._watch] = caller.guard
         return watching
 
+    def other_cluster(self) -> assent.ClusterMismatch | None:
+        """Tells if no node of the front's cluster answers, and one of its endpoints is of another one."""
+        links = self._client._engine.core.links
+        mismatch = links.mismatch
+        if mismatch is None or not self.is_lost or links.first_ready() is not None:
+            return None
+        return mismatch if mismatch.endpoint in links.configured else None
+
     async def _ask_majority(self) -> None:
+        known, known_at = 0, float("-inf")
         while True:
-            try:
-                await self._client._ask(revision_call(), LEADER_SECONDS)
+            asked_at = monotonic()
+            with suppress(assent.AssentError):  # the beats count how long that lasts
+                revision = (await self._client._ask(revision_call(), LEADER_SECONDS)).revision
                 self.confirm()
-            except assent.AssentError:
-                pass  # the beats count how long this lasts
+                if revision - known > MOST_REVISIONS_PER_SECOND * (monotonic() - known_at):
+                    self.raised_to = revision
+                known, known_at = revision, asked_at
             await asyncio.sleep(BEAT_SECONDS)
 
     def _beat(self) -> None:

@@ -70,7 +70,7 @@ _BY_ERROR: Final[dict[type[BaseException], tuple[int, str]]] = {
     client.Overloaded: TOO_MANY_REQUESTS,
     client.PermissionDenied: DENIED,
     client.ClientClosed: STOPPED,
-    client.ClusterMismatch: CORRUPT,
+    client.ClusterMismatch: NO_LEADER,  # until the front has turned to the restored cluster
     client.RevisionWentBack: CORRUPT,
 }
 
@@ -83,6 +83,8 @@ def refusal_of(error: BaseException) -> Refusal:
         return error
     if isinstance(error, Malformed):
         return Refusal(INVALID_ARGUMENT, str(error))
+    if isinstance(error, client.TooLarge) and " lease" in str(error):  # limits that etcd does not have
+        return Refusal(RESOURCE_EXHAUSTED, f"etcdserver: {error}")
     known = _BY_ERROR.get(type(error))
     if known is not None:
         return Refusal(*known)

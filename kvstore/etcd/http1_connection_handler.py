@@ -25,6 +25,7 @@ class Http1Exchange(Exchange):
 
     def __init__(self, connection: Http1Protocol, request: h11.Request) -> None:
         self.certified_name = connection.certified_name
+        self.address = connection.address
         self.verb = request.method.decode("ascii")
         self.path = request.target.decode("ascii")
         self.headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}

@@ -17,6 +17,7 @@ from typing import Any, Final
 from kvstore.client import Overloaded
 from kvstore.client.calls import Call
 from kvstore.etcd import grpc_framing as grpc
+from kvstore.etcd.call_counters import RECEIVED_BYTES, SENT_BYTES
 from kvstore.etcd.connection_info import SILENCE_SECONDS, Connection
 from kvstore.etcd.grpc_errors import (
     CANCELLED,
@@ -87,7 +88,7 @@ class Http2Protocol(Connection):
         self._silence = self._loop.call_later(SILENCE_SECONDS, self._look_for_silence)
 
     def data_received(self, data: bytes) -> None:
-        self._traffic.received_bytes += len(data)
+        self._traffic.row[RECEIVED_BYTES] += len(data)
         self._heard_at = self._loop.time()
         for event in self._http2.receive(data, self._heard_at):
             if type(event) is DataReceived:
@@ -133,7 +134,7 @@ class Http2Protocol(Connection):
         if headers is not self._last_headers:
             if not headers.get("content-type", "").startswith("application/grpc"):
                 stream = _Stream(self, stream_id)
-                exchange = _Http2Exchange(stream, headers, self.certified_name)
+                exchange = _Http2Exchange(stream, headers, self)
                 self._begin(stream, event.is_last, self._exchange(exchange))
                 return
             try:
@@ -147,14 +148,14 @@ class Http2Protocol(Connection):
                 return
             self._last_headers = headers
         method, encoding, timeout_seconds = self._last_opening
-        caller = Caller(timeout_seconds, headers, self.certified_name)
+        caller = Caller(timeout_seconds, headers, self.certified_name, self.address)
         if method.answer is None:
             stream = _Stream(self, stream_id)
             self._begin(stream, event.is_last, self._converse(stream, method, caller, encoding))
         elif event.is_last:
             self._refuse(stream_id, grpc.NO_MESSAGE)
         else:
-            self._traffic.started[method.path] += 1
+            self._traffic.start(method.path)
             self._requests[stream_id] = _Unary(method, caller, encoding, self._heard_at)
 
     def _begin(self, stream: _Stream, is_last: bool, work: Coroutine[Any, Any, None]) -> None:
@@ -211,7 +212,7 @@ class Http2Protocol(Connection):
             request, data = self._held.pop(stream_id)
             self._held_bytes -= len(data)
         if type(request) is _Unary:
-            self._traffic.handled[request.method.path, CANCELLED] += 1
+            self._traffic.end(request.method.path, CANCELLED)
 
     def _give_all_up(self) -> None:
         for stream_id in (*self._requests, *self._work, *self._held):
@@ -296,7 +297,7 @@ class Http2Protocol(Connection):
         if not task.cancelled():
             task.exception()  # asyncio logs exceptions that are never retrieved
         self._answering -= not call.method.may_wait_long
-        self._traffic.handled[call.method.path, CANCELLED] += 1
+        self._traffic.end(call.method.path, CANCELLED)
         self._flush_soon()  # others may have their turn
 
     def _answer(self, stream_id: int, call: _Unary, message: Any, error: BaseException | None) -> None:
@@ -318,7 +319,7 @@ class Http2Protocol(Connection):
             code = refusal.code
             self._refuse(stream_id, refusal)
         self._answering -= not method.may_wait_long
-        self._traffic.handled[method.path, code] += 1
+        self._traffic.end(method.path, code)
         if not self._is_flush_due:
             if self._http2.has_streams:
                 self._flush_soon()
@@ -375,7 +376,7 @@ class Http2Protocol(Connection):
             code = _refusal(method.path, error).code
             self._http2.reset(stream_id, ErrorCode.REFUSED_STREAM)
         self._answering -= not method.may_wait_long
-        self._traffic.handled[method.path, code] += 1
+        self._traffic.end(method.path, code)
         self._flush_soon()
 
     async def _converse(self, stream: _Stream, method: Method, caller: Caller, encoding: str) -> None:
@@ -417,7 +418,7 @@ class Http2Protocol(Connection):
         self._forget(stream.stream_id)
 
     def _refuse_call(self, stream_id: int, method: Method, refusal: Refusal) -> None:
-        self._traffic.handled[method.path, refusal.code] += 1
+        self._traffic.end(method.path, refusal.code)
         self._refuse(stream_id, refusal)
 
     def _refuse(self, stream_id: int, refusal: Refusal) -> None:
@@ -470,7 +471,7 @@ class Http2Protocol(Connection):
     def _flush(self) -> None:
         self._is_flush_due = False
         while not self._is_full and (data := self._http2.take()):
-            self._traffic.sent_bytes += len(data)
+            self._traffic.row[SENT_BYTES] += len(data)
             self.transport.write(data)
         if self._held:
             self._begin_held()
@@ -484,7 +485,7 @@ class Http2Protocol(Connection):
         self._give_all_up()
         if not self.transport.is_closing():
             data = self._http2.take()
-            self._traffic.sent_bytes += len(data)
+            self._traffic.row[SENT_BYTES] += len(data)
             self.transport.write(data)
             self.transport.close()  # when that is written, or when `_look_for_silence` gives up
 
@@ -565,8 +566,9 @@ async def _next_part(stream: _Stream, unfinished_bytes: int) -> bytes:
 class _Http2Exchange(Exchange):
     """A request for the JSON gateway."""
 
-    def __init__(self, stream: _Stream, headers: Mapping[str, str], certified_name: str) -> None:
-        self.certified_name = certified_name
+    def __init__(self, stream: _Stream, headers: Mapping[str, str], connection: Connection) -> None:
+        self.certified_name = connection.certified_name
+        self.address = connection.address
         self.verb = headers[":method"]
         self.path = headers.get(":path", "")
         self.headers = headers

@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from kvstore.client import Overloaded
-from kvstore.etcd import metrics_page
+from kvstore.etcd import health, metrics_page
 from kvstore.etcd.connection_info import SILENCE_SECONDS
 from kvstore.etcd.grpc_errors import OK, RESOURCE_EXHAUSTED, UNFINISHED, UNKNOWN, Refusal, refusal_of
 from kvstore.etcd.grpc_framing import timeout_seconds
@@ -28,7 +28,6 @@ from kvstore.etcd.shared_client_and_header import CLUSTER_VERSION, VERSION, Fron
 Headers = list[tuple[str, str]]
 
 MOST_REQUEST_BYTES: Final = 3 << 20  # in Base64, the largest request of gRPC is a third longer
-HEALTH_SECONDS: Final = 2.0
 _JSON: Final = ("Content-Type", "application/json")
 _TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 _VERSIONS: Final = {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}
@@ -57,6 +56,7 @@ class Exchange(ABC):
     path: str
     headers: Mapping[str, str]  # names in lower case
     certified_name: str  # as in Caller
+    address = ""  # of the client
     is_stream = False  # the call ends when the client disconnects, and may never end by itself
 
     @abstractmethod
@@ -183,19 +183,11 @@ class Gateway:
         elif path == "/livez":
             await exchange.respond(HTTPStatus.OK, b"ok\n", _TEXT)
         else:
-            reason = await self._illness()
+            reason = await health.illness(self._front, path, exchange.path.partition("?")[2])
             status = HTTPStatus.SERVICE_UNAVAILABLE if reason else HTTPStatus.OK
-            health = {"health": "false" if reason else "true", "reason": reason}
-            answer = _dump(health) if path == "/health" else f"{reason or 'ok'}\n".encode()
+            told = {"health": "false" if reason else "true", "reason": reason}
+            answer = _dump(told) if path == "/health" else f"{reason or 'ok'}\n".encode()
             await exchange.respond(status, answer, _TEXT)
-
-    async def _illness(self) -> str:
-        """Returns why the cluster cannot serve a linearizable read, or an empty string if it can."""
-        try:
-            await self._front.client.get("health", timeout_seconds=HEALTH_SECONDS)
-        except Exception as error:
-            return refusal_of(error).text
-        return ""
 
 
 class _Messages:
@@ -251,7 +243,8 @@ def _caller(exchange: Exchange) -> Caller:
         for name, value in exchange.headers.items()
         if name.startswith(_METADATA) or name == "authorization"
     }
-    return Caller(timeout_seconds(exchange.headers.get("grpc-timeout")), metadata, exchange.certified_name)
+    seconds = timeout_seconds(exchange.headers.get("grpc-timeout"))
+    return Caller(seconds, metadata, exchange.certified_name, exchange.address)
 
 
 async def _refuse(exchange: Exchange, refusal: Refusal) -> None:

@@ -1,4 +1,4 @@
-"""The service KV: Range, Put, DeleteRange, Txn and Compact. Each is one call of the client.
+"""The service KV: Range, Put, DeleteRange and Compact. Each is one call of the client. Txn is in `txn.py`.
 
 Only a Range may become several calls, because a node cuts its answer at 4 MiB and etcd does not. The rest is
 read page by page, as of the revision of the first one.
@@ -7,13 +7,13 @@ read page by page, as of the revision of the first one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
 from operator import attrgetter
 from time import monotonic
 from typing import Any, Final, TypeVar
 
 from kvstore import client
-from kvstore.client import calls, transactions, tree_calls
+from kvstore.client import calls, tree_calls
 from kvstore.client.results import (
     CompactResult,
     DeleteResult,
@@ -22,7 +22,6 @@ from kvstore.client.results import (
     decode_put,
     decode_range,
 )
-from kvstore.client.transactions import TxnResult
 from kvstore.etcd import messages
 from kvstore.etcd.fast_encoders import SECOND, range_response, record_parts, records, response_of_one
 from kvstore.etcd.grpc_errors import COMPACTED, INVALID_ARGUMENT, Refusal
@@ -30,12 +29,11 @@ from kvstore.etcd.messages import (
     RangeRequest,
     RangeResponse,
     ResponseHeader,
-    ResponseOp,
     SortOrder,
     SortTarget,
 )
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
-from kvstore.etcd.request_checks import check_key, check_put, check_transaction
+from kvstore.etcd.request_checks import check_key, check_put
 from kvstore.etcd.shared_client_and_header import (
     ASK_AGAIN_SECONDS,
     OVERLOAD_SECONDS,
@@ -43,7 +41,6 @@ from kvstore.etcd.shared_client_and_header import (
     lease_number,
     record,
 )
-from kvstore.protocol_codes import MAX_INTEGER
 
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
 
@@ -203,7 +200,7 @@ def _rest(request: RangeRequest, page: RangeResult) -> RangeRequest | None:
 def _first_page(request: RangeRequest, *, uncounted: bool = False) -> calls.Call:
     end = request.range_end
     span = calls.key_range(request.key, end) if end else calls.one_key(request.key)
-    options = _range_options(request)
+    options = range_options(request)
     if uncounted:
         options["uncounted"] = True
     return calls.range_call(span, _consistency(request), **options)
@@ -213,7 +210,7 @@ def _consistency(request: RangeRequest) -> calls.Consistency:
     return "local" if request.serializable else "linearizable"
 
 
-def _range_options(request: RangeRequest) -> dict[str, Any]:
+def range_options(request: RangeRequest) -> dict[str, Any]:
     """Returns the options of a Range other than its keys. Most requests have none."""
     options: dict[str, Any] = {}
     if request.__dict__.keys() <= _PLAIN_FIELDS:
@@ -235,6 +232,17 @@ def _range_options(request: RangeRequest) -> dict[str, Any]:
         if bound := getattr(request, name):
             options[name] = max(bound, 0)
     return options
+
+
+async def read_whole(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+    """Reads a range of any size into memory."""
+    if request.sort_target:
+        return await _read_sorted(front, request, caller)
+    items: list[client.KeyValue] = []
+    async for found, _ in _pages(front, request, caller):
+        items += found.items
+    found.items = items
+    return found
 
 
 async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
@@ -297,10 +305,10 @@ async def delete_range(
             raise
         gone = await front.client_of(caller)._carry_out(tree_calls.delete_steps([span]), caller.wait_seconds)
         done = DeleteResult(gone.revision, gone.deleted, [])
-    return _delete_response(done, front.header(done.revision))
+    return delete_response(done, front.header(done.revision))
 
 
-def _delete_response(done: DeleteResult, header: ResponseHeader) -> messages.DeleteRangeResponse:
+def delete_response(done: DeleteResult, header: ResponseHeader) -> messages.DeleteRangeResponse:
     return messages.DeleteRangeResponse(
         header=header, deleted=done.deleted, prev_kvs=list(map(record, done.previous))
     )
@@ -313,109 +321,6 @@ async def compact(
         raise Refusal(*COMPACTED)
     done: CompactResult = await front.ask(calls.compact_call(request.revision), caller)
     return messages.CompactionResponse(header=front.header(done.revision))
-
-
-# ---------------------------------------------------------------- Txn
-
-# By the numbers of etcd's CompareTarget and CompareResult.
-_COMPARED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
-_SIGNS: Final[tuple[transactions.Sign, ...]] = ("=", ">", "<", "!=")
-
-
-async def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> messages.TxnResponse:
-    tree = _tree(request)
-    is_local = not tree.is_write and _is_serializable(request)
-    call = transactions.transaction_call(tree, "local" if is_local else "linearizable")
-    done: TxnResult = await front.ask(call, caller)
-    after = ResponseHeader(revision=done.revision)
-    before = ResponseHeader(revision=done.revision - 1) if _has_changes(done) else after
-    return _txn_response(done, front.header(done.revision), before, after)
-
-
-def _is_serializable(request: messages.TxnRequest) -> bool:
-    """Returns whether all operations are reads that accept stale data."""
-    operations = [*request.success, *request.failure]
-    return bool(operations) and all(
-        each.request_range is not None and each.request_range.serializable for each in operations
-    )
-
-
-def _tree(request: messages.TxnRequest) -> transactions.Tree:
-    return transactions.Tree(
-        tuple(map(_compare, request.compare)),
-        tuple(map(_operation, request.success)),
-        tuple(map(_operation, request.failure)),
-    )
-
-
-def _compare(request: messages.Compare) -> client.Compare:
-    if not (0 <= request.target < len(_COMPARED) and 0 <= request.result < len(_SIGNS)):
-        raise Refusal(INVALID_ARGUMENT, "etcdserver: invalid compare")
-    name, sign = _COMPARED[request.target], _SIGNS[request.result]
-    make = getattr(client.Compare, name)
-    operand = getattr(request, name) or (b"" if name == "value" else 0)
-    if name == "lease":
-        operand = lease_number(request.lease or 0)
-    if isinstance(operand, int) and operand < 0:  # the numbers of all records are greater
-        sign, operand = ("<", 0) if sign in ("=", "<") else ("!=", MAX_INTEGER)
-    compare: client.Compare = make(request.key, sign, operand)
-    return compare._replace(range_end=request.range_end) if request.range_end else compare
-
-
-def _operation(request: messages.RequestOp) -> client.Operation:
-    if (read := request.request_range) is not None:
-        return client.Operation.range(read.key, read.range_end, **_range_options(read))
-    if (write := request.request_put) is not None:
-        return client.Operation.put(
-            write.key,
-            write.value,
-            previous=write.prev_kv,
-            lease=lease_number(write.lease),
-            ignore_value=write.ignore_value,
-            ignore_lease=write.ignore_lease,
-        )
-    if (deletion := request.request_delete_range) is not None:
-        return client.Operation.delete_range(deletion.key, deletion.range_end, previous=deletion.prev_kv)
-    assert request.request_txn is not None, "check_transaction() refuses an operation that is none"
-    return client.Operation.nested(*_tree(request.request_txn))
-
-
-def _txn_response(
-    done: TxnResult, header: ResponseHeader, before: ResponseHeader, after: ResponseHeader
-) -> messages.TxnResponse:
-    responses = list(_responses(done.results, before, after))
-    return messages.TxnResponse(header=header, succeeded=done.succeeded, responses=responses)
-
-
-def _has_changes(result: object) -> bool:
-    if isinstance(result, TxnResult):
-        return any(map(_has_changes, result.results))
-    return isinstance(result, PutResult) or (isinstance(result, DeleteResult) and result.deleted > 0)
-
-
-def _responses(
-    results: Iterable[object], before: ResponseHeader, after: ResponseHeader
-) -> Iterable[ResponseOp]:
-    """Yields the responses inside a transaction. As in etcd, their headers hold only the revision, or
-    nothing. From the first change on, it is the new revision."""
-    header = before
-    for result in results:
-        former = header
-        if header is not after and _has_changes(result):
-            header = after
-        if isinstance(result, RangeResult):
-            kvs = list(map(record, result.items))
-            read = RangeResponse(header=header, kvs=kvs, more=result.more, count=result.count)
-            yield ResponseOp(response_range=read)
-        elif isinstance(result, PutResult):
-            previous = None if result.previous is None else record(result.previous)
-            yield ResponseOp(response_put=messages.PutResponse(header=header, prev_kv=previous))
-        elif isinstance(result, DeleteResult):
-            yield ResponseOp(response_delete_range=_delete_response(result, header))
-        elif isinstance(result, TxnResult):
-            yield ResponseOp(response_txn=_txn_response(result, ResponseHeader(), former, after))
-        else:
-            raise AssertionError(f"{result!r} of no operation that was asked for")
 
 
 METHODS: Final = (
@@ -445,16 +350,6 @@ METHODS: Final = (
         messages.DeleteRangeResponse,
         delete_range,
         check=check_key,
-    ),
-    Method(
-        "/etcdserverpb.KV/Txn",
-        "/v3/kv/txn",
-        messages.TxnRequest,
-        messages.TxnResponse,
-        txn,
-        check=check_transaction,
-        may_be_old=_is_serializable,
-        is_one_step=True,
     ),
     Method(
         "/etcdserverpb.KV/Compact",

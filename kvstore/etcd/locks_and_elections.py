@@ -203,6 +203,9 @@ async def observe(
         first = lock_queue.first_of(found)
         if first is not None and first != told:
             told = first
+            if caller.password_hash:
+                await front.logins.learn_up_to(found.revision)
+                await front.logins.check_password(caller)
             await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
         with suppress(TimeoutError):
             async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):

@@ -36,7 +36,7 @@ from kvstore.etcd.admin_messages import (
     StatusRequest,
     StatusResponse,
 )
-from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNKNOWN, Refusal
+from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, UNKNOWN, Refusal
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.shared_client_and_header import LEARNERS, VERSION, Front, member_number
 
@@ -53,7 +53,7 @@ _RECORD: Final = b"%b %b %d %d %d %d\n"  # as it is hashed
 
 async def status(front: Front, request: StatusRequest, caller: Caller) -> StatusResponse:
     node = await own_status(front, caller)
-    errors = [f"memberID:{alarm.memberID} alarm:{alarm.alarm.name} " for alarm in _alarms(front, node)]
+    errors = [f"memberID:{alarm.memberID} alarm:{alarm.alarm.name} " for alarm in alarms_of(front, node)]
     return StatusResponse(
         header=front.header(node.revision),
         version=VERSION,
@@ -85,7 +85,7 @@ async def alarm(front: Front, request: AlarmRequest, caller: Caller) -> AlarmRes
     named = request.memberID, request.alarm
     found: list[AlarmMember] = []
     if request.action == AlarmAction.GET:
-        found = _alarms(front, await own_status(front, caller))
+        found = alarms_of(front, await own_status(front, caller))
         if request.alarm != AlarmType.NONE:
             found = [each for each in found if each.alarm == request.alarm]
     elif request.action in _ALARM_CHANGES and request.alarm in (AlarmType.NOSPACE, AlarmType.CORRUPT):
@@ -98,7 +98,7 @@ async def alarm(front: Front, request: AlarmRequest, caller: Caller) -> AlarmRes
     return AlarmResponse(header=front.header(), alarms=found)
 
 
-def _alarms(front: Front, node: NodeStatus) -> list[AlarmMember]:
+def alarms_of(front: Front, node: NodeStatus) -> list[AlarmMember]:
     """Too little disk space and an exceeded quota are NOSPACE: the cluster then refuses new puts."""
     full = {*node.space_low, *([node.node] if node.quota_exceeded else [])}
     known = {*front.alarms.active, *((member_number(name), AlarmType.NOSPACE) for name in full)}
@@ -109,9 +109,13 @@ def _alarms(front: Front, node: NodeStatus) -> list[AlarmMember]:
 
 
 async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -> DefragmentResponse:
-    """Makes the node take a snapshot, which frees the disk space of its log."""
+    """Makes the node take a snapshot, which takes its log and all compacted values off its disk."""
     node = await own_status(front, caller)
-    await front.client_of(caller).cluster.take_snapshot(node.client_endpoint)
+    cluster = front.client_of(caller).cluster
+    try:
+        await cluster.take_snapshot(node.client_endpoint, purge=True)
+    except assent.BadRequest:  # a node of version 0.2
+        await cluster.take_snapshot(node.client_endpoint)
     return DefragmentResponse()
 
 
@@ -133,7 +137,7 @@ async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, i
 
     The checksum depends only on the records, so all fronts get the same. Computing it reads the whole store.
     """
-    checksum = now = 0
+    checksum, now = 1, 0  # clients take a hash of 0 for a failure
     pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
     async for page in pages:
         now = page.revision
@@ -152,7 +156,10 @@ async def snapshot(
     The backup waits in a temporary file, so a slow client does not hold up a node.
     """
     with TemporaryFile() as file:
-        saved = await front.client_of(caller).cluster.save_snapshot(file)
+        try:
+            saved = await front.client_of(caller).cluster.save_snapshot(file)
+        except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded) as error:
+            raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # it names what works instead
         file.write(bytes(-saved.file_bytes % BLOCK_BYTES))
         left_bytes = file.tell()
         file.seek(0)
@@ -218,6 +225,11 @@ METHODS: Final = (
     ),
     Method(_path("Downgrade"), _gateway_path("downgrade"), DowngradeRequest, DowngradeResponse, downgrade),
     Method(
-        _path("Snapshot"), _gateway_path("snapshot"), SnapshotRequest, SnapshotResponse, converse=snapshot
+        _path("Snapshot"),
+        _gateway_path("snapshot"),
+        SnapshotRequest,
+        SnapshotResponse,
+        converse=snapshot,
+        may_be_old=lambda request: True,  # so that the refusal without a majority is that of the backup
     ),
 )

@@ -24,9 +24,11 @@ class Caller:
     timeout_seconds: float | None = None  # None: the client set none
     metadata: Mapping[str, str] = field(default_factory=dict)  # headers that are not the protocol's own
     certified_name: str = ""  # the common name in the client's certificate, if it needs one
+    address: str = ""  # of the client, for the log
     takes_old: bool = False  # the request accepts stale data
     user: int | None = None  # the number of its user; 0: nobody has to log in; None: Logins was not asked
     user_name: str = ""  # empty if nobody has to log in
+    password_hash: bytes = b""  # that its token was checked with; empty if it has none
     guard: asyncio.Timeout | None = None  # ends a stream that requires a leader: see Contact
 
     @property
@@ -43,7 +45,7 @@ class Caller:
     @property
     def token(self) -> str:
         """The client's login token, or empty if it sent none. The JSON gateway uses another header."""
-        return self.metadata.get("token") or self.metadata.get("authorization", "")
+        return (self.metadata.get("token") or self.metadata.get("authorization", "")).removeprefix("Bearer ")
 
 
 LONG_ANSWER_BYTES: Final = 8 << 20
@@ -81,7 +83,8 @@ class Method:
     check: Callable[[Any], object] = lambda request: None
     is_open: bool = False  # also for clients that have not logged in
     needs_cluster: bool = True  # otherwise the front answers by itself, also before a node has answered
-    # Whether the request accepts stale data. Then no leader is needed, not even to find the user.
+    # Whether the request accepts stale data. Then no leader is needed, not even to find the user. A stream is
+    # asked with None.
     may_be_old: Callable[[Any], bool] = lambda request: False
     # The call is one request to the cluster. If that was overloaded, nothing was done, and a retry is safe.
     is_one_step: bool = False

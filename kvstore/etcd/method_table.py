@@ -15,12 +15,14 @@ from kvstore.etcd import (
     leases,
     locks_and_elections,
     maintenance,
+    txn,
     watches,
 )
 from kvstore.etcd.method import Method
 
 METHODS: Final[tuple[Method, ...]] = (
     *kv_service.METHODS,
+    *txn.METHODS,
     *watches.METHODS,
     *leases.METHODS,
     *cluster.METHODS,

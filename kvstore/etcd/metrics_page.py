@@ -11,6 +11,8 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 from kvstore import client as assent
+from kvstore.etcd.call_counters import RECEIVED_BYTES, SENT_BYTES, WATCHES
+from kvstore.etcd.grpc_errors import OK
 from kvstore.etcd.maintenance import own_status
 from kvstore.etcd.method import Caller
 from kvstore.etcd.method_table import BY_PATH
@@ -70,15 +72,18 @@ Sample = tuple[str, Labels, object]
 
 
 async def text_of(front: Front) -> str:
-    """Returns the page. If no node answers, it reports no leader and only the front's own figures."""
+    """Returns the page. If the node is silent, it reports no leader and only the front's own figures."""
     measured: Mapping[str, Any] = {"raft_has_leader": 0}
     lines: list[str] = []
     try:
         status = await own_status(front, Caller(timeout_seconds=NODE_SECONDS))
-        measured = await front.client.metrics(status.client_endpoint, timeout_seconds=NODE_SECONDS)
-        lines += _family("etcd_server_is_learner", "gauge", [("", {}, int(status.member in LEARNERS))])
+        if status.node == front.node or not front.is_beside_node:  # alerts must see that its node is silent
+            measured = await front.client.metrics(status.client_endpoint, timeout_seconds=NODE_SECONDS)
+            lines += _family("etcd_server_is_learner", "gauge", [("", {}, int(status.member in LEARNERS))])
     except assent.AssentError:
         pass  # a node of version 0.1.0 has no metrics
+    if front.contact.is_lost:
+        measured = {**measured, "raft_has_leader": 0}
     for row in _ROWS:
         if row.source in measured:
             lines += _family(row.name, row.kind, _samples(row, measured[row.source]))
@@ -114,14 +119,19 @@ def _special(measured: Mapping[str, Any]) -> Iterator[str]:
 
 def _about_calls(front: Front) -> Iterator[str]:
     traffic = front.traffic
-    started = [("", _labels_of(path), count) for path, count in sorted(traffic.started.items())]
+    # Dashboards subtract the streams that have ended from those that have begun, and need both series.
+    streams = [path for path, method in BY_PATH.items() if method.converse is not None]
+    begun = dict.fromkeys(streams, 0) | dict(traffic.started)
+    ended = {(path, OK): 0 for path in streams} | dict(traffic.handled)
+    started = [("", _labels_of(path), count) for path, count in sorted(begun.items())]
     yield from _family("grpc_server_started_total", "counter", started)
     handled = [
         ("", {"grpc_code": _CODES[code], **_labels_of(path)}, count)
-        for (path, code), count in sorted(traffic.handled.items())
+        for (path, code), count in sorted(ended.items())
     ]
     yield from _family("grpc_server_handled_total", "counter", handled)
-    for name, size in (("received", traffic.received_bytes), ("sent", traffic.sent_bytes)):
+    yield from _family("etcd_debugging_mvcc_watcher_total", "gauge", [("", {}, traffic.total(WATCHES))])
+    for name, size in (("received", traffic.total(RECEIVED_BYTES)), ("sent", traffic.total(SENT_BYTES))):
         yield from _family(f"etcd_network_client_grpc_{name}_bytes_total", "counter", [("", {}, size)])
 
 

@@ -18,7 +18,7 @@ from kvstore.etcd.grpc_errors import TOO_MANY_REQUESTS, Refusal
 
 Result = TypeVar("Result")
 
-COST: Final = 1 << 14, 8, 1  # n, r and p of scrypt: 16 MiB
+COST: Final = 1 << 14, 8, 5  # n, r and p of scrypt, as OWASP advises for 16 MiB
 AT_ONCE: Final = 2  # passwords that are hashed side by side
 MOST_WAITING: Final = 256
 _KIND: Final = "scrypt"
@@ -28,7 +28,7 @@ _MOST_MEMORY_BYTES: Final = 64 << 20
 
 
 def hashed(password: str) -> bytes:
-    """Returns the hash to store. Takes a few hundredths of a second."""
+    """Returns the hash to store. Takes a few tenths of a second."""
     salt = secrets.token_bytes(_SALT_BYTES)
     parts = [salt, _scrypt(password, salt, *COST)]
     return ":".join((_KIND, *map(str, COST), *(b64encode(part).decode() for part in parts))).encode()

@@ -12,16 +12,16 @@ import logging
 import socket
 from contextlib import suppress
 from time import monotonic
-from typing import Final
+from typing import Any, Final
 
 from kvstore.etcd import method_table
-from kvstore.etcd.connection_info import Connection
+from kvstore.etcd.connection_info import Connection, address_text
 from kvstore.etcd.http1_connection_handler import Http1Protocol
 from kvstore.etcd.http2_connection_handler import Http2Protocol
 from kvstore.etcd.json_gateway import Gateway
 from kvstore.etcd.listening import AddressUnusable, explain
 from kvstore.etcd.shared_client_and_header import Front
-from kvstore.etcd.tls import Certificate
+from kvstore.etcd.tls import Certificate, Handshake
 
 log = logging.getLogger("assent.etcd")
 
@@ -32,6 +32,7 @@ AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connectio
 LOG_SECONDS: Final = 10.0  # between two lines about connections that were refused
 END_SECONDS: Final = 2.0  # for calls that are under way when the server stops
 _LOOK_SECONDS: Final = 0.02
+ALERT_SECONDS: Final = 1.0  # for a client to read why its handshake has failed
 RENEWAL_SECONDS: Final = 1.0  # between two checks of the certificate files
 FIRST_BYTES_SECONDS: Final = 20.0  # a client that has sent nothing by then is disconnected
 _HTTP_2: Final = b"PRI * HTTP/2.0"
@@ -57,14 +58,15 @@ class Server:
         self._most_connections = most_connections
         self._refused = 0  # since the last log line about them
         self._told_at = float("-inf")
+        self._failed = 0  # handshakes, likewise
+        self._failure_told_at: dict[str, float] = {}  # by reason, of which OpenSSL has few
         self._listener = listener
         self._certificate = certificate
         self._renewing: asyncio.Task[None] | None = None
 
     @property
     def address(self) -> str:
-        host, port, *_ = self._listener.getsockname()
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        return address_text(self._listener.getsockname())
 
     @property
     def example(self) -> str:
@@ -114,7 +116,7 @@ class Server:
     def _accept(self) -> None:
         for _ in range(MOST_AT_ONCE):
             try:
-                connection, _ = self._listener.accept()
+                connection, address = self._listener.accept()
             except OSError as error:
                 if error.errno in _NO_ROOM:
                     self._log_refusal(str(error))
@@ -123,17 +125,22 @@ class Server:
                     loop.call_later(AGAIN_SECONDS, self._await_connections)
                 return
             if len(self.connections) < self._most_connections:
-                self._let_in(connection)
+                self._let_in(connection, address)
             else:
                 connection.close()
                 self._log_refusal(f"{self._most_connections} are open")
 
-    def _let_in(self, connection: socket.socket) -> None:
+    def _let_in(self, connection: socket.socket, address: object) -> None:
         connection.setblocking(False)
         protocol = FirstBytes(self)
         self.connections.add(protocol)
-        context = None if self._certificate is None else self._certificate.context
         loop = asyncio.get_running_loop()
+
+        def on_failure(reason: str) -> None:
+            self._log_failure(address, reason)
+            loop.call_later(ALERT_SECONDS, task.cancel)
+
+        context: Any = None if self._certificate is None else Handshake(self._certificate.context, on_failure)
         task = loop.create_task(loop.connect_accepted_socket(lambda: protocol, connection, ssl=context))
 
         def on_end(_: object) -> None:
@@ -150,6 +157,14 @@ class Server:
         if monotonic() - self._told_at >= LOG_SECONDS:
             log.warning("event=connection_refused since_last=%d reason=%r", self._refused, reason)
             self._told_at, self._refused = monotonic(), 0
+
+    def _log_failure(self, address: object, reason: str) -> None:
+        """Each reason has its own pause, so that a scanner does not hide an expired certificate."""
+        self._failed += 1
+        if monotonic() - self._failure_told_at.get(reason, float("-inf")) >= LOG_SECONDS:
+            told = address_text(address), self._failed, reason
+            log.warning("event=tls_refused address=%s since_last=%d reason=%r", *told)
+            self._failure_told_at[reason], self._failed = monotonic(), 0
 
     async def _renew(self, certificate: Certificate) -> None:
         """New connections get the new certificate, and open ones stay."""

@@ -67,6 +67,7 @@ class Front:
         url: str = "",
         *,
         needs_login: bool | None = None,
+        traffic: CallCounters | None = None,
     ) -> None:
         """`node` is the name of the node that this front stands beside; by default the first that answers.
 
@@ -79,6 +80,7 @@ class Front:
         self.contact = Contact(client)
         self.passwords = PasswordThreads()
         self.node = node
+        self.is_beside_node = bool(node)
         self.url = url
         self.cluster_id = 0
         self.member_id = 0  # until a node has answered
@@ -86,11 +88,13 @@ class Front:
         self.revision = 0  # the highest that a node has answered with
         self.statuses: dict[str, assent.NodeStatus] = {}  # the last one of each member
         self.alarms = Alarms(client)
-        self.traffic = CallCounters()
+        self.traffic = traffic or CallCounters()
         self.event_writer = EventWriter()
         self._header_writer = HeaderWriter(0, 0, 0)
         self._following: list[asyncio.Task[None]] = []
         self._has_started = asyncio.Event()
+        self._has_retired = asyncio.Event()
+        self._successor_revision = 0
 
     async def start(self) -> None:
         """Returns when a node has answered."""
@@ -130,12 +134,17 @@ class Front:
             await asyncio.sleep(ASK_AGAIN_SECONDS)
 
     async def _hear_each_node(self) -> None:
-        """Asks all nodes until each has answered once, so member lists are complete if one dies early."""
+        """Asks all nodes until each has answered once, so member lists are complete if one dies early.
+
+        Goes on while one has a front of version 0.2, to notice its upgrade."""
         while True:
             with suppress(assent.AssentError):
                 endpoints = client_endpoints(await self.client.status())
                 await asyncio.gather(*(self.ask_node(*each) for each in endpoints.items()))
-                if endpoints and endpoints.keys() <= self.statuses.keys():
+                known = [status for name, status in self.statuses.items() if name in endpoints]
+                has_old_front = any(each.etcd and each.version.startswith("0.2.") for each in known)
+                self.logins.take_unsealed(has_old_front)
+                if endpoints and len(known) == len(endpoints) and not has_old_front:
                     return
             await asyncio.sleep(SILENT_NODE_SECONDS)
 
@@ -150,6 +159,17 @@ class Front:
     def _learn_term(self, term: int) -> None:
         self.raft_term = max(self.raft_term, term)
         self._header_writer = HeaderWriter(self.cluster_id, self.member_id, self.raft_term)
+
+    def retire(self, revision: int) -> None:
+        """Another cluster, with this revision, has replaced the front's. Ends all watches as compacted."""
+        self._successor_revision = revision
+        self._has_retired.set()
+        self.client._engine.watches.close(assent.Compacted("the cluster was restored", revision))
+
+    async def successor_revision(self) -> int:
+        """Waits for retire()."""
+        await self._has_retired.wait()
+        return self._successor_revision
 
     async def close(self) -> None:
         """Leaves the client open: it belongs to whoever made it."""
@@ -222,6 +242,7 @@ class Front:
             if method.needs_cluster:
                 await self._await_start(caller.timeout_seconds)  # clients give up a watch that is refused
             if not method.is_open:
+                caller.takes_old = method.may_be_old(None)
                 await self.identify(caller)
             await method.converse(self, requests, send, caller)
 

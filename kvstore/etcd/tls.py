@@ -1,13 +1,19 @@
-"""The certificate of the server, which is renewed while it runs."""
+"""The certificate of the server, which is renewed while it runs, and handshakes that say why they fail."""
 
 from __future__ import annotations
 
 import logging
 import os
 import ssl
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+from typing import Any, Final
 
 log = logging.getLogger("assent.etcd")
+
+_OUT_OF_DATE: Final = (9, 10)  # OpenSSL's codes for a certificate that is not valid yet, and no longer
+_LAST_READS: Final = 4  # a client may send its first requests before it reads that it was refused
 
 
 class CertificateUnusable(Exception):
@@ -28,6 +34,9 @@ class Certificate:
         self._seen = self._look()  # the files from which `context` was made
         self._refusal = ""  # why later ones cannot be used, as it was logged
         self.context = self._read()
+        self._is_out_of_date = bool(why := self._why_out_of_date(self.context))
+        if why:
+            log.warning("event=certificate_out_of_date reason=%r clients will refuse it", why)
 
     def renew(self) -> bool:
         """Returns whether there is a new `context`. The old one stays while the files cannot be used.
@@ -38,12 +47,16 @@ class Certificate:
         if seen == self._seen:
             return False
         try:
-            self.context = self._read()
+            context = self._read()
+            why = self._why_out_of_date(context)
+            if why and not self._is_out_of_date:
+                raise CertificateUnusable(why)
         except CertificateUnusable as error:
             if self._refusal != str(error):
                 self._refusal = str(error)
                 log.warning("event=certificate_refused reason=%r the former one stays in use", str(error))
             return False
+        self.context, self._is_out_of_date = context, bool(why)
         self._seen, self._refusal = seen, ""
         log.info("event=certificate_renewed file=%s", self._certificate)
         return True
@@ -56,6 +69,7 @@ class Certificate:
 
     def _read(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.sslobject_class = _Explaining
         context.set_alpn_protocols(["h2", "http/1.1"])
         file = self._certificate
         try:
@@ -66,11 +80,29 @@ class Certificate:
                 file = self._client_authority
                 context.load_verify_locations(self._client_authority)
                 context.verify_mode = ssl.CERT_REQUIRED
+                context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # it may be an intermediate authority
         except ssl.SSLError as error:
             raise CertificateUnusable(self._explain(file, error)) from None
         except OSError as error:
             raise CertificateUnusable(f"{file}: {error.strerror}") from None
         return context
+
+    def _why_out_of_date(self, context: ssl.SSLContext) -> str:
+        """Lets a client in memory judge the certificate, since `ssl` does not tell the dates of a file."""
+        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        trusting.check_hostname = False
+        trusting.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        try:
+            trusting.load_verify_locations(self._certificate)
+            client, server = trusting.wrap_bio(back, there), context.wrap_bio(there, back, server_side=True)
+            for side in (client, server, client):
+                with suppress(ssl.SSLWantReadError):
+                    side.do_handshake()
+        except OSError as error:  # all else is for real clients to judge
+            if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _OUT_OF_DATE:
+                return f"{self._certificate}: {error.verify_message}"
+        return ""
 
     def _explain(self, file: Path, error: ssl.SSLError) -> str:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -78,6 +110,53 @@ class Certificate:
         if file == self._client_authority:
             return f"{file} has no certificate in PEM format"
         return f"{self._certificate} and {self._key} are not a certificate and its key in PEM format"
+
+
+class _Explaining(ssl.SSLObject):
+    """After a failed handshake, asyncio would hang up without sending the alert that tells the client why.
+    So this pretends to wait for the client."""
+
+    on_failure: Callable[[str], None] | None = None
+    _reads_left: int | None = None  # None: the handshake has not failed
+
+    def do_handshake(self) -> None:
+        if self._reads_left is None:
+            try:
+                return super().do_handshake()
+            except ssl.SSLError as error:
+                if self.on_failure is None or isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
+                    raise
+                self._reads_left = _LAST_READS
+                self.on_failure(_why_failed(error))
+        self._reads_left -= 1
+        raise ssl.SSLWantReadError if self._reads_left else ssl.SSLError("the handshake has failed")
+
+
+class Handshake:
+    """Stands for the context of one connection, and tells `on_failure` why its handshake has failed."""
+
+    def __init__(self, context: ssl.SSLContext, on_failure: Callable[[str], None]) -> None:
+        self._context = context
+        self._on_failure = on_failure
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        wrapped = self._context.wrap_bio(*arguments, **options)
+        assert isinstance(wrapped, _Explaining), "the context is that of a Certificate"
+        wrapped.on_failure = self._on_failure
+        return wrapped
+
+
+def _why_failed(error: ssl.SSLError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        if error.verify_code in _OUT_OF_DATE:
+            return f"the client's {error.verify_message}"
+        return f"the authority of --tls-client-ca does not vouch for its certificate: {error.verify_message}"
+    reason = (error.reason or "unknown error").lower().replace("_", " ")
+    if reason in ("http request", "wrong version number"):
+        return "the client does not speak TLS: its address must begin with https://"
+    if "did not return a certificate" in reason:
+        return "the client has sent no certificate"
+    return f"the client has refused this front: {reason}" if "alert" in reason else reason
 
 
 def _stamp(file: Path) -> tuple[int, int, int] | None:

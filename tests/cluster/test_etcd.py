@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
+import shutil
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 
 import psutil
@@ -16,6 +20,7 @@ from bench.peers.etcd_cluster import put_once
 from bench.ports import free_ports
 from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
+from tests.cluster.test_backup import restore, save
 
 WAIT_SECONDS = 30.0
 
@@ -68,3 +73,45 @@ def test_several_processes_share_a_port_and_end_at_a_signal(tmp_path: Path) -> N
                 assert not any(worker.is_running() for worker in workers)
             finally:
                 process.kill()
+
+
+def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_is_behind(
+    tmp_path: Path,
+) -> None:
+    """The second restore of one file has the id of the first one, and an earlier term."""
+    [port] = free_ports(1)
+    file, cluster = tmp_path / "file", ProcessCluster(tmp_path, size=1)
+    url = f"http://127.0.0.1:{port}"
+    serves = partial(put_once, url, b"b", b"1", 5.0)
+
+    def replace_cluster(*flags: str) -> None:
+        cluster.stop()
+        shutil.rmtree(cluster.data_directory("n1"))
+        restore(file, cluster, "n1", *flags)
+        cluster.start("n1")
+
+    words = ["etcd", f"--listen=127.0.0.1:{port}", f"--endpoints={cluster.endpoints[0]}"]
+    with (
+        cluster,
+        subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as front,
+    ):
+        try:
+            wait_until(serves)
+            save(cluster, file)
+            for _ in range(2):
+                cluster.restart("n1")
+                wait_until(serves)
+                watching = HTTPConnection("127.0.0.1", port, timeout=WAIT_SECONDS)
+                with closing(watching):
+                    watching.request("POST", "/v3/watch", json.dumps({"create_request": {"key": "YQ=="}}))
+                    lines = watching.getresponse()
+                    seen = int(json.loads(lines.readline())["result"]["header"]["revision"])
+                    replace_cluster()
+                    ended = json.loads(lines.readline())["result"]
+                    assert ended["canceled"] and int(ended["compact_revision"]) > seen
+                wait_until(serves)
+            replace_cluster("--keep-revisions")
+            said = front.communicate(timeout=WAIT_SECONDS)[1].decode()
+            assert front.returncode != exit_codes.OK and said.count("event=cluster_replaced") == 3
+        finally:
+            front.kill()

@@ -220,12 +220,16 @@ def test_a_member_that_died_before_the_first_list_is_listed_with_its_addresses(
 
 def test_metrics_have_the_names_of_etcd(cluster: ProcessCluster) -> None:
     async def scenario(front: Front) -> None:
-        front.traffic.started["/etcdserverpb.KV/Put"] += 2
-        front.traffic.handled["/etcdserverpb.KV/Put", 8] += 1
+        front.traffic.start("/etcdserverpb.KV/Put")
+        with front.traffic.call("/etcdserverpb.KV/Put") as outcome:
+            outcome.code = 8
         series = dict(line.rsplit(" ", 1) for line in (await metrics_page.text_of(front)).splitlines())
         put = 'grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"'
         assert series[f"grpc_server_started_total{{{put}}}"] == "2"
         assert series[f'grpc_server_handled_total{{grpc_code="ResourceExhausted",{put}}}'] == "1"
+        watch = 'grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"'
+        assert series[f'grpc_server_handled_total{{grpc_code="OK",{watch}}}'] == "0"
+        assert series["etcd_debugging_mvcc_watcher_total"] == "0"
         assert series["etcd_server_has_leader"] == "1"
         assert series["etcd_server_quota_backend_bytes"] == str(QUOTA_MIB << 20)
         assert series["etcd_server_proposals_failed_total"] == "0"
@@ -235,6 +239,14 @@ def test_metrics_have_the_names_of_etcd(cluster: ProcessCluster) -> None:
         assert "# TYPE etcd_disk_wal_fsync_duration_seconds" in series
 
     with_front(cluster, scenario)
+
+
+def test_the_metrics_of_a_front_are_never_those_of_another_node(cluster: ProcessCluster) -> None:
+    async def scenario(front: Front) -> None:
+        text = await metrics_page.text_of(front)
+        assert "\netcd_server_has_leader 0\n" in text and "etcd_server_is_leader" not in text
+
+    with_front(cluster, scenario, node="silent")
 
 
 def test_a_front_without_a_node_says_that_there_is_no_leader(tmp_path: Path) -> None:
@@ -274,3 +286,15 @@ def test_a_node_that_waits_is_added_by_its_url_and_one_that_does_not_run_yet_by_
         growing.join = growing.running_endpoints()
         growing.launch("n2")
         with_front(growing, scenario)
+
+
+def test_a_backup_without_a_majority_is_refused_with_the_way_that_works(tmp_path: Path) -> None:
+    async def scenario(front: Front) -> None:
+        pair.kill("n2")
+        method = BY_PATH["/etcdserverpb.Maintenance/Snapshot"]
+        with pytest.raises(Refusal, match="snapshot salvage"):
+            await front.converse(method, _nothing(), None, Caller())
+
+    with ProcessCluster(tmp_path, 2) as pair:
+        pair.wait_for_leader()
+        with_front(pair, scenario)

@@ -5,19 +5,24 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from bench.encrypted_cluster import KeyedCluster
 from bench.ports import free_ports
 from bench.process_cluster import ProcessCluster
 from kvstore.client import AsyncClient, Client
-from kvstore.etcd.grpc_errors import DENIED, refusal_of
+from kvstore.etcd.grpc_errors import DENIED, Refusal, refusal_of
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.method_table import METHODS
 from kvstore.etcd.passwords import hashed
 from kvstore.etcd.shared_client_and_header import Front, member_number
+from kvstore.etcd.tokens import sign
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from tests.etcd.dialogue import answers, wait_until_served
 
@@ -104,3 +109,27 @@ def test_a_front_of_a_cluster_with_keys_serves_who_logs_in_or_acts_for_its_user(
                 assert refused == "400, code 9: etcdserver: authentication is not enabled"
             finally:
                 process.kill()
+
+
+def test_the_hash_in_a_backup_makes_no_token(tmp_path: Path) -> None:
+    """Unless a member still has a front of version 0.2, whose tokens have no seal."""
+
+    async def main() -> None:
+        keys = cluster.keys.root_client()
+        async with asyncio.timeout(SECONDS), AsyncClient(cluster.endpoints, keys=keys) as client:
+            await client.users.add("ann", admin=True)
+            await client.users.set_password("ann", password_hash)
+            one, other = Front(client, needs_login=True), Front(client, needs_login=True)
+            issued = one.logins.token_for(await client.users.show("ann"))
+            await other.identify(Caller(metadata={"token": issued}))
+            forged = Caller(metadata={"token": str(sign("ann", int(time.time()), password_hash))})
+            for has_old_front in (False, True, False):
+                other.logins.take_unsealed(has_old_front)
+                with nullcontext() if has_old_front else pytest.raises(Refusal, match="invalid auth token"):
+                    await other.identify(forged)
+            await other.close()
+
+    password_hash = hashed("secret")
+    with KeyedCluster(tmp_path, 1) as cluster:
+        cluster.wait_for_leader()
+        asyncio.run(main())

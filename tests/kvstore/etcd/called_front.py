@@ -71,7 +71,7 @@ class CalledFront:
         self.certified_name = ""  # in the caller's certificate
 
     def _caller(self, timeout_seconds: float | None = None) -> Caller:
-        return Caller(timeout_seconds, self.headers, self.certified_name)
+        return Caller(timeout_seconds, self.headers, self.certified_name, "192.0.2.1:5")
 
     async def call(self, path: str, request: Message, timeout_seconds: float | None = None) -> Any:
         method = BY_PATH[whole_path(path)]

@@ -67,6 +67,7 @@ def test_without_a_leader_only_those_who_require_one_are_refused(quick_beats, fa
         await until(lambda: not front.front.contact.is_lost)
         revision = await put(strict, b"a")
         assert shown(await patient.next()) == (0, revision, [f"put a@{revision}"])
+        patient.running.cancel()
 
     with_front(scenario)
 
@@ -83,6 +84,7 @@ def test_an_election_ends_no_stream():
         front.cluster.lead("n2")
         revision = await putting
         assert shown(await stream.next()) == (0, revision, [f"put a@{revision}"])
+        stream.running.cancel()
 
     with_front(scenario, nodes=3)
 
@@ -95,6 +97,7 @@ def test_a_watch_leaves_a_node_that_sends_heartbeats_and_applies_nothing(quick_b
         front.cluster.nodes["n1"].lags = True
         revision = await put(front, b"a")
         assert shown(await stream.next()) == (0, revision, [f"put a@{revision}"])
+        stream.running.cancel()
 
     with_front(scenario, nodes=2)
 
@@ -113,6 +116,7 @@ def test_a_stream_ends_if_the_leader_answers_and_no_node_serves_its_watch(quick_
         assert await stream.refusal() == await late.refusal() == NO_LEADER
         await front.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"e", value=b"me"))
         assert (await observing.next()).kv.value == b"me"
+        observing.running.cancel()
 
     with_front(scenario)
 
@@ -134,6 +138,7 @@ def test_a_client_that_reads_slowly_keeps_its_stream(quick_beats):
         stream.can_read.set()
         while (await stream.next()).header.revision < last:
             pass
+        stream.running.cancel()
 
     with_front(scenario)
 

@@ -32,7 +32,7 @@ async def status_of(port: int, path: str) -> int:
 def silent_cluster(monkeypatch):
     for tuning in ("collect_and_freeze", "use_large_pages"):  # they are for a process of its own
         monkeypatch.setattr(f"kvstore.node.memory_tuning.{tuning}", lambda: None)
-    monkeypatch.setattr("kvstore.etcd.json_gateway.HEALTH_SECONDS", 0.1)
+    monkeypatch.setattr("kvstore.etcd.health.HEALTH_SECONDS", 0.1)
     with FakeCluster(1) as cluster:
         cluster.nodes["n1"].cluster_id = "7"
         cluster.mute("n1")

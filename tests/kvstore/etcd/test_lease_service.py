@@ -154,3 +154,14 @@ def test_a_stream_ends_when_leases_cannot_be_renewed(monkeypatch: pytest.MonkeyP
 def test_the_gateway_has_leases_in_both_places() -> None:
     for name in ("revoke", "timetolive", "leases"):
         assert BY_GATEWAY_PATH[f"/v3/kv/lease/{name}"].path == BY_GATEWAY_PATH[f"/v3/lease/{name}"].path
+
+
+def test_a_limit_of_leases_is_not_called_a_large_request(monkeypatch) -> None:
+    monkeypatch.setattr("kvstore.state_machine.lease_commands.MAX_LEASES", 1)
+
+    async def scenario(front: CalledFront) -> None:
+        await front.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))
+        code, text = await front.refused("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))
+        assert code == 8 and "leases, and cannot be more" in text
+
+    with_front(scenario)

@@ -22,7 +22,7 @@ from kvstore.etcd.admin_messages import (
     Permission,
     PermissionType,
 )
-from kvstore.etcd.auth import USER_NOT_FOUND
+from kvstore.etcd.auth import HASH_GIVEN, USER_NOT_FOUND
 from kvstore.etcd.grpc_errors import (
     DENIED,
     INVALID_ARGUMENT,
@@ -34,6 +34,8 @@ from kvstore.etcd.grpc_errors import (
     refusal_of,
 )
 from kvstore.etcd.messages import (
+    CampaignRequest,
+    LeaderRequest,
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
     LeaseRevokeRequest,
@@ -45,6 +47,7 @@ from kvstore.etcd.messages import (
 )
 from kvstore.etcd.method import Caller
 from kvstore.etcd.method_table import METHODS
+from kvstore.etcd.passwords import hashed
 from kvstore.etcd.shared_client_and_header import Front
 from kvstore.etcd.tokens import sign
 from kvstore.protocol_codes import KEY_RANGE, READS
@@ -58,6 +61,7 @@ def fresh(monkeypatch):
     """Fronts ask more often who may log in, so that no test waits for seconds."""
     monkeypatch.setattr(caller_identity, "FRESH_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.etcd.auth.FRESH_SECONDS", 0.05)
+    monkeypatch.setattr("kvstore.etcd.passwords.COST", (1 << 8, 8, 1))
 
 
 async def add_users(front: CalledFront) -> None:
@@ -273,8 +277,8 @@ def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
 
     with_front(scenario)
     assert [each.getMessage() for each in caplog.records if each.name == "assent.audit"] == [
-        "event=login_refused user='ann' passwords=1",
-        f"event=login_refused user='{'x' * 99} passwords=2",
+        "event=login_refused user='ann' passwords=1 address=192.0.2.1:5",
+        f"event=login_refused user='{'x' * 99} passwords=2 address=192.0.2.1:5",
     ]
     assert "secret" not in caplog.text
 
@@ -424,3 +428,79 @@ def test_a_grant_replaces_what_the_role_may_do_with_the_range():
         assert [(each.key, each.range_end) for each in tree] == [(b"/tree", b""), (b"/tree/", b"/tree0")]
 
     with_front(scenario)
+
+
+@pytest.mark.parametrize("change", ["removal", "password", "right"])
+def test_a_watch_gets_no_write_that_the_log_has_after_its_user_was_locked_out(change, monkeypatch):
+    async def scenario(front: CalledFront) -> None:
+        root = front.front.client
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "ann", "a")
+        monkeypatch.setattr(caller_identity, "FRESH_SECONDS", 1000.0)  # so no polling finds it out
+        watching = front.converse("Watch/Watch")
+        watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
+        assert (await watching.next()).created
+        await root.users.add("bob")
+        await root.put("a", "told")
+        assert (await watching.next()).events
+        if change == "removal":
+            await root.users.remove("ann")
+        elif change == "password":
+            await root.users.set_password("ann", hashed("another"))
+        else:
+            await root.users.revoke("ann", write_prefix="a")
+        await root.put("a", "not told")
+        ended = await watching.next()
+        assert ended.canceled and not ended.events
+        assert (INVALID_TOKEN if change == "password" else DENIED)[1] in ended.cancel_reason
+        watching.running.cancel()
+
+    with_front(scenario)
+
+
+def test_an_observer_hears_of_no_leader_after_its_password_was_changed():
+    async def scenario(front: CalledFront) -> None:
+        root = front.front.client
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "ann", "a")
+        leader = (await front.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"a"))).leader
+        observing = front.converse("/v3electionpb.Election/Observe")
+        observing.ask(LeaderRequest(name=b"a"))
+        await observing.next()
+        await root.users.set_password("ann", hashed("another"))
+        await root.put(leader.key, "not told", ignore_lease=True)
+        assert await observing.refusal() == INVALID_TOKEN and observing.answers.empty()
+
+    with_front(scenario)
+
+
+def test_a_token_may_follow_the_word_bearer_and_a_hash_is_no_password():
+    async def scenario(front: CalledFront) -> None:
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "root", "r")
+        front.headers = {"authorization": f"Bearer {front.headers['token']}"}
+        change = AuthUserChangePasswordRequest(name="ann", hashedPassword="JDJh")
+        assert await front.refused("Auth/UserChangePassword", change) == HASH_GIVEN
+        addition = AuthUserAddRequest(name="bob", hashedPassword="JDJh")
+        assert await front.refused("Auth/UserAdd", addition) == HASH_GIVEN
+        await log_in(front, "ann", "a")
+
+    with_front(scenario)
+
+
+def test_the_log_names_the_clocks_when_a_token_is_from_the_future(caplog, monkeypatch):
+    async def scenario(front: CalledFront) -> None:
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        monkeypatch.setattr(caller_identity, "time", lambda: 1600.0)
+        await log_in(front, "ann", "a")
+        monkeypatch.setattr(caller_identity, "time", lambda: 1000.0)
+        for _ in range(2):
+            assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
+
+    with_front(scenario)
+    [line] = [each.getMessage() for each in caplog.records if each.name == "assent.audit"]
+    assert "age_seconds=-600" in line and "clocks" in line

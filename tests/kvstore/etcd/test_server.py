@@ -201,6 +201,43 @@ def test_with_an_authority_for_clients_they_need_a_certificate():
     with_server(scenario, Certificate(*files))
 
 
+def test_an_intermediate_authority_is_enough_and_both_sides_learn_why_others_are_refused(caplog):
+    async def scenario(server: Server, port: int) -> None:
+        assert await name_of(port, trusting("below")) == "server"
+        for name, alert, reason in [
+            ("client", "unknown ca", "does not vouch for its certificate"),
+            ("expired", "certificate expired", "the client's certificate has expired"),
+            ("", "certificate required", "has sent no certificate"),
+        ]:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting(name))
+            address = f"127.0.0.1:{writer.get_extra_info('sockname')[1]}"
+            with pytest.raises(ssl.SSLError, match=alert):
+                await reader.read()
+            writer.close()
+            [line] = [each for each in caplog.messages if reason in each]
+            assert f"event=tls_refused address={address} " in line
+        await until(lambda: not server.connections)
+
+    files = CERTIFICATES / "server.pem", CERTIFICATES / "server.key", CERTIFICATES / "intermediate.pem"
+    with_server(scenario, Certificate(*files))
+
+
+def test_an_expired_certificate_replaces_no_good_one_and_is_named_at_the_start(tmp_path, caplog):
+    def install(name: str) -> None:
+        for suffix in ("pem", "key"):
+            shutil.copy(CERTIFICATES / f"{name}.{suffix}", tmp_path / "new")
+            os.replace(tmp_path / "new", tmp_path / suffix)
+
+    install("expired")
+    certificate = Certificate(tmp_path / "pem", tmp_path / "key")
+    assert "event=certificate_out_of_date" in caplog.text
+    install("server")
+    assert certificate.renew()
+    install("expired")
+    assert not certificate.renew()
+    assert "event=certificate_refused" in caplog.text and "has expired" in caplog.messages[-1]
+
+
 def test_a_client_is_the_user_that_its_certificate_names():
     async def scenario(server: Server, port: int) -> None:
         await server.front.client.users.add("client", write_prefix="a")

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import threading
+from base64 import urlsafe_b64decode
+from itertools import pairwise
 
 import pytest
 
-from kvstore.etcd import passwords
+from kvstore.etcd import passwords, seals
 from kvstore.etcd.grpc_errors import Refusal
 from kvstore.etcd.passwords import PasswordThreads, hashed, is_right
-from kvstore.etcd.tokens import Token, is_genuine, sign
+from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
+from kvstore.key_files import ClusterKeys, new_pair, read_client_keys, write_client_keys
+from kvstore.protocol_codes import MAX_USER_NAME_BYTES
 
 WAIT_SECONDS = 10.0
 
@@ -68,3 +73,38 @@ def test_few_passwords_are_checked_at_once_and_a_crowd_is_refused(monkeypatch):
         threads.close()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_sealed_token_is_read_back_and_needs_one_of_its_secrets(seed):
+    rng = random.Random(seed)
+    name = "".join(rng.choices("ab~:@%.é", k=rng.choice([1, 2, 3, 127])))
+    secrets = [rng.randbytes(32) for _ in range(3)]
+    bare = sign(name, rng.randrange(1 << 32), b"hash")
+    token = sealed(bare, secrets[:2])
+    assert Token.parse(str(token)) == token and is_genuine(token, b"hash")
+    assert has_seal(token, secrets[:1]) and has_seal(token, secrets[1:])
+    assert not has_seal(token, secrets[2:]) and not has_seal(bare, secrets)
+    assert not has_seal(sign("root", token.made_at, b"hash")._replace(seals=token.seals), secrets)
+    assert urlsafe_b64decode(str(token).split(".")[0]).decode() == name  # as a front of version 0.2 reads it
+
+
+def test_the_longest_token_is_read():
+    token = sealed(sign("n" * MAX_USER_NAME_BYTES, 1 << 34, b"hash"), [b"one", b"two"])
+    assert Token.parse(str(token)) == token
+
+
+def test_fronts_that_are_one_step_of_a_rotation_apart_have_a_secret_in_common(tmp_path, monkeypatch):
+    monkeypatch.setattr(seals, "READ_SECONDS", 0.0)
+    keys, file = ClusterKeys(new_pair()), tmp_path / "root.key"
+    write_client_keys(file, keys.root_client())
+    front = seals.Seals(read_client_keys(file))
+    steps = [set(front.secrets)]
+    for _ in range(3):
+        keys = keys.rotated()
+        file.unlink()
+        write_client_keys(file, keys.root_client())
+        front.renew()
+        steps.append(set(front.secrets))
+    assert all(before & after for before, after in pairwise(steps))
+    assert steps[-1] == {keys.root().secret} != steps[0]

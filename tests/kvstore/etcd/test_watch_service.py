@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.etcd import watches
+from kvstore.etcd import watcher
 from kvstore.etcd.messages import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -106,13 +106,12 @@ def test_a_watch_of_the_past_tells_all_since_with_what_was_there_before() -> Non
         await front.call("KV/DeleteRange", DeleteRangeRequest(key=b"a"))
         stream = front.converse("Watch/Watch")
         await created(stream, key=b"a", start_revision=3, prev_kv=True)
-        second, third = [await stream.next() for _ in range(2)]
-        assert [shown(second), shown(third)] == [(0, 3, ["put a@3"]), (0, 4, ["delete a@4"])]
-        assert second.events[0].kv == KeyValue(
-            key=b"a", value=b"2", create_revision=2, mod_revision=3, version=2
-        )
-        assert third.events[0].kv == KeyValue(key=b"a", mod_revision=4)
-        assert third.events[0].prev_kv == second.events[0].kv
+        missed = await stream.next()
+        assert shown(missed) == (0, 4, ["put a@3", "delete a@4"])
+        second, third = missed.events
+        assert second.kv == KeyValue(key=b"a", value=b"2", create_revision=2, mod_revision=3, version=2)
+        assert third.kv == KeyValue(key=b"a", mod_revision=4)
+        assert third.prev_kv == second.kv
         stream.running.cancel()
 
     with_front(scenario)
@@ -262,7 +261,7 @@ def test_a_quiet_watch_is_notified_of_progress_now_and_then(monkeypatch: pytest.
             assert not answer.events
         stream.running.cancel()
 
-    monkeypatch.setattr(watches, "PROGRESS_SECONDS", 0.7)  # not yet due when the first heartbeat comes
+    monkeypatch.setattr(watcher, "PROGRESS_SECONDS", 0.7)  # not yet due when the first heartbeat comes
     with_front(scenario)
 
 

@@ -1,0 +1,44 @@
+"""What probes are told: `/health` and `/readyz`, with the queries that etcd knows."""
+
+from __future__ import annotations
+
+from kvstore.etcd import health
+from kvstore.etcd.admin_messages import AlarmType
+from kvstore.etcd.listening import bind
+from kvstore.etcd.server import Server
+from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.test_front_start import status_of
+
+PATHS = (
+    "/health",
+    "/health?exclude=NOSPACE",
+    "/health?exclude=NOSPACE&serializable=true",
+    "/readyz",
+    "/readyz?exclude=linearizable_read",
+    "/livez",
+)
+
+
+def test_alarms_and_a_missing_leader_count_unless_the_query_excludes_them(monkeypatch):
+    monkeypatch.setattr(health, "HEALTH_SECONDS", 30.0)
+
+    async def scenario(front: CalledFront) -> None:
+        async def statuses() -> list[int]:
+            return [await status_of(port, path) for path in PATHS]
+
+        [listener] = bind("127.0.0.1", 0)
+        server, port = Server(front.front, listener), listener.getsockname()[1]
+        await server.start()
+        assert await statuses() == [200] * 6
+        await front.front.alarms.activate((1, AlarmType.NOSPACE))
+        assert await statuses() == [503, 200, 200, 200, 200, 200]
+        await front.front.alarms.activate((1, AlarmType.CORRUPT))
+        assert await statuses() == [503, 503, 503, 503, 503, 200]
+        await front.front.alarms.deactivate((1, AlarmType.CORRUPT))
+        front.cluster.lead(None)
+        assert [await status_of(port, path) for path in (PATHS[2], *PATHS[4:])] == [200] * 3
+        monkeypatch.setattr(health, "HEALTH_SECONDS", 0.1)
+        assert [await status_of(port, path) for path in (PATHS[1], PATHS[3])] == [503] * 2
+        await server.stop()
+
+    with_front(scenario)

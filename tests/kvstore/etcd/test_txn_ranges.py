@@ -1,0 +1,110 @@
+"""Ranges in a transaction are whole, though the answer of a node has a limit."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvstore import client
+from kvstore.client.results import RangeResult
+from kvstore.etcd import txn
+from kvstore.etcd.grpc_errors import TIMED_OUT, TOO_LARGE
+from kvstore.etcd.messages import (
+    Compare,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortOrder,
+    SortTarget,
+    TxnRequest,
+)
+from tests.kvstore.etcd.called_front import CalledFront, with_front
+
+
+def read(**fields: Any) -> RequestOp:
+    return RequestOp(request_range=RangeRequest(key=b"a", range_end=b"b", **fields))
+
+
+def write(key: bytes) -> RequestOp:
+    return RequestOp(request_put=PutRequest(key=key))
+
+
+async def fill(front: CalledFront) -> None:
+    for number in range(6):
+        await front.call("KV/Put", PutRequest(key=b"a%d" % number, value=b"x" * 1_000_000))
+
+
+def found(answer: Any) -> list[Any]:
+    """Of each range the last characters of its keys, and a "+" if there are more."""
+    ranges = []
+    for each in answer.responses:
+        if each.response_txn is not None:
+            ranges.append(found(each.response_txn))
+        elif (page := each.response_range) is not None:
+            ranges.append("".join(item.key.decode()[1:] for item in page.kvs) + "+" * page.more)
+    return ranges
+
+
+def test_ranges_of_a_transaction_that_reads_are_whole_in_each_form():
+    async def scenario(front: CalledFront) -> None:
+        await fill(front)
+        newest_first = read(sort_target=SortTarget.MOD, sort_order=SortOrder.DESCEND)
+        nested = RequestOp(request_txn=TxnRequest(success=[read(revision=6), read(count_only=True)]))
+        never = Compare(key=b"a0", version=9)
+        request = TxnRequest(compare=[never], failure=[read(), read(limit=5), newest_first, nested])
+        answer = await front.call("KV/Txn", request)
+        assert found(answer) == ["012345", "01234+", "543210", ["01234", ""]]
+        assert (answer.succeeded, answer.header.revision) == (False, 7)
+        assert answer.responses[1].response_range.count == 6
+        local = TxnRequest(success=[read(serializable=True)])
+        assert found(await front.call("KV/Txn", local)) == ["012345"]
+
+    with_front(scenario)
+
+
+def test_a_range_that_an_older_node_has_cut_is_read_on(monkeypatch):
+    async def scenario(front: CalledFront) -> None:
+        ask = front.front.ask
+
+        async def cutting(call: Any, caller: Any) -> Any:
+            answer = await ask(call, caller)
+            for page in getattr(answer, "results", ()):
+                if isinstance(page, RangeResult) and len(page.items) > 1:
+                    page.items, page.more = page.items[:1], True
+            return answer
+
+        for key in (b"a0", b"a1", b"a2"):
+            await front.call("KV/Put", PutRequest(key=key))
+        monkeypatch.setattr(front.front, "ask", cutting)
+        assert found(await front.call("KV/Txn", TxnRequest(success=[read(), read(limit=2)]))) == [
+            "012",
+            "01+",
+        ]
+
+    with_front(scenario)
+
+
+def test_ranges_of_a_transaction_that_writes_see_what_came_before_them():
+    async def scenario(front: CalledFront) -> None:
+        await fill(front)
+        delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"a0"))
+        request = TxnRequest(success=[write(b"z"), read(), write(b"a6"), delete, read(), write(b"y")])
+        answer = await front.call("KV/Txn", request)
+        assert (found(answer), answer.header.revision) == (["012345", "123456"], 8)
+        between = TxnRequest(success=[write(b"a7"), read(), write(b"a8")])  # as no revision has it
+        assert await front.refused("KV/Txn", between) == TOO_LARGE
+        assert (await front.call("KV/Range", RangeRequest(key=b"a7"))).header.revision == 8
+
+    with_front(scenario)
+
+
+def test_a_transaction_that_has_written_is_never_called_refused(monkeypatch):
+    async def overloaded(*_: Any) -> None:
+        raise client.Overloaded("too much to do")
+
+    async def scenario(front: CalledFront) -> None:
+        await fill(front)
+        monkeypatch.setattr(txn, "read_whole", overloaded)
+        assert await front.refused("KV/Txn", TxnRequest(success=[write(b"z"), read()])) == TIMED_OUT
+
+    with_front(scenario)
