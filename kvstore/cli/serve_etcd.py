@@ -32,6 +32,10 @@ _DANGER = (
     "could read and write all keys. Give --tls-client-ca, so that clients need a certificate, or --insecure "
     "where the network itself keeps everyone else out."
 )
+_DANGER_OF_LOGINS = (
+    "could read the passwords of clients on the way. Give --tls-cert and --tls-key, or --insecure where the "
+    "network itself keeps everyone else out."
+)
 _SILENCE_SECONDS = 2.0  # a warning is logged if no node answers for this long
 _FAREWELL_SECONDS = 0.2  # for watches to send their end, before their streams are closed
 _LOG_LEVELS = ["debug", "info", "warning", "error"]
@@ -107,7 +111,8 @@ def etcd(
     most_connections = connections_of_front(MOST_CONNECTIONS)
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
-    listeners = open_port(listen, "" if may_be_open else _DANGER, lifeline, processes)
+    danger = _DANGER_OF_LOGINS if needs_login else _DANGER
+    listeners = open_port(listen, "" if may_be_open else danger, lifeline, processes)
 
     scheme = "http" if certificate is None else "https"
     url = "" if listen.is_wildcard else f"{scheme}://{listen.host}:{listen.port}"

@@ -147,6 +147,7 @@ TABLE = {
             "kvstore.protocol.transaction_encoding",
             "kvstore.client",
             "kvstore.etcd",
+            "kvstore.key_files",
         ),
         ANYTHING | {"hpack", "h11"},
     ),
