@@ -1,7 +1,8 @@
-"""Fenced blocks of a Markdown document: what kind, what text, which line."""
+"""The parts of a Markdown page that tests read: fenced blocks, sections and tables. Sentences are free."""
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,4 +29,18 @@ def blocks(path: Path) -> list[Block]:
             found.append(Block(opened[0], "\n".join(lines), opened[1]))
             opened = None
     assert opened is None, f"{path}:{opened}: a block that does not end"
+    return found
+
+
+def section(path: Path, heading: str) -> str:
+    """The section whose `##` heading begins with these words."""
+    text = path.read_text(encoding="utf-8")
+    [found] = re.findall(rf"^## {re.escape(heading)}.*?(?=^## |\Z)", text, re.MULTILINE | re.DOTALL)
+    return found
+
+
+def table(path: Path, first_column: str) -> str:
+    """The table whose first column has this title."""
+    text = path.read_text(encoding="utf-8")
+    [found] = re.findall(rf"^\| {re.escape(first_column)} \|.*\n(?:\|.*\n)+", text, re.MULTILINE)
     return found

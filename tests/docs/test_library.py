@@ -14,7 +14,7 @@ from kvstore.gateway.refusals import CAUSES
 from raft.actor_messages import Reason
 from raft.proposer.commands_in_flight import Abandonment
 from raft.replica import Replica
-from tests.docs.markdown import ROOT, blocks
+from tests.docs.markdown import ROOT, blocks, table
 
 GUIDE = ROOT / "docs" / "library.md"
 TEXT = GUIDE.read_text(encoding="utf-8")
@@ -68,8 +68,7 @@ def run(script: Path) -> str:
 
 
 def test_the_table_of_ends_is_that_of_the_code() -> None:
-    section = TEXT[TEXT.index("### How it can end") : TEXT.index("To retry safely")]
-    rows = re.findall(r"^\| `(\w+)` \| .* \| `(\w+)[^|]*\|$", section, re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \| .* \| `(\w+)[^|]*\|$", table(GUIDE, "reason"), re.MULTILINE)
     assert {reason for reason, _ in rows} == {reason.value for reason in Reason}
     codes = {name: code for code, name in protocol.CODE_NAMES.items()}
     for text, error in rows:
@@ -86,11 +85,11 @@ def test_the_table_of_ends_is_that_of_the_code() -> None:
 
 
 def test_every_call_of_the_table_exists() -> None:
-    table = TEXT[TEXT.index("| call | does |") : TEXT.index("A command that is given")]
-    calls = re.findall(r"`(\w+)\(.*?\)`|`(role|term|leader_id|is_leader)`", table)
+    text = table(GUIDE, "call")
+    calls = re.findall(r"`(\w+)\(.*?\)`|`(role|term|leader_id|is_leader)`", text)
     names = {first or second for first, second in calls} - {"Hooks", "ReplicaSettings"}
     assert len(names) > 8
     assert [name for name in names if not hasattr(Replica, name)] == []
-    told = set(re.findall(r"`(\w+)", table))
+    told = set(re.findall(r"`(\w+)", text))
     public = {name for name in vars(Replica) if not name.startswith("_")}
     assert public - told == set()

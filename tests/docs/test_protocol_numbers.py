@@ -7,25 +7,26 @@ from collections.abc import Iterable
 
 import pytest
 
-from kvstore import protocol_codes
+from kvstore import protocol, protocol_codes
 from kvstore.protocol import admin, snapshot_requests, users
+from kvstore.state_machine import children, lease_commands, sorted_range_reads
 from raft.core.errors import ConfigurationReason, TransferReason
-from tests.docs.markdown import ROOT
+from tests.docs import markdown
 
-TEXT = (ROOT / "docs" / "protocol.md").read_text(encoding="utf-8")
+PAGE = markdown.ROOT / "docs" / "protocol.md"
+TEXT = PAGE.read_text(encoding="utf-8")
 WRITES = [
     *("PUT", "DELETE", "OPEN_SESSION", "CLOSE_SESSION", "COMPACT", "TXN"),
     *("LEASE_GRANT", "LEASE_REVOKE", "LEASE_KEEPALIVE", "RAISE_REVISION", "CHANGE_USER"),
 ]
 READS = ["RANGE", "WATCH_HISTORY", "READ_TXN", "LEASE_TIME_TO_LIVE", "LEASE_LIST", "CHILDREN", "USERS"]
 CODE = r"^\| (\d+) \| ([a-z_]+) \|"
-SPOKEN = re.compile(r"(?<=\d) (?=\d{3})")
+UNITS = {"MiB": 1 << 20}
+LIMITED = (protocol_codes, protocol, snapshot_requests, children, lease_commands, sorted_range_reads)
 
 
 def section(number: int) -> str:
-    found = re.search(rf"^## {number}\. .*?(?=^## |\Z)", TEXT, re.MULTILINE | re.DOTALL)
-    assert found is not None, number
-    return found[0]
+    return markdown.section(PAGE, f"{number}.")
 
 
 def rows(number: int, pattern: str) -> dict[int, str]:
@@ -46,7 +47,6 @@ def of_codes(names: Iterable[str]) -> dict[int, str]:
 
 def test_each_kind_of_request_is_in_its_table() -> None:
     assert rows(2, r"^\| (\d+) \| (\w+) \|") == protocol_codes.REQUEST_KINDS
-    assert f"**{protocol_codes.RESULTS} RESULTS**" in TEXT and f"**{protocol_codes.REFUSED} REFUSED**" in TEXT
 
 
 def test_each_operation_is_in_its_table() -> None:
@@ -57,8 +57,8 @@ def test_each_operation_is_in_its_table() -> None:
         *range(protocol_codes.PUT, protocol_codes.CHANGE_USER + 1),
         *range(protocol_codes.RANGE, protocol_codes.USERS + 1),
     }
-    for internal in (protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE):
-        assert f"`c1` and `[{internal}, time, " in section(14)
+    internal = {int(number) for number in re.findall(r"`\[(\d+), time, ", section(14))}
+    assert internal == {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
 
 
 def test_each_code_is_in_the_table_of_where_it_comes() -> None:
@@ -117,27 +117,34 @@ def test_each_change_of_a_user_and_each_right_is_in_its_table() -> None:
     }
 
 
-@pytest.mark.parametrize(
-    "bound",
-    [
-        protocol_codes.MAX_KEY_BYTES,
-        protocol_codes.MAX_BOUND_BYTES,
-        protocol_codes.MAX_PUT_BYTES,
-        protocol_codes.MAX_REQUESTS_PER_FRAME,
-        protocol_codes.MAX_TIMEOUT_MILLISECONDS,
-        protocol_codes.MAX_UNACKNOWLEDGED,
-        protocol_codes.MAX_DELETE_KEYS,
-        protocol_codes.MAX_TXN_OPERATIONS,
-        protocol_codes.MAX_TXN_ITEMS,
-        protocol_codes.MAX_TTL_SECONDS,
-        protocol_codes.MAX_KEEPALIVES,
-        protocol_codes.MAX_USERS,
-        protocol_codes.MAX_USER_ITEMS,
-        protocol_codes.MAX_USER_NAME_BYTES,
-        protocol_codes.MAX_PASSWORD_BYTES,
-        protocol_codes.MAX_PUBLISHED_BYTES,
-        snapshot_requests.SLICE_BYTES,
-    ],
-)
-def test_each_bound_is_on_the_page(bound: int) -> None:
-    assert re.search(rf"(?<!\d){bound}(?!\d)", SPOKEN.sub("", TEXT)), bound
+def test_each_flag_and_each_sort_target_is_in_its_table() -> None:
+    [flags] = re.findall(r"^\| `flags` \| (.+)", section(5), re.MULTILINE)
+    bits = {name: 1 << int(bit) for bit, name in re.findall(r"bit (\d) ([\w ]+):", flags)}
+    assert bits == {
+        "keys only": protocol_codes.KEYS_ONLY,
+        "count only": protocol_codes.COUNT_ONLY,
+        "uncounted": protocol_codes.UNCOUNTED,
+    }
+    [targets] = re.findall(r"^\| `sort_target` \| (.+)", section(5), re.MULTILINE)
+    assert rows_of(targets, r"(\d) ([a-z]+)") == {
+        getattr(protocol_codes, f"SORT_{name.upper()}"): name
+        for name in ("none", "key", "version", "create", "mod", "value")
+    }
+    kept = re.findall(r"^\| bit (\d) \| PUT \|.*?`(\w+)`", section(4), re.MULTILINE)
+    assert {name: 1 << int(bit) for bit, name in kept} == {
+        "value": protocol_codes.IGNORE_VALUE,
+        "lease": protocol_codes.IGNORE_LEASE,
+    }
+
+
+def limits() -> list[tuple[str, str, str]]:
+    """Number, unit and name in the source, from each table whose last column has that name."""
+    found = re.findall(r"^\| (\d(?:[\d. ]*\d)?) ?(\w*) \|.+\| `([A-Z_]+)` \|$", TEXT, re.MULTILINE)
+    assert len(found) > 30
+    return found
+
+
+@pytest.mark.parametrize(("number", "unit", "name"), limits())
+def test_a_limit_is_that_of_the_code(number: str, unit: str, name: str) -> None:
+    values = {getattr(module, name) for module in LIMITED if hasattr(module, name)}
+    assert values == {float(number.replace(" ", "")) * UNITS.get(unit, 1)}

@@ -8,9 +8,10 @@ from __future__ import annotations
 import re
 
 from kvstore.protocol.metric_names import BUCKETS, SERIES
-from tests.docs.markdown import ROOT
+from tests.docs.markdown import ROOT, section
 from tests.kvstore.memory_cluster import MemoryCluster
 
+PAGE = ROOT / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| ([\w ]+) \| .+ \|$", re.MULTILINE)
 LABELLED = re.compile(r"`(\w+)\{([\w, ]+)\}`")
 TYPES = {
@@ -25,12 +26,12 @@ TYPES = {
 }
 
 
-TEXT = (ROOT / "docs" / "protocol.md").read_text(encoding="utf-8")
-
-
 def documented() -> dict[str, str]:
-    section = TEXT[TEXT.index("STATUS answers") : TEXT.index("## 12.")]
-    rows = [(name.strip("`"), kind) for names, kind in ROW.findall(section) for name in names.split(", ")]
+    rows = [
+        (name.strip("`"), kind)
+        for names, kind in ROW.findall(section(PAGE, "11."))
+        for name in names.split(", ")
+    ]
     fields = dict(rows)
     assert len(fields) == len(rows), "a field is there twice"
     return fields
@@ -53,10 +54,9 @@ def test_a_node_sends_the_documented_fields_and_no_other() -> None:
 
 
 def test_the_labels_and_the_kind_of_each_series_of_metrics_are_documented() -> None:
-    section = TEXT[TEXT.index("METRICS answers") : TEXT.index("## 19.")]
-    labels = {name: tuple(said.split(", ")) for name, said in LABELLED.findall(section)}
+    labels = {name: tuple(said.split(", ")) for name, said in LABELLED.findall(section(PAGE, "18."))}
     assert labels == {series.name: series.labels for series in SERIES if series.labels}
-    assert f"an array of {BUCKETS + 2} numbers" in section
+    assert str(BUCKETS + 2) in section(PAGE, "18.").partition("\n")[2].split()
     for series in SERIES:
         is_histogram = series.name.endswith("_seconds") and series.name != "process_start_time_seconds"
         kind = "histogram" if is_histogram else "counter" if series.name.endswith("_total") else "gauge"
