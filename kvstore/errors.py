@@ -370,8 +370,8 @@ class DeadlineExceeded(NotApplied, RequestRefused):
 class Unreachable(NotApplied):
     """None of the `endpoints` answered before the deadline, and no write was sent.
 
-    `reason` names what this process lacked, such as a file descriptor or the address of a host; otherwise it
-    is empty.
+    `reason` names what this process lacked, such as a file descriptor or the address of a host, or says that
+    the addresses of its key file may be old. Otherwise it is empty.
     """
 
     __slots__ = ("endpoints", "reason")

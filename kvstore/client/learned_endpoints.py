@@ -28,6 +28,11 @@ class EndpointsOfFile:
         self._known = set(keys.endpoints)  # in the file, or in vain tried to be put there
         self._read_at = float("-inf")
 
+    @property
+    def advice(self) -> str:
+        """What to do if no node has ever answered."""
+        return f"if the members have moved, `assent keys endpoints` renews the addresses in {self._keys.path}"
+
     def learn(self, answering: Sequence[str], members: Sequence[str]) -> None:
         """Adds the members that the file lacks, behind the endpoints at which nodes answer this client."""
         if self._known.issuperset(members):

@@ -603,7 +603,10 @@ class Links:
                 self.open(link, now)
 
     def unreachable(self, *endpoints: str) -> Unreachable:
-        return Unreachable(endpoints, self.local_error or self.why_unknown(endpoints))
+        reason = self.local_error or self.why_unknown(endpoints)
+        if reason is None and self.key_file is not None and self.cluster_id is None:
+            reason = self.key_file.advice
+        return Unreachable(endpoints, reason)
 
     def why_unserved(self, kind: int = protocol.STALE_READ) -> AssentError:
         """Returns the error for a caller that waited for a node in vain."""

@@ -48,6 +48,7 @@ def test_files_learn_new_members_or_are_renewed(tmp_path, monkeypatch):
             client.cluster.remove_member("n1")
         cluster.kill("n1")
         assert assent("--keys", used, "get", "/a").returncode == 0
+        assert "assent keys endpoints" in assent("--timeout=0.5", "--keys", idle, "get", "/a").stderr
         with Client(keys=idle, timeout_seconds=WAIT_SECONDS) as running:
             renewed = assent("--keys", used, "keys", "endpoints", nodes, used, idle, frozen)
             assert renewed.returncode == 0, renewed.stderr

@@ -506,7 +506,7 @@ class Client(Requester):
 
         If its holder goes silent, the lock is free after `ttl_seconds`. The holder learns of the
         loss before that: `on_lost` is called by a thread of the client, and must not block. Outside
-        the store, only the lock's token protects anything. Store no other keys below the lock's name.
+        the store, only the lock's token protects anything.
         """
         from kvstore.client.blocking.locks import Lock
 
