@@ -77,6 +77,7 @@ nav:
       - docs/etcd.md
       - docs/protocol.md
   - Operation:
+      - docs/three-machines.md
       - docs/cli.md
       - docs/deployment.md
       - docs/configuration.md
