@@ -77,7 +77,7 @@ def parse(monkeypatch):
 
 @pytest.mark.parametrize("words", list(typed()))
 def test_a_command_of_an_example_can_be_typed(parse, words):
-    parse(words)
+    parse([PLACEHOLDERS.get(word, word) for word in words])
 
 
 def test_the_transactions_of_examples_are_carried_out(monkeypatch, capfdbinary):
