@@ -73,7 +73,7 @@ _CODES = {
     "kvstore.client.client_side_errors.SnapshotOfLaterVersion": DATA_DIRECTORY,
     "kvstore.client.load_generator.LoadRefused": USAGE,
     "kvstore.client.load_generator.LoadFailed": UNREACHABLE,
-    "kvstore.etcd.listening.AddressUnusable": ADDRESS_UNUSABLE,
+    "kvstore.process.listen.AddressUnusable": ADDRESS_UNUSABLE,
     "kvstore.etcd.tls.CertificateUnusable": USAGE,
     "kvstore.gateway.worker_processes.NoSocketFile": USAGE,
     "kvstore.key_files.KeyFileUnusable": USAGE,

@@ -22,7 +22,7 @@ log = logging.getLogger("assent.processes")
 
 def ending_signals() -> set[signal.Signals]:
     """Returns the signals that end this program. Until the caller handles them, they end it at once."""
-    from kvstore.node.signals import stopping_signals
+    from kvstore.process.signals import stopping_signals
 
     found = stopping_signals()
     for number in found:
@@ -43,8 +43,8 @@ def open_port(listen: Endpoint, danger: str, lifeline: int | None, processes: in
 
     Raises UsageError for an address that others can reach, OwnNameUnknown and AddressUnusable.
     """
-    from kvstore.etcd.listening import bind
     from kvstore.node.await_own_names import await_hosts
+    from kvstore.process.listen import bind
 
     def has_to_end() -> bool:
         return lifeline is not None and bool(select.select([lifeline], [], [], 0.0)[0])

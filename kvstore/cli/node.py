@@ -137,8 +137,8 @@ def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
         ctx.exit(exit_codes.USAGE)
     if single is not None:
         _greet(single, settings)
-    from kvstore.node.log_format import give_up_unread_errors
     from kvstore.node.node import run_node
+    from kvstore.process.logs import give_up_unread_errors
 
     gc.enable()
     try:

@@ -100,8 +100,8 @@ def etcd(
     from kvstore.etcd.server import MOST_CONNECTIONS, Server
     from kvstore.etcd.shared_client_and_header import Front
     from kvstore.etcd.worker_processes import Processes
-    from kvstore.node.log_format import configure
-    from kvstore.node.open_files_limit import connections_of_front
+    from kvstore.process.logs import configure
+    from kvstore.process.open_files import connections_of_front
 
     invocation: Invocation = ctx.obj
     needs_login = _needs_login(invocation)
@@ -228,7 +228,7 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
     A front beside a node listens only once that node has answered. While the node loads its store, clients
     are better off at another address that they know.
     """
-    from kvstore.node.memory_tuning import collect_and_freeze, use_large_pages
+    from kvstore.process.memory import collect_and_freeze, use_large_pages
 
     async def listen() -> None:
         await server.start()

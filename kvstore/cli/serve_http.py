@@ -85,8 +85,8 @@ def http(
     if remedy := remedy_if_missing():
         raise click.ClickException(f"this command needs more packages: {remedy}")
     from kvstore.cli.http_and_etcd_startup import ending_signals, open_port
-    from kvstore.node.log_format import configure
-    from kvstore.node.open_files_limit import raise_open_files
+    from kvstore.process.logs import configure
+    from kvstore.process.open_files import raise_open_files
 
     invocation: Invocation = ctx.obj
     configure(f"{beside}/http" if beside else "http", log_level, log_format)
@@ -146,7 +146,7 @@ async def _serve(
     from kvstore.http.app import App
     from kvstore.http.request_protection import Protection
     from kvstore.http.server import serve
-    from kvstore.node.memory_tuning import collect_and_freeze
+    from kvstore.process.memory import collect_and_freeze
 
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()

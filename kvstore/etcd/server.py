@@ -19,9 +19,9 @@ from kvstore.etcd.connection_info import Connection, address_text
 from kvstore.etcd.http1_connection_handler import Http1Protocol
 from kvstore.etcd.http2_connection_handler import Http2Protocol
 from kvstore.etcd.json_gateway import Gateway
-from kvstore.etcd.listening import AddressUnusable, explain
 from kvstore.etcd.shared_client_and_header import Front
 from kvstore.etcd.tls import Certificate, Handshake
+from kvstore.process.listen import AddressUnusable, explain
 
 log = logging.getLogger("assent.etcd")
 

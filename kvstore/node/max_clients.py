@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from actors import TransportLimits
-from kvstore.node.open_files_limit import LEAST_CONNECTIONS, raise_open_files, warn_of_few
+from kvstore.process.open_files import LEAST_CONNECTIONS, raise_open_files, warn_of_few
 from raft.disk.file_system import KEPT_DESCRIPTORS
 
 # For the sockets and files of a node with eight peers.

@@ -57,7 +57,6 @@ from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.gateway.worker_processes import WorkerProcesses
 from kvstore.key_files import read_cluster_keys
-from kvstore.node import log_format
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
@@ -65,7 +64,15 @@ from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directo
 from kvstore.node.front_processes import etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
-from kvstore.node.memory_tuning import (
+from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
+from kvstore.node.raise_after_restore import RaiseAfterRestore
+from kvstore.node.settings import NodeSettings
+from kvstore.node.store_applier import StoreApplier
+from kvstore.node.store_replication import StoreReplication
+from kvstore.node.systemd import ServiceManager
+from kvstore.node.tcp_loss_counts import tcp_segments
+from kvstore.process import logs
+from kvstore.process.memory import (
     collect_and_freeze,
     freeze,
     keep_freed_memory,
@@ -73,14 +80,7 @@ from kvstore.node.memory_tuning import (
     stop_collecting,
     use_large_pages,
 )
-from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
-from kvstore.node.raise_after_restore import RaiseAfterRestore
-from kvstore.node.settings import NodeSettings
-from kvstore.node.signals import stopping_signals
-from kvstore.node.store_applier import StoreApplier
-from kvstore.node.store_replication import StoreReplication
-from kvstore.node.systemd import ServiceManager
-from kvstore.node.tcp_loss_counts import tcp_segments
+from kvstore.process.signals import stopping_signals
 from kvstore.protocol.admin import split_address
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
@@ -115,7 +115,7 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     Raises StorageError if the data directory cannot be used, EndpointUnusable if a port cannot be bound,
     OwnNameUnknown if the host name of one stays unknown, and whatever ends an actor.
     """
-    log_format.configure(settings.name, settings.log_level, settings.log_format)
+    logs.configure(settings.name, settings.log_level, settings.log_format)
     limits = within_open_files(LIMITS)
     warn_of_outgoing_ports((settings.peer, settings.client, settings.watch))
     guard = NodeGuard(read_cluster_keys(settings.keys)) if settings.keys else None
@@ -292,7 +292,7 @@ def build_worker(
     assert founding is not None, f"{settings.data_dir} names no cluster"
     origin = origin_of(founding, settings)
     name = worker_name(number)
-    log_format.configure(f"{settings.name}/{name}", settings.log_level, settings.log_format)
+    logs.configure(f"{settings.name}/{name}", settings.log_level, settings.log_format)
     transport = WorkerTransport(limits, link, name, listener, AT_HOME, guard)
     system = System(settings.name, transport, SystemClock(), _make_codec(), cluster_id=origin.cluster_id)
     gateway = WorkerGateway(number, **_about_gateway(settings, origin, system, guard))

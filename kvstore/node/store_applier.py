@@ -19,7 +19,7 @@ from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.metrics import total
-from kvstore.node.memory_tuning import YoungCollector
+from kvstore.process.memory import YoungCollector
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus, ReadReady
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor

@@ -11,8 +11,8 @@ import pytest
 
 from kvstore import protocol
 from kvstore.node import node
-from kvstore.node.memory_tuning import COLLECT_AFTER, MADE_BETWEEN_COLLECTIONS, YoungCollector, slow_collector
 from kvstore.node.store_applier import StoreApplier
+from kvstore.process.memory import COLLECT_AFTER, MADE_BETWEEN_COLLECTIONS, YoungCollector, slow_collector
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.actor_messages import Committed

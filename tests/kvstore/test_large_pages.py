@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.node import memory_tuning
-from kvstore.node.memory_tuning import PAGE_BYTES, regions, use_large_pages
+from kvstore.process import memory
+from kvstore.process.memory import PAGE_BYTES, regions, use_large_pages
 
 MAPS = """\
 00400000-00a00000 r-xp 00000000 08:01 100 /usr/bin/python3
@@ -50,7 +50,7 @@ def test_an_administrator_can_forbid_large_pages(
 
             self.madvise = madvise
 
-    monkeypatch.setattr(memory_tuning.ctypes, "CDLL", Library)
-    monkeypatch.setattr(memory_tuning, "CHOICE", tmp_path / "enabled")
+    monkeypatch.setattr(memory.ctypes, "CDLL", Library)
+    monkeypatch.setattr(memory, "CHOICE", tmp_path / "enabled")
     (tmp_path / "enabled").write_text(f"{choice}\n")
     assert (use_large_pages() > 0) == is_allowed == bool(asked)

@@ -1,4 +1,4 @@
-"""A node never looks for garbage that is old (kvstore/node/memory_tuning.py): what it drops must be part of
+"""A node never looks for garbage that is old (kvstore/process/memory.py): what it drops must be part of
 no cycle."""
 
 from __future__ import annotations

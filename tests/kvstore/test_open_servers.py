@@ -12,8 +12,7 @@ from click.testing import CliRunner
 
 from actors import host_lookup
 from kvstore.cli import cli, exit_codes, http_and_etcd_startup
-from kvstore.etcd import listening
-from kvstore.node import log_format
+from kvstore.process import listen, logs
 
 OPEN_ADDRESS = "198.51.100.7"
 
@@ -25,10 +24,10 @@ def bound(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def bind(host: str, *_: int) -> None:
         bound.append("0.0.0.0" if host == "0.0.0.0" else host_lookup.bound_address(host))
-        raise listening.AddressUnusable("this is a test")
+        raise listen.AddressUnusable("this is a test")
 
-    monkeypatch.setattr(listening, "bind", bind)
-    monkeypatch.setattr(log_format, "configure", lambda *_: None)
+    monkeypatch.setattr(listen, "bind", bind)
+    monkeypatch.setattr(logs, "configure", lambda *_: None)
     monkeypatch.setattr(http_and_etcd_startup, "ending_signals", set)  # those of the tests stay as they are
     monkeypatch.setattr(host_lookup, "_own_addresses", {})
     monkeypatch.setattr(host_lookup, "_loopback_only", set())

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from kvstore.node import signals
+from kvstore.process import signals
 
 
 @pytest.mark.parametrize(("inherited", "stops"), [(signal.SIG_DFL, True), (signal.SIG_IGN, False)])

@@ -19,7 +19,7 @@ import pytest
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from kvstore.gateway.worker_processes import NoSocketFile, WorkerProcesses
-from kvstore.node.memory_tuning import use_large_pages
+from kvstore.process.memory import use_large_pages
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, OsFiles
 from raft.storage import FileTooLarge

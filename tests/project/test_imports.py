@@ -151,12 +151,11 @@ TABLE = {
         ),
         ANYTHING | {"hpack", "h11"},
     ),
-    # A host name leads to the same address there as at a node.
-    "kvstore/etcd/listening.py": Room(("kvstore.etcd", "actors.host_lookup"), ANYTHING),
     "kvstore/http": Room(
         ("kvstore.protocol_codes", "kvstore.protocol.metric_names", "kvstore.client", "kvstore.http"),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
     ),
+    "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING),
     "kvstore/node": Room(
         (
             "actors",
@@ -171,6 +170,7 @@ TABLE = {
             "kvstore.http.optional_packages",
             "kvstore.key_files",
             "kvstore.node",
+            "kvstore.process",
         ),
         ANYTHING | {"msgpack", "psutil"},
     ),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from kvstore.etcd import health
 from kvstore.etcd.admin_messages import AlarmType
-from kvstore.etcd.listening import bind
 from kvstore.etcd.server import Server
+from kvstore.process.listen import bind
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.test_front_start import status_of
 

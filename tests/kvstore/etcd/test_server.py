@@ -17,11 +17,11 @@ from actors import host_lookup
 from bench.peers.etcd_cluster import call
 from kvstore.etcd.grpc_errors import DENIED
 from kvstore.etcd.json_mapping import from_json
-from kvstore.etcd.listening import AddressUnusable, bind
 from kvstore.etcd.messages import PutRequest, RangeRequest, RangeResponse
 from kvstore.etcd.protobuf import decode
 from kvstore.etcd.server import Server
 from kvstore.etcd.tls import Certificate, CertificateUnusable
+from kvstore.process.listen import AddressUnusable, bind
 from tests.actors.name_server import name_server
 from tests.actors.test_workers import has_room_for
 from tests.kvstore.etcd.called_front import CalledFront, with_front
