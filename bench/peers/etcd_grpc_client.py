@@ -11,7 +11,7 @@ import struct
 from urllib.parse import urlsplit
 
 from bench.peers.etcd_cluster import EtcdFailed
-from kvstore.etcd import http2_frames as frames
+from kvstore.etcd.http2 import frames
 
 PUT, WATCH = "/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"
 _MESSAGE = struct.Struct(">BI")  # of gRPC: is it compressed, and how long is it

@@ -74,7 +74,7 @@ _CODES = {
     "kvstore.client.load_generator.LoadRefused": USAGE,
     "kvstore.client.load_generator.LoadFailed": UNREACHABLE,
     "kvstore.process.listen.AddressUnusable": ADDRESS_UNUSABLE,
-    "kvstore.etcd.tls.CertificateUnusable": USAGE,
+    "kvstore.etcd.server.tls.CertificateUnusable": USAGE,
     "kvstore.gateway.worker_processes.NoSocketFile": USAGE,
     "kvstore.key_files.KeyFileUnusable": USAGE,
     "kvstore.node.await_own_names.OwnNameUnknown": GENERAL,

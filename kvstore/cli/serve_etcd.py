@@ -19,9 +19,9 @@ from kvstore.cli.param_types import parse_address
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, ClusterMismatch
-    from kvstore.etcd.server import Server
-    from kvstore.etcd.shared_client_and_header import Front
-    from kvstore.etcd.tls import Certificate
+    from kvstore.etcd.front import Front
+    from kvstore.etcd.server.server import Server
+    from kvstore.etcd.server.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
 
 log = logging.getLogger("assent.etcd")
@@ -95,11 +95,11 @@ def etcd(
     other calls two seconds.
     """
     from kvstore.cli.http_and_etcd_startup import ending_signals, open_port
-    from kvstore.etcd.call_counters import CallCounters
-    from kvstore.etcd.method_table import BY_PATH
-    from kvstore.etcd.server import MOST_CONNECTIONS, Server
-    from kvstore.etcd.shared_client_and_header import Front
-    from kvstore.etcd.worker_processes import Processes
+    from kvstore.etcd.counters import CallCounters
+    from kvstore.etcd.front import Front
+    from kvstore.etcd.server.server import MOST_CONNECTIONS, Server
+    from kvstore.etcd.server.workers import Processes
+    from kvstore.etcd.services.table import BY_PATH
     from kvstore.process.logs import configure
     from kvstore.process.open_files import connections_of_front
 
@@ -145,7 +145,7 @@ def _certificate(file: Path | None, key: Path | None, client_authority: Path | N
         return None
     if file is None or key is None:
         raise click.UsageError("TLS needs both --tls-cert and --tls-key.")
-    from kvstore.etcd.tls import Certificate
+    from kvstore.etcd.server.tls import Certificate
 
     return Certificate(file, key, client_authority)
 

@@ -21,7 +21,7 @@ from kvstore import client as assent
 from kvstore.client.calls import Call, Consistency
 from kvstore.client.transactions import Tree, transaction_call
 from kvstore.client.watch_state import ClusterWatch, Phase, Watch
-from kvstore.etcd.grpc_errors import NO_LEADER, Refusal
+from kvstore.etcd.errors import NO_LEADER, Refusal
 from kvstore.etcd.method import LEADER_SECONDS, Caller
 
 log = logging.getLogger("assent.etcd")

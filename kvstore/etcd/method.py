@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client.calls import Call
 
 if TYPE_CHECKING:
-    from kvstore.etcd.shared_client_and_header import Front
+    from kvstore.etcd.front import Front
 
 # How long one request to the cluster may take, whatever the client's deadline, as in etcd. After the refusal,
 # the client can try another front.

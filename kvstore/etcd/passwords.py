@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
-from kvstore.etcd.grpc_errors import TOO_MANY_REQUESTS, Refusal
+from kvstore.etcd.errors import TOO_MANY_REQUESTS, Refusal
 
 Result = TypeVar("Result")
 

@@ -9,8 +9,9 @@ import json
 import struct
 from random import Random
 
-from kvstore.etcd import method_table, protobuf
-from kvstore.etcd.protobuf import Malformed, varint
+from kvstore.etcd.proto import codec
+from kvstore.etcd.proto.codec import Malformed, varint
+from kvstore.etcd.services import table
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,
@@ -55,11 +56,11 @@ def broken_grpc(random: Random) -> bytes:
 
 
 def _broken_message(random: Random) -> tuple[str, bytes]:
-    path = random.choice(list(method_table.BY_PATH))
+    path = random.choice(list(table.BY_PATH))
     message = random.randbytes(random.randrange(40)) if random.random() < 0.2 else _fields(random, 0)
     if not path.endswith(tuple(HARMLESS)):
         try:
-            protobuf.decode(method_table.BY_PATH[path].request, message)
+            codec.decode(table.BY_PATH[path].request, message)
         except Malformed:
             return path, message
         return "/etcdserverpb." + random.choice(HARMLESS), message

@@ -15,8 +15,8 @@ import psutil
 from bench.peers.etcd_cluster import call, encoded
 from bench.ports import free_ports
 from bench.process_cluster import ProcessCluster
-from kvstore.etcd import protobuf
-from kvstore.etcd.messages import PutRequest, RangeRequest, RangeResponse
+from kvstore.etcd.proto import codec
+from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
 from tests.cluster.etcd_garbage import KINDS
 from tests.kvstore.etcd.served_methods import GrpcClient
 
@@ -70,7 +70,7 @@ class Attack:
         put = await client.call("/etcdserverpb.KV/Put", PutRequest(key=key, value=value))
         assert put.refusal == (0, "")
         got = await client.call("/etcdserverpb.KV/Range", RangeRequest(key=key))
-        [record] = protobuf.decode(RangeResponse, got.messages[0]).kvs
+        [record] = codec.decode(RangeResponse, got.messages[0]).kvs
         assert (record.key, record.value) == (key, value)
         url = f"http://127.0.0.1:{self.port}"
         found = await asyncio.to_thread(call, url, "kv/range", {"key": encoded(key)}, ANSWER_SECONDS)

@@ -13,12 +13,12 @@ import pytest
 from bench.process_cluster import ProcessCluster
 from kvstore.backup.backup_file import reading
 from kvstore.client import AsyncClient
-from kvstore.etcd import metrics_page
-from kvstore.etcd.admin_messages import AlarmAction, AlarmMember, AlarmType, SnapshotResponse
-from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, NOT_FOUND, Refusal
+from kvstore.etcd.errors import FAILED_PRECONDITION, NOT_FOUND, Refusal
+from kvstore.etcd.front import VERSION, Front, member_number
 from kvstore.etcd.method import Caller
-from kvstore.etcd.method_table import BY_PATH
-from kvstore.etcd.shared_client_and_header import VERSION, Front, member_number
+from kvstore.etcd.proto.admin import AlarmAction, AlarmMember, AlarmType, SnapshotResponse
+from kvstore.etcd.server import metrics
+from kvstore.etcd.services.table import BY_PATH
 from tests.cluster.growing import GrowingCluster
 
 SECONDS = 60.0
@@ -223,7 +223,7 @@ def test_metrics_have_the_names_of_etcd(cluster: ProcessCluster) -> None:
         front.traffic.start("/etcdserverpb.KV/Put")
         with front.traffic.call("/etcdserverpb.KV/Put") as outcome:
             outcome.code = 8
-        series = dict(line.rsplit(" ", 1) for line in (await metrics_page.text_of(front)).splitlines())
+        series = dict(line.rsplit(" ", 1) for line in (await metrics.text_of(front)).splitlines())
         put = 'grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"'
         assert series[f"grpc_server_started_total{{{put}}}"] == "2"
         assert series[f'grpc_server_handled_total{{grpc_code="ResourceExhausted",{put}}}'] == "1"
@@ -243,7 +243,7 @@ def test_metrics_have_the_names_of_etcd(cluster: ProcessCluster) -> None:
 
 def test_the_metrics_of_a_front_are_never_those_of_another_node(cluster: ProcessCluster) -> None:
     async def scenario(front: Front) -> None:
-        text = await metrics_page.text_of(front)
+        text = await metrics.text_of(front)
         assert "\netcd_server_has_leader 0\n" in text and "etcd_server_is_leader" not in text
 
     with_front(cluster, scenario, node="silent")
@@ -252,7 +252,7 @@ def test_the_metrics_of_a_front_are_never_those_of_another_node(cluster: Process
 def test_a_front_without_a_node_says_that_there_is_no_leader(tmp_path: Path) -> None:
     async def scenario(front: Front) -> None:
         alone.kill("n1")
-        text = await metrics_page.text_of(front)
+        text = await metrics.text_of(front)
         assert "\netcd_server_has_leader 0\n" in text and "grpc_server_started_total" in text
 
     with ProcessCluster(tmp_path, 1) as alone:

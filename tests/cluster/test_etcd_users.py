@@ -17,11 +17,11 @@ from bench.encrypted_cluster import KeyedCluster
 from bench.ports import free_ports
 from bench.process_cluster import ProcessCluster
 from kvstore.client import AsyncClient, Client
-from kvstore.etcd.grpc_errors import DENIED, Refusal, refusal_of
+from kvstore.etcd.errors import DENIED, Refusal, refusal_of
+from kvstore.etcd.front import Front, member_number
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.method_table import METHODS
 from kvstore.etcd.passwords import hashed
-from kvstore.etcd.shared_client_and_header import Front, member_number
+from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from tests.etcd.dialogue import answers, wait_until_served

@@ -20,9 +20,9 @@ from bench.ports import free_ports
 from kvstore import protocol, protocol_codes
 from kvstore.client import Client, Compare, Operation, PermissionDenied, Right
 from kvstore.client.connection_keys import encrypt
-from kvstore.etcd.method_table import BY_GATEWAY_PATH
+from kvstore.etcd.front import member_number
 from kvstore.etcd.passwords import hashed
-from kvstore.etcd.shared_client_and_header import member_number
+from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, snapshot_requests
 from kvstore.protocol.leases import grant_body

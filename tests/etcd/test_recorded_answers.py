@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from bench.peers.etcd_cluster import find_etcd
-from kvstore.etcd.server import Server
+from kvstore.etcd.server.server import Server
 from tests.etcd.dialogue import answers
 from tests.etcd.runner import ETCDCTL, WITHOUT_NODES, difference, expected_of_assent
 from tests.kvstore.etcd.called_front import with_front

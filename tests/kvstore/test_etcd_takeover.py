@@ -18,8 +18,8 @@ from kvstore.cli.etcd_reader import Access, EtcdSource, Page, Row, SourceFailed
 from kvstore.cli.import_from_etcd import MARGIN, TakenOver, take_over
 from kvstore.client import AsyncClient, ChangeRefused, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
-from kvstore.etcd.server import Server
-from kvstore.etcd.shared_client_and_header import Front
+from kvstore.etcd.front import Front
+from kvstore.etcd.server.server import Server
 from tests.kvstore.fake_server import FakeCluster
 from tests.nobody import nobody
 

@@ -14,7 +14,7 @@ import pytest
 
 from actors import EndpointUnusable, System
 from kvstore.client import Client
-from kvstore.etcd.tls import Certificate
+from kvstore.etcd.server.tls import Certificate
 from kvstore.key_files import ClusterKeys, KeyFileUnusable, new_pair, read_cluster_keys, write_cluster_keys
 from kvstore.node import key_file_watch
 from kvstore.node.connection_permissions import NodeGuard

@@ -17,7 +17,7 @@ from typing import Any, Final
 import grpc
 
 from kvstore import errors
-from kvstore.etcd.protobuf import decode, encode
+from kvstore.etcd.proto.codec import decode, encode
 from tests.lab.faces import TIMEOUT_SECONDS
 
 AGAIN_SECONDS: Final = 0.05

@@ -26,7 +26,7 @@ from kvstore.client import (
 )
 from kvstore.client.transactions import Tree
 from kvstore.errors import AssentError
-from kvstore.etcd import messages as etcd
+from kvstore.etcd.proto import messages as etcd
 from kvstore.protocol.key_paths import tree_range
 from tests.lab.etcd_channel import Channel
 from tests.lab.etcd_streams import EtcdLease, EtcdWatch, record_of

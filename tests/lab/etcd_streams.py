@@ -14,7 +14,7 @@ from typing import Final
 
 from kvstore.client import Event, KeyValue, WatchBatch
 from kvstore.errors import DeadlineExceeded, NoLeader, OutcomeUnknown, Overloaded
-from kvstore.etcd import messages as etcd
+from kvstore.etcd.proto import messages as etcd
 from kvstore.protocol import EVENT_DELETE, EVENT_PUT
 from tests.lab.etcd_channel import AGAIN_SECONDS, Channel, StrangeAnswer, Stream
 from tests.lab.faces import TIMEOUT_SECONDS

@@ -12,7 +12,7 @@ import time
 from typing import Final
 
 from kvstore.errors import AssentError
-from kvstore.etcd import messages as etcd
+from kvstore.etcd.proto import messages as etcd
 from kvstore.protocol import prefix_range
 from tests.lab.etcd_channel import Channel
 from tests.lab.etcd_streams import WATCH

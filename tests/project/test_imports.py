@@ -33,6 +33,14 @@ RAFT_INTERFACES = ("raft.state_machine", "raft.storage", "raft.fence_mark", "raf
 SERVICE = ("kvstore.protocol_codes", "kvstore.errors", "kvstore.protocol")
 # What clients need of their machine.
 MACHINE = ("kvstore.client_lease_clock", "kvstore.default_endpoints", "kvstore.key_files")
+FRONT = (
+    "kvstore.protocol_codes",
+    "kvstore.protocol.metric_names",
+    "kvstore.protocol.transaction_encoding",
+    "kvstore.client.*",
+    "kvstore.etcd",
+    "kvstore.etcd.proto",
+)
 
 
 class Room(NamedTuple):
@@ -140,17 +148,11 @@ TABLE = {
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
-    "kvstore/etcd": Room(
-        (
-            "kvstore.protocol_codes",
-            "kvstore.protocol.metric_names",
-            "kvstore.protocol.transaction_encoding",
-            "kvstore.client",
-            "kvstore.etcd",
-            "kvstore.key_files",
-        ),
-        ANYTHING | {"hpack", "h11"},
-    ),
+    "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
+    "kvstore/etcd/proto": Room(("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii"}),
+    "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
+    "kvstore/etcd/services": Room((*FRONT, "kvstore.etcd.services"), ANYTHING),
+    "kvstore/etcd/server": Room((*FRONT, "kvstore.etcd.*", "kvstore.process.listen"), ANYTHING | {"h11"}),
     "kvstore/http": Room(
         ("kvstore.protocol_codes", "kvstore.protocol.metric_names", "kvstore.client", "kvstore.http"),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},

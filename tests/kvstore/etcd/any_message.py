@@ -8,12 +8,12 @@ from enum import IntEnum
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from hypothesis import strategies as st
 
-from kvstore.etcd import admin_messages, messages
-from kvstore.etcd.protobuf_fields import BOOL, BYTES, INT64, STRING, UINT32, UINT64, Message, kind_of
+from kvstore.etcd.proto import admin, messages
+from kvstore.etcd.proto.fields import BOOL, BYTES, INT64, STRING, UINT32, UINT64, Message, kind_of
 
 ALL = [
     each
-    for each in {**vars(messages), **vars(admin_messages)}.values()
+    for each in {**vars(messages), **vars(admin)}.values()
     if isinstance(each, type) and issubclass(each, Message) and each is not Message
 ]
 INTEGERS = {INT64: (-(2**63), 2**63 - 1), UINT64: (0, 2**64 - 1), UINT32: (0, 2**32 - 1)}

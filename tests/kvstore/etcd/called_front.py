@@ -7,12 +7,12 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any
 
 from kvstore.client import AsyncClient
-from kvstore.etcd.grpc_errors import refusal_of
-from kvstore.etcd.messages import Message
+from kvstore.etcd.errors import refusal_of
+from kvstore.etcd.front import Front
 from kvstore.etcd.method import Caller, LongAnswer
-from kvstore.etcd.method_table import BY_PATH
-from kvstore.etcd.protobuf import decode
-from kvstore.etcd.shared_client_and_header import Front
+from kvstore.etcd.proto.codec import decode
+from kvstore.etcd.proto.messages import Message
+from kvstore.etcd.services.table import BY_PATH
 from tests.kvstore.fake_server import FakeCluster
 
 WAIT_SECONDS = 10.0

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from hpack import Encoder
 
-from kvstore.etcd.http2_responses import envelope
-from kvstore.etcd.http2_state_machine import Event, Http2Connection
+from kvstore.etcd.http2.connection import Event, Http2Connection
+from kvstore.etcd.http2.responses import envelope
 
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
 PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(5, 10)

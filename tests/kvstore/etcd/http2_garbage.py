@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from kvstore.etcd.http2_state_machine import (
+from kvstore.etcd.http2.connection import (
     MAX_STREAMS,
     DataReceived,
     Event,

@@ -9,7 +9,7 @@ import h2.connection
 import h2.events
 from h2.settings import SettingCodes
 
-from kvstore.etcd.http2_state_machine import DataReceived, Http2Connection, RequestStarted, StreamReset
+from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted, StreamReset
 from tests.kvstore.etcd.http2_client import AROUND, POST, RESPONSE, TRAILERS
 
 WINDOWS = [0, 1, 100, 20_000, 65_535, 1 << 20]

@@ -15,15 +15,15 @@ import h2.connection
 import h2.events
 
 from kvstore.client import Overloaded
-from kvstore.etcd import protobuf
-from kvstore.etcd.call_counters import CallCounters
-from kvstore.etcd.connection_info import Connection
-from kvstore.etcd.grpc_errors import FAILED_PRECONDITION, Refusal
-from kvstore.etcd.http1_connection_handler import Http1Protocol
-from kvstore.etcd.http2_connection_handler import Http2Protocol
-from kvstore.etcd.json_gateway import Gateway
-from kvstore.etcd.messages import KeyValue, PutRequest, PutResponse, RangeResponse, ResponseHeader
+from kvstore.etcd.counters import CallCounters
+from kvstore.etcd.errors import FAILED_PRECONDITION, Refusal
 from kvstore.etcd.method import Caller, LongAnswer, Method
+from kvstore.etcd.proto import codec
+from kvstore.etcd.proto.messages import KeyValue, PutRequest, PutResponse, RangeResponse, ResponseHeader
+from kvstore.etcd.server.connection import Connection
+from kvstore.etcd.server.http1 import Http1Protocol
+from kvstore.etcd.server.http2 import Http2Protocol
+from kvstore.etcd.server.json_gateway import Gateway
 
 WAIT_SECONDS = 30.0
 GOAWAY = 7  # the type of this frame
@@ -92,7 +92,7 @@ async def talk(
         raise
 
 
-PART = protobuf.encode(RangeResponse(kvs=[KeyValue(key=b"a", value=b"v" * 100_000)]))
+PART = codec.encode(RangeResponse(kvs=[KeyValue(key=b"a", value=b"v" * 100_000)]))
 
 
 async def read_long(desk: Any, request: PutRequest, caller: Caller) -> LongAnswer:
@@ -174,7 +174,7 @@ async def until(is_true: Callable[[], object]) -> None:
 
 
 def framed(message: Any) -> bytes:
-    data = protobuf.encode(message)
+    data = codec.encode(message)
     return b"\0" + struct.pack(">I", len(data)) + data
 
 

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from kvstore.etcd.activated_alarms import PREFIX
-from kvstore.etcd.admin_messages import AlarmAction, AlarmMember, AlarmRequest, AlarmType
-from kvstore.etcd.grpc_errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE
-from kvstore.etcd.messages import (
+from kvstore.etcd.alarms import PREFIX
+from kvstore.etcd.errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE
+from kvstore.etcd.proto.admin import AlarmAction, AlarmMember, AlarmRequest, AlarmType
+from kvstore.etcd.proto.messages import (
     CompactionRequest,
     DeleteRangeRequest,
     LeaseGrantRequest,

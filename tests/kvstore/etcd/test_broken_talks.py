@@ -7,10 +7,10 @@ import socket
 
 import pytest
 
-from kvstore.etcd import http2_connection_handler, json_gateway
-from kvstore.etcd.grpc_errors import CANCELLED, TOO_MANY_REQUESTS, UNFINISHED
-from kvstore.etcd.http2_responses import CONNECTION_WINDOW_BYTES
-from kvstore.etcd.messages import PutRequest
+from kvstore.etcd.errors import CANCELLED, TOO_MANY_REQUESTS, UNFINISHED
+from kvstore.etcd.http2.responses import CONNECTION_WINDOW_BYTES
+from kvstore.etcd.proto.messages import PutRequest
+from kvstore.etcd.server import http2, json_gateway
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,
@@ -41,7 +41,7 @@ GRPC = ("content-type", "application/grpc")
 
 def test_a_client_that_breaks_the_protocol_and_does_not_read_is_disconnected(monkeypatch):
     """The socket takes nothing more, so the last words never leave."""
-    monkeypatch.setattr(http2_connection_handler, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(http2, "SILENCE_SECONDS", 0.1)
 
     async def scenario(served: Served) -> None:
         _, writer = await asyncio.open_connection("127.0.0.1", served.http2_port, limit=1)
@@ -81,7 +81,7 @@ def test_a_method_whose_stream_is_gone_does_not_keep_others_from_their_turn():
 
 
 def test_calls_that_are_given_up_before_they_begin_count_as_cancelled(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "MOST_EXPECTED_BYTES", 1)
+    monkeypatch.setattr(http2, "MOST_EXPECTED_BYTES", 1)
 
     async def scenario(served: Served) -> None:
         traffic, whole = served.desk.traffic, framed(PutRequest(key=b"wait"))
@@ -110,7 +110,7 @@ def test_calls_that_are_given_up_before_they_begin_count_as_cancelled(monkeypatc
 
 
 def test_a_half_sent_call_is_refused_though_its_client_says_other_things(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(http2, "SILENCE_SECONDS", 0.1)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -141,7 +141,7 @@ def test_a_half_sent_call_is_refused_though_its_client_says_other_things(monkeyp
     ids=["gRPC", "JSON"],
 )
 def test_a_stream_may_be_silent_between_messages_and_not_within_one(path, kind, whole, monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(http2, "SILENCE_SECONDS", 0.1)
     monkeypatch.setattr(json_gateway, "SILENCE_SECONDS", 0.1)
 
     async def scenario(served: Served) -> None:
@@ -173,7 +173,7 @@ JSON = b'{"value":"%s"}' % (b"YWJj" * 25)
     ],
 )
 def test_what_is_kept_of_half_sent_requests_is_bounded(path, kind, whole, monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "MOST_HELD_BYTES", 250)
+    monkeypatch.setattr(http2, "MOST_HELD_BYTES", 250)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvstore.etcd.call_counters import WATCHES, CallCounters
+from kvstore.etcd.counters import WATCHES, CallCounters
 
 
 def test_each_process_reads_the_sum_and_one_that_takes_over_counts_on():

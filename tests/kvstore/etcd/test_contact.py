@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from kvstore import protocol
-from kvstore.etcd import contact, locks_and_elections, method
-from kvstore.etcd.grpc_errors import NO_LEADER
-from kvstore.etcd.messages import (
+from kvstore.etcd import contact, method
+from kvstore.etcd.errors import NO_LEADER
+from kvstore.etcd.proto.messages import (
     CampaignRequest,
     LeaderRequest,
     LeaseGrantRequest,
@@ -19,6 +19,7 @@ from kvstore.etcd.messages import (
     RangeRequest,
     UnlockRequest,
 )
+from kvstore.etcd.services import lock
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.served_methods import until
 from tests.kvstore.etcd.test_watch_service import create, created, put, shown
@@ -103,7 +104,7 @@ def test_a_watch_leaves_a_node_that_sends_heartbeats_and_applies_nothing(quick_b
 
 
 def test_a_stream_ends_if_the_leader_answers_and_no_node_serves_its_watch(quick_beats, monkeypatch):
-    monkeypatch.setattr(locks_and_elections, "OBSERVE_SECONDS", 0.1)
+    monkeypatch.setattr(lock, "OBSERVE_SECONDS", 0.1)
 
     async def scenario(front: CalledFront) -> None:
         strict = demanding(front)

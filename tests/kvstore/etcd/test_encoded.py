@@ -5,8 +5,10 @@ from __future__ import annotations
 from random import Random
 
 from kvstore.client import Event, KeyValue, WatchBatch
-from kvstore.etcd import messages
-from kvstore.etcd.fast_encoders import (
+from kvstore.etcd.front import record
+from kvstore.etcd.proto import messages
+from kvstore.etcd.proto.codec import encode
+from kvstore.etcd.proto.encoders import (
     SECOND,
     EventWriter,
     HeaderWriter,
@@ -15,9 +17,7 @@ from kvstore.etcd.fast_encoders import (
     records,
     response_of_one,
 )
-from kvstore.etcd.messages import EventType, PutResponse, RangeResponse, ResponseHeader, WatchResponse
-from kvstore.etcd.protobuf import encode
-from kvstore.etcd.shared_client_and_header import record
+from kvstore.etcd.proto.messages import EventType, PutResponse, RangeResponse, ResponseHeader, WatchResponse
 
 NUMBERS = (1, 127, 128, 16_383, 16_384, 2**21, 2**35, 2**63 - 1)
 

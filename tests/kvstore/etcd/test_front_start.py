@@ -8,11 +8,11 @@ import pytest
 
 from kvstore.cli import serve_etcd
 from kvstore.client import AsyncClient
-from kvstore.etcd.grpc_errors import NO_LEADER
-from kvstore.etcd.grpc_health import HealthCheckRequest
-from kvstore.etcd.messages import PutRequest, WatchCreateRequest, WatchRequest
-from kvstore.etcd.server import Server
-from kvstore.etcd.shared_client_and_header import Front
+from kvstore.etcd.errors import NO_LEADER
+from kvstore.etcd.front import Front
+from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchRequest
+from kvstore.etcd.server.server import Server
+from kvstore.etcd.services.health import HealthCheckRequest
 from kvstore.process.listen import bind
 from tests.kvstore.etcd.called_front import CalledFront
 from tests.kvstore.etcd.served_methods import until
@@ -32,7 +32,7 @@ async def status_of(port: int, path: str) -> int:
 def silent_cluster(monkeypatch):
     for tuning in ("collect_and_freeze", "use_large_pages"):  # they are for a process of its own
         monkeypatch.setattr(f"kvstore.process.memory.{tuning}", lambda: None)
-    monkeypatch.setattr("kvstore.etcd.health.HEALTH_SECONDS", 0.1)
+    monkeypatch.setattr("kvstore.etcd.server.health.HEALTH_SECONDS", 0.1)
     with FakeCluster(1) as cluster:
         cluster.nodes["n1"].cluster_id = "7"
         cluster.mute("n1")

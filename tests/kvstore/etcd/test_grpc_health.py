@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvstore.etcd.grpc_errors import NOT_FOUND
-from kvstore.etcd.grpc_health import HealthCheckRequest, ServingStatus
+from kvstore.etcd.errors import NOT_FOUND
+from kvstore.etcd.services.health import HealthCheckRequest, ServingStatus
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 
 HEALTH = "/grpc.health.v1.Health"

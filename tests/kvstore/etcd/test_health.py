@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from kvstore.etcd import health
-from kvstore.etcd.admin_messages import AlarmType
-from kvstore.etcd.server import Server
+from kvstore.etcd.proto.admin import AlarmType
+from kvstore.etcd.server import health
+from kvstore.etcd.server.server import Server
 from kvstore.process.listen import bind
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.test_front_start import status_of

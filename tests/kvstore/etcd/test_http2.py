@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.etcd.http2_state_machine import DataReceived, Http2Connection, RequestStarted
+from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted
 from tests.kvstore.etcd.http2_client import POST, PREFACE, RESPONSE, SETTINGS, TRAILERS, Frame
 from tests.kvstore.etcd.http2_garbage import Onlooker
 from tests.kvstore.etcd.http2_talks import Conversation

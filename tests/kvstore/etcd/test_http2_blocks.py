@@ -7,8 +7,8 @@ from hpack import Decoder, Encoder
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.etcd.http2_frames import ConnectionFault, ErrorCode
-from kvstore.etcd.http2_header_blocks import NO_TABLE, TABLE_BYTES, BlockReader, encode_headers
+from kvstore.etcd.http2.frames import ConnectionFault, ErrorCode
+from kvstore.etcd.http2.headers import NO_TABLE, TABLE_BYTES, BlockReader, encode_headers
 
 WWW = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "www.example.com")]
 CUSTOM = [

@@ -7,12 +7,13 @@ import struct
 
 import pytest
 
-from kvstore.etcd import http2_connection_handler, protobuf
-from kvstore.etcd.grpc_errors import CANCELLED, FAILED_PRECONDITION, UNFINISHED
-from kvstore.etcd.grpc_framing import MOST_REQUEST_BYTES
-from kvstore.etcd.http2_connection_handler import MOST_WAITING_BYTES
-from kvstore.etcd.http2_frames import ErrorCode
-from kvstore.etcd.messages import PutRequest, PutResponse
+from kvstore.etcd.errors import CANCELLED, FAILED_PRECONDITION, UNFINISHED
+from kvstore.etcd.http2.frames import ErrorCode
+from kvstore.etcd.proto import codec
+from kvstore.etcd.proto.messages import PutRequest, PutResponse
+from kvstore.etcd.server import http2
+from kvstore.etcd.server.grpc import MOST_REQUEST_BYTES
+from kvstore.etcd.server.http2 import MOST_WAITING_BYTES
 from tests.kvstore.etcd.served_methods import PART, Served, framed, until, with_served
 
 
@@ -26,7 +27,7 @@ def test_a_call_is_answered_with_its_deadline_and_metadata_known():
         client = await served.connect()
         answer = await client.call("/test.KV/Echo", PutRequest(value=b"four"), grpc_timeout="250m", token="t")
         [message] = answer.messages
-        assert protobuf.decode(PutResponse, message).header.revision == 4
+        assert codec.decode(PutResponse, message).header.revision == 4
         assert answer.headers["content-type"] == "application/grpc"
         assert answer.refusal == (0, "")
         [caller] = served.desk.callers
@@ -41,7 +42,7 @@ def test_a_request_may_come_in_many_parts(size):
     async def scenario(served: Served) -> None:
         client = await served.connect()
         answer = await client.call("/test.KV/Echo", PutRequest(value=bytes(size)))
-        header = protobuf.decode(PutResponse, answer.messages[0]).header
+        header = codec.decode(PutResponse, answer.messages[0]).header
         assert header.revision == size
 
     with_served(scenario)
@@ -100,21 +101,21 @@ def test_messages_may_be_compressed():
     async def scenario(served: Served) -> None:
         client = await served.connect()
         request = PutRequest(key=b"a", value=b"four")
-        packed = compressed(protobuf.encode(request))
+        packed = compressed(codec.encode(request))
         answer = await client.call("/test.KV/Echo", packed, grpc_encoding="gzip")
-        assert protobuf.decode(PutResponse, answer.messages[0]).header.revision == 4
+        assert codec.decode(PutResponse, answer.messages[0]).header.revision == 4
         stream_id = client.begin("/test.KV/Talk", grpc_encoding="gzip")
         await client.send(stream_id, packed + framed(request) + packed[:10])
         await client.send(stream_id, packed[10:])
         messages = await client.messages_of(stream_id, 3)
-        assert [protobuf.decode(PutRequest, each) for each in messages] == [request] * 3
+        assert [codec.decode(PutRequest, each) for each in messages] == [request] * 3
 
     with_served(scenario)
 
 
 def test_a_call_waits_its_turn_while_enough_answers_are_under_way(monkeypatch):
     """Only a call that may wait for days takes no turn from others, and needs none."""
-    monkeypatch.setattr(http2_connection_handler, "MOST_EXPECTED_BYTES", 1)
+    monkeypatch.setattr(http2, "MOST_EXPECTED_BYTES", 1)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -133,7 +134,7 @@ def test_a_call_waits_its_turn_while_enough_answers_are_under_way(monkeypatch):
 
 
 def test_a_call_waits_while_its_client_has_much_to_read(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "MOST_UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(http2, "MOST_UNREAD_BYTES", 100_000)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -152,8 +153,8 @@ def test_a_call_waits_while_its_client_has_much_to_read(monkeypatch):
 
 
 def test_requests_that_wait_for_their_turn_are_bounded(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "MOST_EXPECTED_BYTES", 1)
-    monkeypatch.setattr(http2_connection_handler, "MOST_HELD_BYTES", 250)
+    monkeypatch.setattr(http2, "MOST_EXPECTED_BYTES", 1)
+    monkeypatch.setattr(http2, "MOST_HELD_BYTES", 250)
 
     async def scenario(served: Served) -> None:
         client = await served.connect()
@@ -189,7 +190,7 @@ def test_a_message_that_is_too_large_is_refused_before_it_has_come():
 
 
 def test_a_request_whose_rest_does_not_come_is_refused_and_others_go_on(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(http2, "SILENCE_SECONDS", 0.1)
 
     async def scenario(served):
         client = await served.connect()
@@ -222,7 +223,7 @@ def test_a_client_that_gives_up_ends_the_work_for_it():
 
 
 def test_a_long_answer_is_read_while_its_client_reads_it(monkeypatch):
-    monkeypatch.setattr(http2_connection_handler, "MOST_WAITING_BYTES", 1)
+    monkeypatch.setattr(http2, "MOST_WAITING_BYTES", 1)
 
     async def scenario(served):
         client = await served.connect()
@@ -286,7 +287,7 @@ def test_a_conversation_ends_at_its_deadline():
         stream_id = client.begin("/test.KV/Talk", grpc_timeout="200m")
         await client.send(stream_id, framed(PutRequest(key=b"a")) + framed(PutRequest(key=b"b")))
         answer = await client.end_of(stream_id)
-        assert [protobuf.decode(PutRequest, each).key for each in answer.messages] == [b"a", b"b"]
+        assert [codec.decode(PutRequest, each).key for each in answer.messages] == [b"a", b"b"]
         assert answer.refusal == (4, "context deadline exceeded")
 
     with_served(scenario)
@@ -332,7 +333,7 @@ def test_the_end_of_the_server_ends_conversations_and_lets_calls_finish():
         served.desk.may_answer.set()
         [message] = (await client.end_of(waiting)).messages
         assert client.is_closing
-        assert protobuf.decode(PutResponse, message).header.revision == 2
+        assert codec.decode(PutResponse, message).header.revision == 2
         with pytest.raises(ConnectionResetError):
             await client.read()
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.etcd.http2_request_rules import MAX_HEADER_LIST_BYTES
-from kvstore.etcd.http2_state_machine import (
+from kvstore.etcd.http2.connection import (
     CONNECTION_WINDOW_BYTES,
     MAX_IDLE_FRAMES,
     MAX_STREAMS,
@@ -17,6 +16,7 @@ from kvstore.etcd.http2_state_machine import (
     RequestStarted,
     StreamReset,
 )
+from kvstore.etcd.http2.rules import MAX_HEADER_LIST_BYTES
 from tests.kvstore.etcd.http2_client import (
     ACK,
     AROUND,

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from kvstore.etcd.grpc_errors import UNFINISHED
-from kvstore.etcd.protobuf import MAX_MESSAGES
+from kvstore.etcd.errors import UNFINISHED
+from kvstore.etcd.proto.codec import MAX_MESSAGES
 from tests.kvstore.etcd.served_methods import Served, until, with_served
 
 ECHOED = '{"header":{"revision":"3"}}'
@@ -239,7 +239,7 @@ def test_the_gateway_also_speaks_http2():
 
 @pytest.mark.parametrize("path", ["/v3/echo", "/v3/queue"])  # the answer of the second may take days
 def test_half_a_body_is_refused_over_both_versions_of_http(path, monkeypatch):
-    monkeypatch.setattr("kvstore.etcd.json_gateway.SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr("kvstore.etcd.server.json_gateway.SILENCE_SECONDS", 0.1)
 
     async def scenario(served: Served, client: Http1Client) -> None:
         client.ask(f"POST {path}", Content_Length=str(len(THREE_BYTES)))

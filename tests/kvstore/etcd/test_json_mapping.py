@@ -9,9 +9,10 @@ from google.protobuf import json_format
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.etcd.admin_messages import AlarmRequest, HashResponse
-from kvstore.etcd.json_mapping import Unfinished, first_value, from_json, to_json
-from kvstore.etcd.messages import (
+from kvstore.etcd.proto.admin import AlarmRequest, HashResponse
+from kvstore.etcd.proto.codec import Malformed
+from kvstore.etcd.proto.json_mapping import Unfinished, first_value, from_json, to_json
+from kvstore.etcd.proto.messages import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -26,7 +27,6 @@ from kvstore.etcd.messages import (
     SortOrder,
     TxnRequest,
 )
-from kvstore.etcd.protobuf import Malformed
 from tests.kvstore.etcd.any_message import any_kind, as_google_has_it
 
 

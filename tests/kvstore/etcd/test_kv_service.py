@@ -9,9 +9,10 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client.calls import Call
-from kvstore.etcd import kv_service
-from kvstore.etcd.grpc_errors import INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, UNAVAILABLE
-from kvstore.etcd.messages import (
+from kvstore.etcd.errors import INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, UNAVAILABLE
+from kvstore.etcd.front import MOST_UNSENT, member_number
+from kvstore.etcd.method import Caller
+from kvstore.etcd.proto.messages import (
     CompactionRequest,
     Compare,
     CompareResult,
@@ -27,8 +28,7 @@ from kvstore.etcd.messages import (
     SortTarget,
     TxnRequest,
 )
-from kvstore.etcd.method import Caller
-from kvstore.etcd.shared_client_and_header import MOST_UNSENT, member_number
+from kvstore.etcd.services import kv
 from kvstore.state_machine import state_machine
 from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.etcd.called_front import CLUSTER_ID, CalledFront, with_front
@@ -109,10 +109,10 @@ def test_a_number_that_the_api_does_not_have_is_refused(number: int) -> None:
     with_front(scenario)
 
 
-@pytest.mark.parametrize("held", [kv_service.LONG_ANSWER_BYTES, 5_000_000, 0])
+@pytest.mark.parametrize("held", [kv.LONG_ANSWER_BYTES, 5_000_000, 0])
 def test_a_range_is_whole_though_a_node_cuts_its_answer(monkeypatch: pytest.MonkeyPatch, held: int) -> None:
     """Also if the front holds only a part of it, and reads the rest again."""
-    monkeypatch.setattr(kv_service, "LONG_ANSWER_BYTES", held)
+    monkeypatch.setattr(kv, "LONG_ANSWER_BYTES", held)
 
     async def scenario(front: CalledFront) -> None:
         for number in range(11):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.etcd.grpc_errors import (
+from kvstore.etcd.errors import (
     FAILED_PRECONDITION,
     NOT_FOUND,
     OUT_OF_RANGE,
@@ -12,7 +12,7 @@ from kvstore.etcd.grpc_errors import (
     Refusal,
     refusal_of,
 )
-from kvstore.etcd.messages import (
+from kvstore.etcd.proto.messages import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -27,7 +27,7 @@ from kvstore.etcd.messages import (
     RangeRequest,
     TxnRequest,
 )
-from kvstore.etcd.method_table import BY_GATEWAY_PATH
+from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 
 NOT_THERE = (NOT_FOUND, "etcdserver: requested lease not found")

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from kvstore.etcd.grpc_errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN
-from kvstore.etcd.messages import (
+from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN
+from kvstore.etcd.proto.messages import (
     CampaignRequest,
     LeaderKey,
     LeaderRequest,

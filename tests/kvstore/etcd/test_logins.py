@@ -9,8 +9,21 @@ from time import monotonic
 import pytest
 
 from kvstore.client import AsyncClient, Right
-from kvstore.etcd import caller_identity
-from kvstore.etcd.admin_messages import (
+from kvstore.etcd import identity
+from kvstore.etcd.errors import (
+    DENIED,
+    INVALID_ARGUMENT,
+    INVALID_TOKEN,
+    NO_NAME,
+    UNAVAILABLE,
+    WRONG_PASSWORD,
+    Refusal,
+    refusal_of,
+)
+from kvstore.etcd.front import Front
+from kvstore.etcd.method import Caller
+from kvstore.etcd.passwords import hashed
+from kvstore.etcd.proto.admin import (
     AuthDisableRequest,
     AuthEnableRequest,
     AuthenticateRequest,
@@ -22,18 +35,7 @@ from kvstore.etcd.admin_messages import (
     Permission,
     PermissionType,
 )
-from kvstore.etcd.auth import HASH_GIVEN, USER_NOT_FOUND
-from kvstore.etcd.grpc_errors import (
-    DENIED,
-    INVALID_ARGUMENT,
-    INVALID_TOKEN,
-    NO_NAME,
-    UNAVAILABLE,
-    WRONG_PASSWORD,
-    Refusal,
-    refusal_of,
-)
-from kvstore.etcd.messages import (
+from kvstore.etcd.proto.messages import (
     CampaignRequest,
     LeaderRequest,
     LeaseGrantRequest,
@@ -45,10 +47,8 @@ from kvstore.etcd.messages import (
     WatchCreateRequest,
     WatchRequest,
 )
-from kvstore.etcd.method import Caller
-from kvstore.etcd.method_table import METHODS
-from kvstore.etcd.passwords import hashed
-from kvstore.etcd.shared_client_and_header import Front
+from kvstore.etcd.services.auth import HASH_GIVEN, USER_NOT_FOUND
+from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.kvstore.etcd.called_front import CalledFront, with_front
@@ -59,8 +59,8 @@ WHOLE = {"key": b"\0", "range_end": b"\0"}
 @pytest.fixture(autouse=True)
 def fresh(monkeypatch):
     """Fronts ask more often who may log in, so that no test waits for seconds."""
-    monkeypatch.setattr(caller_identity, "FRESH_SECONDS", 0.05)
-    monkeypatch.setattr("kvstore.etcd.auth.FRESH_SECONDS", 0.05)
+    monkeypatch.setattr(identity, "FRESH_SECONDS", 0.05)
+    monkeypatch.setattr("kvstore.etcd.services.auth.FRESH_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.etcd.passwords.COST", (1 << 8, 8, 1))
 
 
@@ -127,17 +127,17 @@ def test_a_token_lasts_as_long_as_it_is_used(monkeypatch):
     async def scenario(front: CalledFront) -> None:
         await add_users(front)
         await front.call("Auth/AuthEnable", AuthEnableRequest())
-        monkeypatch.setattr(caller_identity, "time", clock)
-        monkeypatch.setattr(caller_identity, "monotonic", clock)
+        monkeypatch.setattr(identity, "time", clock)
+        monkeypatch.setattr(identity, "monotonic", clock)
         await log_in(front, "ann", "a")
         for _ in range(3):
-            clock.now += caller_identity.TOKEN_SECONDS - 1
+            clock.now += identity.TOKEN_SECONDS - 1
             await front.call("KV/Put", PutRequest(key=b"a"))
         async with another(front) as other:  # which has not seen it before
             other.headers = front.headers
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
         await front.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=60))
-        clock.now += caller_identity.TOKEN_SECONDS + 1
+        clock.now += identity.TOKEN_SECONDS + 1
         assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
         renewing = front.converse("Lease/LeaseKeepAlive")  # for which clients do not log in again
         renewing.ask(LeaseKeepAliveRequest(ID=5))
@@ -149,13 +149,13 @@ def test_a_token_lasts_as_long_as_it_is_used(monkeypatch):
 
 
 def test_tokens_whose_use_is_remembered_are_few(monkeypatch):
-    monkeypatch.setattr(caller_identity, "MOST_TOKENS", 2)
+    monkeypatch.setattr(identity, "MOST_TOKENS", 2)
 
     async def scenario(front: CalledFront) -> None:
         await add_users(front)
         await front.call("Auth/AuthEnable", AuthEnableRequest())
         for second in range(5):
-            monkeypatch.setattr(caller_identity, "time", lambda made_at=second: made_at)
+            monkeypatch.setattr(identity, "time", lambda made_at=second: made_at)
             await log_in(front, "ann", "a")
             await front.call("KV/Put", PutRequest(key=b"a"))
         assert len(front.front.logins._used_at) == 2
@@ -185,7 +185,7 @@ def test_a_front_heeds_that_another_one_has_enabled_authentication():
 
 
 def test_the_cluster_is_asked_again_before_a_call_has_to_wait_for_that(monkeypatch):
-    monkeypatch.setattr(caller_identity, "FRESH_SECONDS", 1000.0)
+    monkeypatch.setattr(identity, "FRESH_SECONDS", 1000.0)
 
     async def scenario(front: CalledFront) -> None:
         await front.call("KV/Put", PutRequest(key=b"a"))
@@ -271,7 +271,7 @@ def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
         await add_users(front)
         await front.call("Auth/AuthEnable", AuthEnableRequest())
         for name, pause_seconds in (("ann", 3600), ("nobody", 3600), ("x" * 1000, 0)):
-            monkeypatch.setattr(caller_identity, "AUDIT_SECONDS", pause_seconds)
+            monkeypatch.setattr(identity, "AUDIT_SECONDS", pause_seconds)
             request = AuthenticateRequest(name=name, password="secret")
             assert await front.refused("Auth/Authenticate", request) == WRONG_PASSWORD
 
@@ -437,7 +437,7 @@ def test_a_watch_gets_no_write_that_the_log_has_after_its_user_was_locked_out(ch
         await add_users(front)
         await front.call("Auth/AuthEnable", AuthEnableRequest())
         await log_in(front, "ann", "a")
-        monkeypatch.setattr(caller_identity, "FRESH_SECONDS", 1000.0)  # so no polling finds it out
+        monkeypatch.setattr(identity, "FRESH_SECONDS", 1000.0)  # so no polling finds it out
         watching = front.converse("Watch/Watch")
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         assert (await watching.next()).created
@@ -495,9 +495,9 @@ def test_the_log_names_the_clocks_when_a_token_is_from_the_future(caplog, monkey
     async def scenario(front: CalledFront) -> None:
         await add_users(front)
         await front.call("Auth/AuthEnable", AuthEnableRequest())
-        monkeypatch.setattr(caller_identity, "time", lambda: 1600.0)
+        monkeypatch.setattr(identity, "time", lambda: 1600.0)
         await log_in(front, "ann", "a")
-        monkeypatch.setattr(caller_identity, "time", lambda: 1000.0)
+        monkeypatch.setattr(identity, "time", lambda: 1000.0)
         for _ in range(2):
             assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
 

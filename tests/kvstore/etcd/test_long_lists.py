@@ -6,9 +6,9 @@ import asyncio
 import tracemalloc
 from collections.abc import Awaitable
 
-from kvstore.etcd.kv_service import LONG_ANSWER_BYTES
-from kvstore.etcd.messages import RangeRequest, SortTarget
-from kvstore.etcd.server import Server
+from kvstore.etcd.proto.messages import RangeRequest, SortTarget
+from kvstore.etcd.server.server import Server
+from kvstore.etcd.services.kv import LONG_ANSWER_BYTES
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,

@@ -8,8 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.etcd.admin_messages import AuthUserListResponse
-from kvstore.etcd.messages import (
+from kvstore.etcd.proto.admin import AuthUserListResponse
+from kvstore.etcd.proto.codec import MAX_DEPTH, Malformed, append, decode, encode
+from kvstore.etcd.proto.fields import BOOL, BYTES, STRING, Message, Scalar, kind_of
+from kvstore.etcd.proto.messages import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -29,8 +31,6 @@ from kvstore.etcd.messages import (
     TxnResponse,
     WatchCreateRequest,
 )
-from kvstore.etcd.protobuf import MAX_DEPTH, Malformed, append, decode, encode
-from kvstore.etcd.protobuf_fields import BOOL, BYTES, STRING, Message, Scalar, kind_of
 from tests.kvstore.etcd.any_message import ALL, any_kind, as_google_has_it, google_classes
 
 

@@ -15,12 +15,12 @@ import pytest
 
 from actors import host_lookup
 from bench.peers.etcd_cluster import call
-from kvstore.etcd.grpc_errors import DENIED
-from kvstore.etcd.json_mapping import from_json
-from kvstore.etcd.messages import PutRequest, RangeRequest, RangeResponse
-from kvstore.etcd.protobuf import decode
-from kvstore.etcd.server import Server
-from kvstore.etcd.tls import Certificate, CertificateUnusable
+from kvstore.etcd.errors import DENIED
+from kvstore.etcd.proto.codec import decode
+from kvstore.etcd.proto.json_mapping import from_json
+from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
+from kvstore.etcd.server.server import Server
+from kvstore.etcd.server.tls import Certificate, CertificateUnusable
 from kvstore.process.listen import AddressUnusable, bind
 from tests.actors.name_server import name_server
 from tests.actors.test_workers import has_room_for
@@ -106,7 +106,7 @@ def test_a_connection_above_the_limit_is_closed_and_one_that_ends_makes_room(is_
 
 
 def test_a_server_without_descriptors_says_so_once_and_goes_on(monkeypatch, caplog):
-    monkeypatch.setattr("kvstore.etcd.server.AGAIN_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.etcd.server.server.AGAIN_SECONDS", 0.01)
 
     async def scenario(server: Server, port: int) -> None:
         listener, asked = server._listener, []
@@ -342,7 +342,7 @@ GREETED = PREFACE + bytes(Frame(SETTINGS, 0, 0))
     ],
 )
 def test_a_client_that_begins_and_says_no_more_is_disconnected(begun, monkeypatch):
-    monkeypatch.setattr("kvstore.etcd.server.FIRST_BYTES_SECONDS", 0.1)
+    monkeypatch.setattr("kvstore.etcd.server.server.FIRST_BYTES_SECONDS", 0.1)
     for module in ("http1", "http2"):
         monkeypatch.setattr(f"kvstore.etcd.{module}_connection_handler.SILENCE_SECONDS", 0.1)
 
@@ -360,7 +360,7 @@ def test_a_client_that_begins_and_says_no_more_is_disconnected(begun, monkeypatc
 
 
 def test_a_client_of_http_1_may_pause_between_two_requests(monkeypatch):
-    monkeypatch.setattr("kvstore.etcd.http1_connection_handler.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.etcd.server.http1.SILENCE_SECONDS", 0.01)
 
     async def scenario(server: Server, port: int) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -11,7 +11,7 @@ from itertools import pairwise
 import pytest
 
 from kvstore.etcd import passwords, seals
-from kvstore.etcd.grpc_errors import Refusal
+from kvstore.etcd.errors import Refusal
 from kvstore.etcd.passwords import PasswordThreads, hashed, is_right
 from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
 from kvstore.key_files import ClusterKeys, new_pair, read_client_keys, write_client_keys

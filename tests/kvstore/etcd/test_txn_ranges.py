@@ -6,9 +6,8 @@ from typing import Any
 
 from kvstore import client
 from kvstore.client.results import RangeResult
-from kvstore.etcd import txn
-from kvstore.etcd.grpc_errors import TIMED_OUT, TOO_LARGE
-from kvstore.etcd.messages import (
+from kvstore.etcd.errors import TIMED_OUT, TOO_LARGE
+from kvstore.etcd.proto.messages import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
@@ -18,6 +17,7 @@ from kvstore.etcd.messages import (
     SortTarget,
     TxnRequest,
 )
+from kvstore.etcd.services import txn
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from itertools import pairwise
 
-from kvstore.etcd import watcher
-from kvstore.etcd.messages import (
+from kvstore.etcd.proto.messages import (
     DeleteRangeRequest,
     FilterType,
     LeaseGrantRequest,
@@ -16,6 +15,7 @@ from kvstore.etcd.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
+from kvstore.etcd.services import watcher
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.test_watch_service import create, created, put, shown
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kvstore.etcd import watcher
-from kvstore.etcd.messages import (
+from kvstore.etcd.method import Caller
+from kvstore.etcd.proto.messages import (
     CompactionRequest,
     DeleteRangeRequest,
     FilterType,
@@ -23,8 +23,8 @@ from kvstore.etcd.messages import (
     WatchRequest,
     WatchResponse,
 )
-from kvstore.etcd.method import Caller
-from kvstore.etcd.method_table import BY_PATH
+from kvstore.etcd.services import watcher
+from kvstore.etcd.services.table import BY_PATH
 from kvstore.watch import streams_by_key
 from tests.kvstore.etcd.called_front import CalledFront, Conversation, with_front
 

@@ -1,0 +1,310 @@
+"""What all calls share: the client of the cluster, and the header that each response begins with."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, nullcontext, suppress
+from time import monotonic
+from typing import Any, Final
+
+from kvstore import client as assent
+from kvstore.client.calls import Call
+from kvstore.etcd.alarms import Alarms
+from kvstore.etcd.contact import Contact, revision_call
+from kvstore.etcd.counters import CallCounters
+from kvstore.etcd.errors import NO_LEADER, Refusal
+from kvstore.etcd.identity import Logins
+from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.passwords import PasswordThreads
+from kvstore.etcd.proto.encoders import EventWriter, HeaderWriter
+from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
+from kvstore.protocol_codes import MAX_INTEGER, READ
+
+# Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
+# progress notifications for its watches, and then answers lists from its own memory.
+VERSION: Final = "3.5.24"
+CLUSTER_VERSION: Final = "3.5.0"
+LEARNERS: Final = ("learner", "spare")  # what a learner is called in lists of members
+NODE_SECONDS: Final = 0.5  # how long a node may take to report the address of its front
+SILENT_NODE_SECONDS: Final = 2.0  # until a node that has never answered is asked again
+ASK_AGAIN_SECONDS: Final = 0.2  # after no node has answered, or the cluster was overloaded
+OVERLOAD_SECONDS: Final = 60.0  # how long to retry during overload, if the client set no deadline
+MOST_UNSENT: Final = 128  # calls that are batched before they are sent: the node works while more are read
+
+
+def member_number(name: str) -> int:
+    """The id by which clients of etcd know a node: the same at each front."""
+    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8]) or 1
+
+
+def lease_number(wanted: int) -> int:
+    """Returns Assent's id for a lease. etcd clients may choose a negative id, which loses its sign bit."""
+    return wanted if wanted >= 0 else wanted & MAX_INTEGER or MAX_INTEGER
+
+
+def record(item: assent.KeyValue) -> KeyValue:
+    return KeyValue(**item._asdict())
+
+
+def client_endpoints(status: assent.NodeStatus) -> dict[str, str]:
+    """Returns each member's client endpoint as this node knows it; empty if unknown."""
+    known = {**status.peers, status.node: status.client_endpoint}
+    return {name: known.get(name, "") for name in status.members}
+
+
+class Front:
+    """One front serves any number of connections, with one client.
+
+    Await start(), and close() after the last call. Calls that come before start() has returned wait for it.
+    """
+
+    def __init__(
+        self,
+        client: assent.AsyncClient,
+        node: str = "",
+        url: str = "",
+        *,
+        needs_login: bool | None = None,
+        traffic: CallCounters | None = None,
+    ) -> None:
+        """`node` is the name of the node that this front stands beside; by default the first that answers.
+
+        `url` is where clients reach this front. Member lists show it, unless the node reports another one.
+        `needs_login` is as for Logins.
+        """
+        self.client = client  # has all rights, so only calls that are open to everybody use it
+        client._most_unsent = MOST_UNSENT
+        self.logins = Logins(client, needs_login=needs_login)
+        self.contact = Contact(client)
+        self.passwords = PasswordThreads()
+        self.node = node
+        self.is_beside_node = bool(node)
+        self.url = url
+        self.cluster_id = 0
+        self.member_id = 0  # until a node has answered
+        self.raft_term = 0  # the term of the last known leader; may be slightly stale
+        self.revision = 0  # the highest that a node has answered with
+        self.statuses: dict[str, assent.NodeStatus] = {}  # the last one of each member
+        self.alarms = Alarms(client)
+        self.traffic = traffic or CallCounters()
+        self.event_writer = EventWriter()
+        self._header_writer = HeaderWriter(0, 0, 0)
+        self._following: list[asyncio.Task[None]] = []
+        self._has_started = asyncio.Event()
+        self._has_retired = asyncio.Event()
+        self._successor_revision = 0
+
+    async def start(self) -> None:
+        """Returns when a node has answered."""
+        self._following.append(asyncio.create_task(self.contact.follow()))
+        while True:
+            try:
+                status = await self.client.status()
+                break
+            except assent.AssentError:
+                await asyncio.sleep(ASK_AGAIN_SECONDS)
+        self.node = self.node or status.node
+        self.member_id = member_number(self.node)
+        self.cluster_id = int(status.cluster_id, 16)
+        self._learn_term(status.term)
+        self.revision = max(self.revision, status.revision)
+        self.contact.election_seconds = status.election_timeout_ms / 1000
+        self._following += [
+            asyncio.create_task(self._follow_terms()),
+            asyncio.create_task(self._hear_each_node()),
+            asyncio.create_task(self.alarms.follow()),
+        ]
+        self._has_started.set()
+
+    async def _await_start(self, timeout_seconds: float | None) -> None:
+        """Waits until start() has finished. Raises Refusal on timeout."""
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                await self._has_started.wait()
+        except TimeoutError:
+            raise Refusal(*NO_LEADER) from None
+
+    async def _follow_terms(self) -> None:
+        while True:
+            with suppress(assent.AssentError):
+                async for event in self.client.watch_cluster():
+                    self._learn_term(event.term)
+            await asyncio.sleep(ASK_AGAIN_SECONDS)
+
+    async def _hear_each_node(self) -> None:
+        """Asks all nodes until each has answered once, so member lists are complete if one dies early.
+
+        Goes on while one has a front of version 0.2, to notice its upgrade."""
+        while True:
+            with suppress(assent.AssentError):
+                endpoints = client_endpoints(await self.client.status())
+                await asyncio.gather(*(self.ask_node(*each) for each in endpoints.items()))
+                known = [status for name, status in self.statuses.items() if name in endpoints]
+                has_old_front = any(each.etcd and each.version.startswith("0.2.") for each in known)
+                self.logins.take_unsealed(has_old_front)
+                if endpoints and len(known) == len(endpoints) and not has_old_front:
+                    return
+            await asyncio.sleep(SILENT_NODE_SECONDS)
+
+    async def ask_node(self, name: str, client_endpoint: str) -> None:
+        """Fetches and stores the node's status. While the node is silent, its last status is kept."""
+        if client_endpoint:
+            with suppress(assent.AssentError):
+                status = await self.client.status(client_endpoint, timeout_seconds=NODE_SECONDS)
+                if status.node == name:
+                    self.statuses[name] = status
+
+    def _learn_term(self, term: int) -> None:
+        self.raft_term = max(self.raft_term, term)
+        self._header_writer = HeaderWriter(self.cluster_id, self.member_id, self.raft_term)
+
+    def retire(self, revision: int) -> None:
+        """Another cluster, with this revision, has replaced the front's. Ends all watches as compacted."""
+        self._successor_revision = revision
+        self._has_retired.set()
+        self.client._engine.watches.close(assent.Compacted("the cluster was restored", revision))
+
+    async def successor_revision(self) -> int:
+        """Waits for retire()."""
+        await self._has_retired.wait()
+        return self._successor_revision
+
+    async def close(self) -> None:
+        """Leaves the client open: it belongs to whoever made it."""
+        for following in self._following:
+            following.cancel()
+        await asyncio.gather(*self._following, return_exceptions=True)
+        await self.logins.close()
+        self.passwords.close()
+
+    def answer(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any]:
+        """Calls a method, once its user is known. Raises Refusal."""
+        return self.awaitable(self.begin(method, request, caller), caller)
+
+    def begin(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any] | Call:
+        """As answer(), but may return a call that is not sent yet: see submit()."""
+        assert method.answer is not None
+        method.check(request)
+        self.contact.check(caller)
+        if not self.member_id and method.needs_cluster:
+            return self._answer_after_start(method, request, caller)
+        if self.alarms.active:
+            self.alarms.check(request)
+        if method.is_open or self.logins.identify(caller):
+            return method.answer(self, request, caller)
+        if method.may_be_old(request):
+            caller.takes_old = True
+            if self.logins.identify(caller):
+                return method.answer(self, request, caller)
+        return self._answer_later(method, request, caller)
+
+    async def answer_when_possible(self, method: Method, request: Any, caller: Caller) -> Any:
+        """Retries a one-step call while the cluster is overloaded."""
+        until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
+        while True:
+            await asyncio.sleep(ASK_AGAIN_SECONDS)
+            try:
+                return await self.answer(method, request, caller)
+            except assent.Overloaded:
+                if monotonic() > until:
+                    raise
+
+    async def _answer_after_start(self, method: Method, request: Any, caller: Caller) -> Any:
+        await self._await_start(caller.wait_seconds or self.client._timeout_seconds)
+        return await self.answer(method, request, caller)
+
+    async def _answer_later(self, method: Method, request: Any, caller: Caller) -> Any:
+        assert method.answer is not None
+        await self.identify(caller)
+        return await self.awaitable(method.answer(self, request, caller), caller)
+
+    def awaitable(self, answer: Awaitable[Any] | Call, caller: Caller) -> Awaitable[Any]:
+        return self.ask(answer, caller) if isinstance(answer, Call) else answer
+
+    async def converse(
+        self,
+        method: Method,
+        requests: AsyncGenerator[Any],
+        send: Callable[[Any], Awaitable[None]],
+        caller: Caller,
+    ) -> None:
+        """Like answer(), for a streaming method. Closes `requests` at the end.
+
+        Otherwise the garbage collector would close them at an arbitrary moment. That fails, and prints an
+        error, if it happens while a value with thousands of nested brackets is being parsed.
+        """
+        assert method.converse is not None
+        guard = self.contact.guard() if caller.requires_leader else nullcontext()
+        async with aclosing(requests), guard as caller.guard:
+            self.contact.check(caller)
+            if method.needs_cluster:
+                await self._await_start(caller.timeout_seconds)  # clients give up a watch that is refused
+            if not method.is_open:
+                caller.takes_old = method.may_be_old(None)
+                await self.identify(caller)
+            await method.converse(self, requests, send, caller)
+
+    async def identify(self, caller: Caller, *, any_age: bool = False, may_wait_long: bool = False) -> None:
+        """As identify() of Logins, but asks the cluster if it has to.
+
+        With `may_wait_long`, it waits through an outage."""
+        most_seconds = caller.wait_seconds or self.client._timeout_seconds
+        try:
+            async with asyncio.timeout(None if may_wait_long else most_seconds):
+                while not self.logins.identify(caller, any_age=any_age):
+                    await self.logins.ask(caller)
+        except TimeoutError:
+            raise Refusal(*NO_LEADER) from None
+
+    def client_of(self, caller: Caller) -> assent.AsyncClient:
+        """The client whose calls are judged by the rights of the caller's user."""
+        return self.logins.client_of(caller)
+
+    def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
+        """Sends any Call through the client: the services need some calls that it has no methods for."""
+        return self.logins.client_of(caller)._ask(call, caller.wait_seconds)
+
+    async def ask_page(self, call: Call, caller: Caller) -> Any:
+        """Like ask(), for a read that may wait behind other large ones: it has the client's whole deadline,
+        as long as a leader is in reach."""
+        if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
+            page = await self.ask(call, caller)
+        else:
+            async with self.contact.guard():
+                page = await self.client_of(caller)._ask(call, caller.timeout_seconds)
+        if call.kind == READ:
+            self.contact.confirm()
+        return page
+
+    def submit(self, call: Call, caller: Caller) -> None:
+        """Like ask(), for a call that has a callback. If this raises, the callback is not called."""
+        self.logins.client_of(caller)._submit(call, caller.wait_seconds)
+
+    async def newest_revision(self) -> int:
+        """Asks the cluster for its revision, because clients may have seen a newer one at another front.
+
+        Without a leader, returns the newest revision that this front knows.
+        """
+        with suppress(assent.AssentError):
+            nothing = await self.client._ask(revision_call(), None)
+            self.revision = max(self.revision, nothing.revision)
+        return self.revision
+
+    def header(self, revision: int = 0) -> ResponseHeader:
+        """Returns a response header with `revision`, by default the newest known one."""
+        if revision > self.revision:
+            self.revision = revision
+        return ResponseHeader(
+            cluster_id=self.cluster_id,
+            member_id=self.member_id,
+            revision=revision or self.revision,
+            raft_term=self.raft_term,
+        )
+
+    def encoded_header(self, revision: int) -> bytes:
+        """header(), as the field that a response begins with."""
+        if revision > self.revision:
+            self.revision = revision
+        return self._header_writer.header(revision)

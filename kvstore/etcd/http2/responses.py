@@ -1,0 +1,331 @@
+"""The half of an HTTP/2 connection that writes: responses, and the windows of both sides (RFC 9113 §5.2)."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import NamedTuple
+
+from kvstore.etcd.http2 import frames
+from kvstore.etcd.http2.frames import (
+    DATA,
+    DEFAULT_WINDOW_BYTES,
+    END_HEADERS,
+    END_STREAM,
+    HEAD,
+    HEAD_BYTES,
+    HEADERS,
+    MAX_WINDOW_BYTES,
+    NUMBER,
+    SMALLEST_FRAME_LIMIT,
+    ConnectionFault,
+    ErrorCode,
+    StreamFault,
+)
+from kvstore.etcd.http2.headers import NO_TABLE, encode_headers
+from kvstore.etcd.http2.rules import Headers
+
+STREAM_WINDOW_BYTES = 1 << 20
+CONNECTION_WINDOW_BYTES = 4 << 20
+# `take` returns little more than this: the rest waits here, where it is counted, not in the socket's buffer.
+MAX_TAKE_BYTES = 1 << 18
+MAX_ABANDONED = 4096
+
+
+class Stream:
+    """One request and its response, until both have ended."""
+
+    __slots__ = (
+        "has_ended",
+        "missing",
+        "queue",
+        "receivable",
+        "returnable",
+        "sendable",
+        "stream_id",
+        "unread",
+        "waiting",
+    )
+
+    def __init__(self, stream_id: int, has_ended: bool, missing: int | None, sendable: int) -> None:
+        self.stream_id = stream_id
+        self.has_ended = has_ended  # the request is whole
+        self.missing = missing  # bytes that the request's content-length still promises
+        self.receivable = STREAM_WINDOW_BYTES  # bytes that the client may send until the next window update
+        self.unread = 0  # bytes that the application has not consumed
+        self.returnable = 0  # consumed bytes that no window update has announced yet
+        self.sendable = sendable  # bytes that the client has room for; may be negative
+        # Items that wait for room: (is a header block, bytes, ends the stream). The first is always data.
+        self.queue: deque[tuple[bool, bytes | memoryview, bool]] | None = None
+        self.waiting = 0  # bytes of data in the queue
+
+
+class Envelope(NamedTuple):
+    """Headers and trailers that many responses share, encoded only once. Made by envelope()."""
+
+    headers: Headers
+    trailers: Headers
+    # Their header blocks, each after its frame header, from which the stream id is left out.
+    first_head: bytes
+    first: bytes
+    last_head: bytes
+    last: bytes
+
+
+def envelope(headers: Headers, trailers: Headers) -> Envelope:
+    first, last = encode_headers(headers), encode_headers(trailers)
+    assert len(first) <= SMALLEST_FRAME_LIMIT >= len(last), "too long for respond()"
+    return Envelope(
+        headers,
+        trailers,
+        HEAD.pack(len(first) >> 8, len(first) & 0xFF, HEADERS, END_HEADERS, 0)[: -NUMBER.size],
+        first,
+        HEAD.pack(len(last) >> 8, len(last) & 0xFF, HEADERS, END_HEADERS | END_STREAM, 0)[: -NUMBER.size],
+        last,
+    )
+
+
+class Responder:
+    """Owns the streams and what is to be written. `Http2Connection` adds what the client sends."""
+
+    def __init__(self) -> None:
+        self._streams: dict[int, Stream] = {}
+        # Streams that the server ended before the client had sent everything, oldest first. Their remaining
+        # frames are ignored. On overflow the oldest are dropped, and all stream ids up to theirs are ignored.
+        self._abandoned: dict[int, None] = {}
+        self._abandoned_until = 0
+        self._receivable = CONNECTION_WINDOW_BYTES
+        self._returnable = 0
+        self._sendable = DEFAULT_WINDOW_BYTES
+        self._first_sendable = DEFAULT_WINDOW_BYTES  # of the client's next stream
+        self._largest_frame = SMALLEST_FRAME_LIMIT
+        self._waiting = 0  # bytes of data in all queues
+        self._ready: dict[int, Stream] = {}  # all streams with a queue, unless their own window is closed
+        self._output: list[bytes | memoryview] = []
+        self._output_bytes = 0  # of data and its frames
+        self._unread_replies = 0  # replies to pings and settings that are in the output
+        self._has_sent_block = False
+
+    def send_headers(self, stream_id: int, headers: Headers, *, end_stream: bool = False) -> None:
+        """Sends response headers (`:status` first) or trailers. Equal tuples are encoded only once."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            return
+        if stream.queue:
+            stream.queue.append((True, encode_headers(headers), end_stream))
+        else:
+            self._write_block(stream, encode_headers(headers), end_stream)
+
+    def send_data(self, stream_id: int, data: bytes, *, end_stream: bool = False) -> None:
+        """Sends data of any size. Data that the client has no room for is queued: see `waiting_bytes`."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            return
+        size = len(data)
+        if not size:
+            self._send_nothing(stream, end_stream)
+        elif not stream.queue and self._has_room(stream, size):
+            self._write_data(stream, data, size, end_stream)
+        else:
+            if stream.queue is None:
+                stream.queue = deque()
+            stream.queue.append((False, memoryview(data), end_stream))
+            stream.waiting += size
+            self._waiting += size
+            self._ready[stream_id] = stream
+
+    def respond(self, stream_id: int, around: Envelope, data: bytes) -> None:
+        """Sends a whole response in one call, which is faster than three calls."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            return
+        size = len(data)
+        is_simple = stream.has_ended and not stream.queue and self._has_sent_block
+        if is_simple and self._has_room(stream, size):
+            _, _, first_head, first, last_head, last = around
+            number = NUMBER.pack(stream_id)
+            data_head = HEAD.pack(size >> 8, size & 0xFF, DATA, 0, stream_id)
+            self._output += (first_head, number, first, data_head, data, last_head, number, last)
+            self._sendable -= size
+            self._output_bytes += size + HEAD_BYTES
+            self._forget(stream)
+        else:
+            self.send_headers(stream_id, around.headers)
+            self.send_data(stream_id, data)
+            self.send_headers(stream_id, around.trailers, end_stream=True)
+
+    @property
+    def has_streams(self) -> bool:
+        return bool(self._streams)
+
+    def has_stream(self, stream_id: int) -> bool:
+        return stream_id in self._streams
+
+    def waiting_bytes(self, stream_id: int = 0) -> int:
+        """Returns how much data is queued, for one stream or for all. Calling `take` reduces it."""
+        if not stream_id:
+            return self._waiting
+        stream = self._streams.get(stream_id)
+        return stream.waiting if stream else 0
+
+    def consumed(self, stream_id: int, size: int) -> None:
+        """Records that the application consumed `size` bytes of an open request, so the client may send more.
+
+        Bytes that are unconsumed when the stream ends are credited then.
+        """
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            return
+        stream.unread -= size
+        self._return_room(size)
+        stream.returnable += size
+        if stream.returnable >= STREAM_WINDOW_BYTES // 2 and not stream.has_ended:
+            self._output.append(frames.window_update(stream_id, stream.returnable))
+            stream.receivable += stream.returnable
+            stream.returnable = 0
+
+    def reset(self, stream_id: int, code: int = ErrorCode.CANCEL) -> None:
+        """Ends a stream without a response, or in the midst of one."""
+        if stream_id in self._streams:
+            self._abandon(stream_id, code)
+
+    def take(self) -> bytes:
+        """Returns the bytes to write now. Empty if everything is written or waits for the client."""
+        if self._ready:
+            self._write_waiting()
+        data = b"".join(self._output)
+        self._output.clear()
+        self._output_bytes = 0
+        self._unread_replies = 0
+        return data
+
+    # -- writing ----------------------------------------------------------------------------------------
+
+    def _has_room(self, stream: Stream, size: int) -> bool:
+        return (
+            size <= stream.sendable
+            and size <= self._sendable
+            and size <= self._largest_frame
+            and self._output_bytes < MAX_TAKE_BYTES
+        )
+
+    def _send_nothing(self, stream: Stream, end_stream: bool) -> None:
+        """Sends empty data, which needs no room (§6.9.1) and is useful only to end the stream."""
+        if not end_stream:
+            return
+        if stream.queue:
+            is_block, last, _ = stream.queue.pop()
+            stream.queue.append((is_block, last, True))
+        else:
+            self._write_data(stream, b"", 0, True)
+
+    def _write_waiting(self) -> None:
+        """Writes a frame of each stream in turn, as far as the windows allow."""
+        ready = self._ready
+        while ready and self._sendable > 0 and self._output_bytes < MAX_TAKE_BYTES:
+            stream_id, stream = next(iter(ready.items()))
+            del ready[stream_id]
+            if stream.sendable <= 0 or not stream.queue:
+                continue  # `_widen` brings it back
+            _, data, end_stream = stream.queue[0]
+            size = min(len(data), stream.sendable, self._sendable, self._largest_frame)
+            stream.waiting -= size
+            self._waiting -= size
+            if size < len(data):
+                stream.queue[0] = (False, data[size:], end_stream)
+                self._write_data(stream, data[:size], size, False)
+            else:
+                stream.queue.popleft()
+                self._write_data(stream, data, size, end_stream)
+                # Trailers need no room and follow at once: the client may wait for them before it reads.
+                while stream.queue and stream.queue[0][0]:
+                    _, block, end_stream = stream.queue.popleft()
+                    self._write_block(stream, bytes(block), end_stream)
+            if stream.queue:
+                ready[stream_id] = stream
+
+    def _write_data(self, stream: Stream, data: bytes | memoryview, size: int, end_stream: bool) -> None:
+        stream.sendable -= size
+        self._sendable -= size
+        self._output_bytes += size + HEAD_BYTES
+        self._output += (HEAD.pack(size >> 8, size & 0xFF, DATA, end_stream, stream.stream_id), data)
+        if end_stream:
+            self._end_response(stream)
+
+    def _write_block(self, stream: Stream, block: bytes, end_stream: bool) -> None:
+        if not self._has_sent_block:
+            self._has_sent_block = True
+            block = NO_TABLE + block
+        size = len(block)
+        if size <= SMALLEST_FRAME_LIMIT:
+            flags = END_HEADERS | END_STREAM if end_stream else END_HEADERS
+            self._output += (HEAD.pack(size >> 8, size & 0xFF, HEADERS, flags, stream.stream_id), block)
+        else:
+            self._output.append(frames.long_block(stream.stream_id, block, end_stream=end_stream))
+        if end_stream:
+            self._end_response(stream)
+
+    # -- windows ----------------------------------------------------------------------------------------
+
+    def _widen(self, stream: Stream, size: int) -> None:
+        stream.sendable += size
+        if stream.sendable > MAX_WINDOW_BYTES:
+            raise StreamFault(ErrorCode.FLOW_CONTROL_ERROR)
+        if stream.queue and stream.sendable > 0:
+            self._ready[stream.stream_id] = stream
+
+    def _widen_connection(self, size: int) -> None:
+        self._sendable += size
+        if self._sendable > MAX_WINDOW_BYTES:
+            raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "window too large")
+
+    def _change_windows(self, size: int) -> None:
+        """Sets the initial window size. Open streams' windows shift too, and may go negative (§6.9.2)."""
+        change = size - self._first_sendable
+        self._first_sendable = size
+        try:
+            for stream in self._streams.values():
+                self._widen(stream, change)
+        except StreamFault:
+            raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "window too large") from None
+
+    def _return_room(self, size: int) -> None:
+        """Opens the connection's window again, with one frame for many small requests."""
+        self._returnable += size
+        if self._returnable >= CONNECTION_WINDOW_BYTES // 2:
+            self._output.append(frames.window_update(0, self._returnable))
+            self._receivable += self._returnable
+            self._returnable = 0
+
+    # -- ends -------------------------------------------------------------------------------------------
+
+    def _end_response(self, stream: Stream) -> None:
+        if stream.has_ended:
+            self._forget(stream)
+        else:
+            self._abandon(
+                stream.stream_id, ErrorCode.NO_ERROR
+            )  # the rest of the request is not needed (§8.1)
+
+    def _abandon(self, stream_id: int, code: int) -> None:
+        self._output.append(frames.frame(frames.RST_STREAM, 0, stream_id, NUMBER.pack(code)))
+        stream = self._streams.get(stream_id)
+        if stream:
+            self._forget(stream)
+        self._abandoned[stream_id] = None
+        if len(self._abandoned) > MAX_ABANDONED:
+            self._abandoned_until = next(iter(self._abandoned))
+            del self._abandoned[self._abandoned_until]
+
+    def _drop_all(self) -> None:
+        self._streams.clear()
+        self._ready.clear()
+        self._waiting = 0
+
+    def _forget(self, stream: Stream) -> None:
+        del self._streams[stream.stream_id]
+        if stream.unread:
+            self._return_room(stream.unread)
+        if stream.queue is not None:
+            self._waiting -= stream.waiting
+            self._ready.pop(stream.stream_id, None)
+            stream.queue = None

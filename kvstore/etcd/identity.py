@@ -1,0 +1,270 @@
+"""Finds the user that makes a call, and whether clients have to log in at all.
+
+A call runs as the user of its token, or as the user that the client's certificate names. The cluster decides
+what this user may do: a front only looks up the user's number.
+
+A front caches the cluster's answer about a user for FRESH_SECONDS. So it notices within this time that logins
+are now required, or that a password has changed. A single node is asked only for callers that accept stale
+data: that node may have caught up only to a point at which no login was required.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from time import monotonic, time
+from typing import Final
+
+from kvstore import client as assent
+from kvstore.client import AsyncClient, User, UserList
+from kvstore.client.aio.acting_for_user import ActingClient
+from kvstore.client.calls import Consistency
+from kvstore.client.users import users_call
+from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, WRONG_PASSWORD, Refusal
+from kvstore.etcd.method import Caller
+from kvstore.etcd.seals import Seals
+from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
+
+log = logging.getLogger("assent.audit")
+
+ROOT: Final = "root"  # etcd's name for the user, and for the role, that may do everything
+ROLE: Final = "role:"  # name prefix of the users that etcd clients see as roles
+FRESH_SECONDS: Final = 1.0
+TOKEN_SECONDS: Final = 300.0  # how long a token stays valid after its last use, as in etcd
+MOST_USERS: Final = 1000  # in the cache
+MOST_TOKENS: Final = 10_000  # whose last use is remembered
+AUDIT_SECONDS: Final = 1.0
+CLOCK_SECONDS: Final = 60.0  # between two log lines about the age of tokens
+NO_DEADLINE: Final = float("inf")
+
+
+class Logins:
+    """Owned by the front."""
+
+    def __init__(self, client: AsyncClient, *, needs_login: bool | None) -> None:
+        """`needs_login` says whether clients have to log in; None: the cluster's setting applies.
+
+        False is for a front whose key belongs to a user other than root. All calls then run as that user.
+        """
+        self.must_log_in = needs_login is True
+        self.revision = -1  # the users revision at which the caches below are valid
+        self.store_revision = 0  # `revision` has all changes of users that the log has before this one
+        self._users: dict[str, User | None] = {}  # by name; None: there is no such user
+        self._genuine: dict[str, Token] = {}  # verified tokens, by the text that clients send
+        self._known_at = float("-inf")  # when the cluster was asked last
+        self._heard_at = float("-inf")  # when a single node was asked last
+        self._asking: dict[tuple[str, Consistency], asyncio.Task[User | None]] = {}  # by the question
+        self._used_at: dict[Token, float] = {}  # least recently used first
+        self._acting: dict[int, AsyncClient] = {}  # by the number of the user
+        self._following: asyncio.Task[None] | None = None
+        self._wrong_passwords = 0  # since the last log line about them
+        self._told_at = float("-inf")
+        self._age_told_at = float("-inf")
+        self._seals = Seals(client._keys)
+        self._takes_unsealed = False
+        self._catching_up: asyncio.Task[None] | None = None
+        self._client = client
+        self.needs_login = needs_login
+
+    async def close(self) -> None:
+        running = [*self._asking.values(), *filter(None, [self._following, self._catching_up])]
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
+    # -- calls -------------------------------------------------------------------------------------------
+
+    def identify(self, caller: Caller, *, any_age: bool = False) -> bool:
+        """Sets the caller's user number. Returns False if the cluster has to be asked first.
+
+        With `any_age`, an expired token is accepted too. Raises Refusal.
+        """
+        known_at = max(self._known_at, self._heard_at) if caller.takes_old else self._known_at
+        if self.needs_login is not False:
+            age_seconds = monotonic() - known_at
+            if age_seconds > FRESH_SECONDS:
+                return False
+            if age_seconds > FRESH_SECONDS / 2 and not self._asking:
+                self._begin_asking(caller)  # refresh early, so that calls need not wait
+        if not self.must_log_in:
+            caller.user, caller.user_name = 0, ""
+            return True
+        text = caller.token
+        token = self._genuine.get(text) or Token.parse(text)
+        if text and token is None:
+            raise Refusal(*INVALID_TOKEN)
+        name = caller.certified_name if token is None else token.name
+        if not name:
+            raise Refusal(*NO_NAME)
+        if name not in self._users:
+            return False
+        user = self._users[name]
+        if token is not None:
+            self._check(token, text, user)
+            if not (self._is_in_use(token, caller) or any_age):
+                raise Refusal(*INVALID_TOKEN)
+        if user is None or name.startswith(ROLE):
+            raise Refusal(*DENIED)
+        caller.user, caller.user_name = user.number, user.name
+        caller.password_hash = b"" if token is None else user.password
+        return True
+
+    async def check_password(self, caller: Caller) -> None:
+        """Raises Refusal if the caller has logged in with a password that its user no longer has."""
+        if caller.password_hash and self.must_log_in:
+            name = caller.user_name
+            user = self._users[name] if name in self._users else await self.learn(name, "local", NO_DEADLINE)
+            if user is None or user.password != caller.password_hash:
+                raise Refusal(*INVALID_TOKEN)
+
+    def _check(self, token: Token, text: str, user: User | None) -> None:
+        """Remembers a genuine token, because a client sends it with each call. Raises Refusal for others."""
+        if text in self._genuine:
+            return
+        if user is None or not is_genuine(token, user.password):
+            raise Refusal(*INVALID_TOKEN)
+        secrets = self._seals.secrets
+        if secrets and not self._takes_unsealed and not has_seal(token, secrets):
+            raise Refusal(*INVALID_TOKEN)
+        if len(self._genuine) >= MOST_TOKENS:
+            self._genuine.clear()
+        self._genuine[text] = token
+
+    def _is_in_use(self, token: Token, caller: Caller) -> bool:
+        """Returns whether the token was issued, or used at this front, within TOKEN_SECONDS."""
+        now = monotonic()
+        used_at = self._used_at.pop(token, float("-inf"))
+        age_seconds = time() - token.made_at
+        if abs(age_seconds) > TOKEN_SECONDS and now - used_at > TOKEN_SECONDS:
+            if used_at < 0 and now - self._age_told_at >= CLOCK_SECONDS:  # perhaps another front has made it
+                self._age_told_at = now
+                log.log(
+                    logging.WARNING if age_seconds < 0 else logging.INFO,
+                    "event=token_expired user=%r address=%s age_seconds=%d if its client has just logged in, "
+                    "the clocks of the fronts differ: set them right",
+                    *(token.name, caller.address, age_seconds),
+                )
+            return False
+        if len(self._used_at) >= MOST_TOKENS:
+            del self._used_at[next(iter(self._used_at))]
+        self._used_at[token] = now
+        return True
+
+    async def ask(self, caller: Caller) -> None:
+        """Fetches from the cluster what identify() lacks, without a deadline."""
+        await asyncio.shield(self._begin_asking(caller))
+
+    def _begin_asking(self, caller: Caller) -> asyncio.Task[User | None]:
+        """Starts a lookup of the caller's user. Callers that need the same lookup share it."""
+        token = Token.parse(caller.token)
+        name = (caller.certified_name if token is None else token.name) or ROOT
+        consistency: Consistency = "local" if caller.takes_old else "linearizable"
+        question = name, consistency
+        if question not in self._asking:
+            self._asking[question] = asking = asyncio.create_task(self.learn(name, consistency, NO_DEADLINE))
+            asking.add_done_callback(lambda done: done.cancelled() or done.exception())
+            asking.add_done_callback(lambda _: self._asking.pop(question))
+        return self._asking[question]
+
+    async def learn(
+        self,
+        name: str,
+        consistency: Consistency = "linearizable",
+        timeout_seconds: float | None = None,
+    ) -> User | None:
+        """Returns what the cluster knows of a user, and remembers it."""
+        asked_at = monotonic()
+        if self._seals.renew():
+            self._genuine.clear()
+        try:
+            found: UserList = await self._client._ask(users_call(name, consistency), timeout_seconds)
+        except assent.BadRequest:
+            if name != ROOT:  # no user can have such a name
+                await self.learn(ROOT, consistency, timeout_seconds)
+                self._users[name] = None
+                return None
+            found = UserList(0, 0, False, [])  # a cluster of version 0.1.0 knows no users
+        if found.users_revision < self.revision and consistency == "local":  # that node lags behind
+            if name not in self._users:
+                return await self.learn(name, "linearizable", timeout_seconds)
+            self._heard_at = max(self._heard_at, asked_at)
+            return self._users[name]
+        user = next(iter(found.users), None)
+        if found.users_revision > self.revision or len(self._users) >= MOST_USERS:
+            self._users.clear()
+            self._genuine.clear()
+        if found.users_revision >= self.revision:
+            self.revision = found.users_revision
+            self.must_log_in = found.must_log_in if self.needs_login is None else self.needs_login
+            self._heard_at = max(self._heard_at, asked_at)
+            if consistency == "linearizable":
+                self._known_at = max(self._known_at, asked_at)
+            self._users[name] = user
+        self.store_revision = max(self.store_revision, found.revision)
+        return user
+
+    def client_of(self, caller: Caller) -> AsyncClient:
+        """Returns the client whose calls are judged by the rights of the caller's user."""
+        assert caller.user is not None, "the caller is not known yet"
+        if caller.user == 0:
+            return self._client
+        if caller.user not in self._acting:
+            if len(self._acting) >= MOST_USERS:
+                self._acting.clear()
+            self._acting[caller.user] = ActingClient(self._client, caller.user)
+        return self._acting[caller.user]
+
+    # -- tokens ------------------------------------------------------------------------------------------
+
+    def token_for(self, user: User) -> str:
+        """Issues a token for a user who has given the right password."""
+        return str(sealed(sign(user.name, int(time()), user.password), self._seals.secrets))
+
+    def take_unsealed(self, is_needed: bool) -> None:
+        """Tokens without a seal are needed while a member has a front of version 0.2, which makes them."""
+        if self._takes_unsealed and not is_needed:
+            self._genuine.clear()
+        self._takes_unsealed = is_needed
+
+    def refuse_password(self, name: str, caller: Caller) -> Refusal:
+        """Notes a wrong password in the audit log: once a second at most, since anybody can send them."""
+        self._wrong_passwords += 1
+        if monotonic() - self._told_at >= AUDIT_SECONDS:
+            told = name, self._wrong_passwords, caller.address
+            log.warning("event=login_refused user=%.100r passwords=%d address=%s", *told)
+            self._told_at, self._wrong_passwords = monotonic(), 0
+        return Refusal(*WRONG_PASSWORD)
+
+    # -- changes -----------------------------------------------------------------------------------------
+
+    async def learn_up_to(self, store_revision: int) -> None:
+        """Returns when all changes of users are known that the log has before this revision of the store."""
+        while self.store_revision < store_revision:
+            if self._catching_up is None or self._catching_up.done():
+                self._catching_up = asyncio.create_task(self._catch_up(store_revision))
+            await asyncio.shield(self._catching_up)
+
+    async def _catch_up(self, store_revision: int) -> None:
+        """One question serves all watches. Any node that has this revision can answer it."""
+        try:
+            await self.learn(ROOT, "local", NO_DEADLINE)
+            if self.store_revision < store_revision:
+                await self.learn(ROOT, "linearizable", NO_DEADLINE)
+        except assent.AssentError:
+            await asyncio.sleep(FRESH_SECONDS)
+
+    async def wait_for_change(self, revision: int) -> None:
+        """Returns when the users revision differs from `revision`."""
+        if self.needs_login is False:
+            await asyncio.Event().wait()  # until this is cancelled: nothing changes for anybody
+        while self.revision == revision:
+            if self._following is None or self._following.done():
+                self._following = asyncio.create_task(self._follow(revision))
+            await asyncio.shield(self._following)
+
+    async def _follow(self, revision: int) -> None:
+        while self.revision == revision:
+            await asyncio.sleep(FRESH_SECONDS)
+            with suppress(assent.AssentError):
+                await self.learn(ROOT, "linearizable", NO_DEADLINE)

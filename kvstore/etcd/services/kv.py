@@ -1,0 +1,361 @@
+"""The service KV: Range, Put, DeleteRange and Compact. Each is one call of the client. Txn is in `txn.py`.
+
+Only a Range may become several calls, because a node cuts its answer at 4 MiB and etcd does not. The rest is
+read page by page, as of the revision of the first one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
+from operator import attrgetter
+from time import monotonic
+from typing import Any, Final, TypeVar
+
+from kvstore import client
+from kvstore.client import calls, tree_calls
+from kvstore.client.results import (
+    CompactResult,
+    DeleteResult,
+    PutResult,
+    RangeResult,
+    decode_put,
+    decode_range,
+)
+from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, Refusal
+from kvstore.etcd.front import (
+    ASK_AGAIN_SECONDS,
+    OVERLOAD_SECONDS,
+    Front,
+    lease_number,
+    record,
+)
+from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
+from kvstore.etcd.proto import messages
+from kvstore.etcd.proto.encoders import SECOND, range_response, record_parts, records, response_of_one
+from kvstore.etcd.proto.messages import (
+    RangeRequest,
+    RangeResponse,
+    ResponseHeader,
+    SortOrder,
+    SortTarget,
+)
+from kvstore.etcd.services.checks import check_key, check_put
+
+ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
+
+# Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
+_SORTED_BY: Final[tuple[calls.SortTarget, ...]] = ("key", "version", "create", "mod", "value")
+_SORT_KEYS: Final = ("key", "version", "create_revision", "mod_revision", "value")
+_PLAIN_FIELDS: Final = {"key", "range_end", "serializable"}
+_BOUNDS: Final = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
+
+
+Item = TypeVar("Item")
+
+# ---------------------------------------------------------------- Range
+
+
+def range_keys(
+    front: Front, request: RangeRequest, caller: Caller
+) -> Awaitable[bytes | list[bytes] | LongAnswer] | calls.Call:
+    if request.range_end:
+        return _range_of_many(front, request, caller)
+    if request.__dict__.keys() <= _PLAIN_FIELDS:  # as most are
+        call = calls.key_call(request.key, is_local=request.serializable)
+    else:
+        call = _first_page(request)  # and the only one
+    call.decode = lambda result: _range_response(front, decode_range(result))
+    return call
+
+
+async def _range_of_many(
+    front: Front, request: RangeRequest, caller: Caller
+) -> bytes | list[bytes] | LongAnswer:
+    """Reads a range. Starts over if a page cannot be read at the revision of the first page, because that was
+    compacted or the node lags behind."""
+    attempts = 1 if request.revision > 0 else ATTEMPTS
+    while True:
+        attempts -= 1
+        try:
+            if request.sort_target:
+                found = await _read_sorted(front, request, caller)
+                return _response_in_parts(front, found, record_parts(_taken(found.items)))
+            return await _read_by_key(front, request, caller)
+        except (client.Compacted, client.FutureRevision):
+            if not attempts:
+                raise
+
+
+async def _read_by_key(
+    front: Front, request: RangeRequest, caller: Caller
+) -> bytes | list[bytes] | LongAnswer:
+    """Reads a range page by page. Keeps the answer as encoded bytes, and only one page as records.
+
+    Anything beyond LONG_ANSWER_BYTES is only counted, and read again while it is sent: a gRPC message
+    begins with its size.
+    """
+    kvs: list[bytes] = []
+    held = counted = 0
+    unheld: RangeRequest | None = None
+    async for page, rest in _pages(front, request, caller):
+        parts = record_parts(page.items)
+        page.items = []
+        size = sum(map(len, parts))
+        if unheld is not None:
+            counted += size
+            continue
+        kvs += parts
+        held += size
+        if held > LONG_ANSWER_BYTES:
+            unheld = rest
+    if unheld is None:
+        return _response_in_parts(front, page, kvs)
+    first, last = range_response(front.encoded_header(page.revision), [], more=page.more, count=page.count)
+    size = len(first) + held + counted + len(last)
+    return LongAnswer(size, _read_again(front, unheld, caller, [first, *kvs], last))
+
+
+async def _read_again(
+    front: Front, unheld: RangeRequest, caller: Caller, held: list[bytes], last: bytes
+) -> AsyncGenerator[bytes]:
+    for part in _taken(held):
+        yield part
+    async for page, _ in _pages(front, unheld, caller, has_begun=True):
+        for part in record_parts(page.items):
+            yield part
+    yield last
+
+
+def _taken(items: list[Item]) -> Iterator[Item]:
+    """Yields the items while emptying the list, so that a long list is not in memory twice."""
+    items.reverse()
+    while items:
+        yield items.pop()
+
+
+def _response_in_parts(front: Front, found: RangeResult, kvs: list[bytes]) -> bytes | list[bytes]:
+    """Only a long answer stays in parts."""
+    header = front.encoded_header(found.revision)
+    response = range_response(header, kvs, more=found.more, count=found.count)
+    return response if len(kvs) > 1 else b"".join(response)
+
+
+def _range_response(front: Front, found: RangeResult) -> bytes:
+    header = front.encoded_header(found.revision)
+    if found.count == len(found.items) == 1:
+        return response_of_one(header, found.items[0])
+    kvs = records(SECOND, found.items)
+    return b"".join(range_response(header, [kvs], more=found.more, count=found.count))
+
+
+async def _pages(
+    front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool = False
+) -> AsyncIterator[tuple[RangeResult, RangeRequest | None]]:
+    """Yields each page of a range, together with the request for the rest.
+
+    All pages carry the first page's count and revision. `has_begun`: part of the answer is already sent."""
+    first = _next_page(front, request, caller, has_begun=True) if has_begun else None
+    page: RangeResult = await (first or front.ask_page(_first_page(request), caller))
+    revision, count = page.revision, page.count
+    while True:
+        page.revision, page.count = revision, count
+        rest = _rest(request, page)
+        yield page, rest
+        if rest is None:
+            return
+        request = rest
+        page = await _next_page(front, request, caller, has_begun=has_begun)
+
+
+async def _next_page(front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool) -> RangeResult:
+    """Reads a page, retrying while the cluster is overloaded. If it is too late to start over, also retries
+    while the node lags behind."""
+    passing = (client.Overloaded, client.FutureRevision) if has_begun else (client.Overloaded,)
+    until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
+    while True:
+        try:
+            page: RangeResult = await front.ask_page(_first_page(request, uncounted=True), caller)
+            return page
+        except passing:
+            if monotonic() > until:
+                raise
+            await asyncio.sleep(ASK_AGAIN_SECONDS)
+
+
+def _rest(request: RangeRequest, page: RangeResult) -> RangeRequest | None:
+    """Returns a request for what follows this page, as of the same revision. None: it is the last one."""
+    left = max(request.limit - len(page.items), 0)
+    if not page.more or (request.limit > 0 and not left):
+        return None
+    rest = RangeRequest()
+    rest.__dict__.update(request.__dict__, limit=left, revision=max(request.revision, 0) or page.revision)
+    if request.sort_order == SortOrder.DESCEND:
+        rest.range_end = page.items[-1].key
+    else:
+        rest.key = page.items[-1].key + b"\0"
+    return rest
+
+
+def _first_page(request: RangeRequest, *, uncounted: bool = False) -> calls.Call:
+    end = request.range_end
+    span = calls.key_range(request.key, end) if end else calls.one_key(request.key)
+    options = range_options(request)
+    if uncounted:
+        options["uncounted"] = True
+    return calls.range_call(span, _consistency(request), **options)
+
+
+def _consistency(request: RangeRequest) -> calls.Consistency:
+    return "local" if request.serializable else "linearizable"
+
+
+def range_options(request: RangeRequest) -> dict[str, Any]:
+    """Returns the options of a Range other than its keys. Most requests have none."""
+    options: dict[str, Any] = {}
+    if request.__dict__.keys() <= _PLAIN_FIELDS:
+        return options
+    if request.limit > 0:
+        options["limit"] = request.limit
+    if request.revision > 0:
+        options["revision"] = request.revision
+    if request.count_only:
+        options["count_only"] = True
+    elif request.keys_only:
+        options["keys_only"] = True
+    if request.sort_target or request.sort_order:
+        if not 0 <= request.sort_target < len(_SORTED_BY):
+            raise Refusal(INVALID_ARGUMENT, "etcdserver: invalid sort option")
+        options["sort_by"] = _SORTED_BY[request.sort_target]
+        options["descending"] = request.sort_order == SortOrder.DESCEND
+    for name in _BOUNDS:
+        if bound := getattr(request, name):
+            options[name] = max(bound, 0)
+    return options
+
+
+async def read_whole(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+    """Reads a range of any size into memory."""
+    if request.sort_target:
+        return await _read_sorted(front, request, caller)
+    items: list[client.KeyValue] = []
+    async for found, _ in _pages(front, request, caller):
+        items += found.items
+    found.items = items
+    return found
+
+
+async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+    """Reads a sorted range. The node sorts what fits into one answer; larger results are sorted here."""
+    try:
+        found: RangeResult = await front.ask_page(_first_page(request), caller)
+        if not found.more or 0 < request.limit <= len(found.items):
+            return found
+    except client.TooLarge:
+        pass
+    by_key = RangeRequest()
+    by_key.__dict__.update(request.__dict__, limit=0, sort_target=0, sort_order=0)
+    by_key.keys_only = request.keys_only and request.sort_target != SortTarget.VALUE
+    items: list[client.KeyValue] = []
+    async for found, _ in _pages(front, by_key, caller):
+        items += found.items
+    # Equal records stay in the order of their keys, also in a descending order.
+    items.sort(
+        key=attrgetter(_SORT_KEYS[request.sort_target]), reverse=request.sort_order == SortOrder.DESCEND
+    )
+    if request.limit > 0:
+        found.more = len(items) > request.limit
+        del items[request.limit :]
+    found.items = [item._replace(value=b"") for item in items] if request.keys_only else items
+    return found
+
+
+# ---------------------------------------------------------------- Put, DeleteRange, Compact
+
+
+def put(front: Front, request: messages.PutRequest, caller: Caller) -> calls.Call:
+    call = calls.put_call(
+        request.key,
+        request.value,
+        request.prev_kv,
+        lease=lease_number(request.lease),
+        ignore_value=request.ignore_value,
+        ignore_lease=request.ignore_lease,
+    )
+    call.decode = lambda result: _put_response(front, decode_put(result))
+    return call
+
+
+def _put_response(front: Front, done: PutResult) -> bytes:
+    header = front.encoded_header(done.revision)
+    if done.previous is None:
+        return header
+    return header + records(SECOND, [done.previous])
+
+
+async def delete_range(
+    front: Front, request: messages.DeleteRangeRequest, caller: Caller
+) -> messages.DeleteRangeResponse:
+    """A range that is too large for one command is deleted in pieces, each in a revision of its own."""
+    span = calls.key_range(request.key, request.range_end)
+    try:
+        done: DeleteResult = await front.ask(calls.delete_call(*span, request.prev_kv), caller)
+    except client.TooLarge:
+        if request.prev_kv:
+            raise
+        gone = await front.client_of(caller)._carry_out(tree_calls.delete_steps([span]), caller.wait_seconds)
+        done = DeleteResult(gone.revision, gone.deleted, [])
+    return delete_response(done, front.header(done.revision))
+
+
+def delete_response(done: DeleteResult, header: ResponseHeader) -> messages.DeleteRangeResponse:
+    return messages.DeleteRangeResponse(
+        header=header, deleted=done.deleted, prev_kvs=list(map(record, done.previous))
+    )
+
+
+async def compact(
+    front: Front, request: messages.CompactionRequest, caller: Caller
+) -> messages.CompactionResponse:
+    if request.revision <= 0:
+        raise Refusal(*COMPACTED)
+    done: CompactResult = await front.ask(calls.compact_call(request.revision), caller)
+    return messages.CompactionResponse(header=front.header(done.revision))
+
+
+METHODS: Final = (
+    Method(
+        "/etcdserverpb.KV/Range",
+        "/v3/kv/range",
+        RangeRequest,
+        RangeResponse,
+        range_keys,
+        check=check_key,
+        may_be_old=attrgetter("serializable"),
+        is_one_step=True,
+    ),
+    Method(
+        "/etcdserverpb.KV/Put",
+        "/v3/kv/put",
+        messages.PutRequest,
+        messages.PutResponse,
+        put,
+        check=check_put,
+        is_one_step=True,
+    ),
+    Method(
+        "/etcdserverpb.KV/DeleteRange",
+        "/v3/kv/deleterange",
+        messages.DeleteRangeRequest,
+        messages.DeleteRangeResponse,
+        delete_range,
+        check=check_key,
+    ),
+    Method(
+        "/etcdserverpb.KV/Compact",
+        "/v3/kv/compaction",
+        messages.CompactionRequest,
+        messages.CompactionResponse,
+        compact,
+    ),
+)

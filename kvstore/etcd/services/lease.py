@@ -1,0 +1,150 @@
+"""The service Lease. A lease is known by its id, and only its owner's requests renew it.
+
+Responses repeat the id from the request. Only the response to a grant has the id that was granted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+from typing import Final
+
+from kvstore.client import LeaseNotFound, lease_calls
+from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
+from kvstore.etcd.front import Front, lease_number
+from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.proto.messages import (
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
+    LeaseLeasesRequest,
+    LeaseLeasesResponse,
+    LeaseRevokeRequest,
+    LeaseRevokeResponse,
+    LeaseStatus,
+    LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+)
+
+MAX_OPEN_RENEWALS: Final = 1000  # of one stream
+
+
+async def grant(front: Front, request: LeaseGrantRequest, caller: Caller) -> LeaseGrantResponse:
+    ttl_seconds = min(max(request.TTL, 0), lease_calls.MAX_TTL_SECONDS)
+    granted: LeaseGranted = await front.ask(
+        lease_calls.grant_call(ttl_seconds, lease_number(request.ID)), caller
+    )
+    return LeaseGrantResponse(header=front.header(granted.revision), ID=granted.id, TTL=granted.ttl_seconds)
+
+
+async def revoke(front: Front, request: LeaseRevokeRequest, caller: Caller) -> LeaseRevokeResponse:
+    if not request.ID:
+        raise LeaseNotFound("no lease has this id")
+    revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease_number(request.ID)), caller)
+    return LeaseRevokeResponse(header=front.header(revoked.revision))
+
+
+async def time_to_live(
+    front: Front, request: LeaseTimeToLiveRequest, caller: Caller
+) -> LeaseTimeToLiveResponse:
+    if not request.ID:
+        return LeaseTimeToLiveResponse(header=front.header(), ID=request.ID, TTL=-1)
+    call = lease_calls.lease_info_call(lease_number(request.ID), "linearizable", keys=request.keys)
+    info: LeaseInfo = await front.ask(call, caller)
+    header = front.header(info.revision)
+    if info.remaining_seconds is None:
+        return LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=-1)
+    return LeaseTimeToLiveResponse(
+        header=header,
+        ID=request.ID,
+        TTL=info.remaining_seconds,
+        grantedTTL=info.ttl_seconds or 0,
+        keys=info.keys,
+    )
+
+
+async def leases(front: Front, request: LeaseLeasesRequest, caller: Caller) -> LeaseLeasesResponse:
+    found: LeaseList = await front.ask(lease_calls.leases_call("linearizable"), caller)
+    return LeaseLeasesResponse(
+        header=front.header(found.revision), leases=[LeaseStatus(ID=number) for number in found.ids]
+    )
+
+
+async def keep_alive(
+    front: Front,
+    requests: AsyncIterator[LeaseKeepAliveRequest],
+    send: Callable[[LeaseKeepAliveResponse], Awaitable[None]],
+    caller: Caller,
+) -> None:
+    """Answers in the order of the requests. Asks for the next renewal before the last one is answered.
+
+    A client may renew with an expired token. etcd requires no token here, so some clients do not log in again
+    for a renewal, and would lose their leases.
+    """
+    await front.identify(caller, any_age=True)
+    open_renewals: asyncio.Queue[tuple[int, asyncio.Future[LeasesRenewed]] | None]
+    open_renewals = asyncio.Queue(MAX_OPEN_RENEWALS)
+
+    async def read() -> None:
+        async for request in requests:
+            await open_renewals.put((request.ID, _renewal(front, request.ID, caller)))
+        await open_renewals.put(None)
+
+    async def answer() -> None:
+        while (renewal := await open_renewals.get()) is not None:
+            number, renewing = renewal
+            renewed = await renewing
+            header = front.header(renewed.revision)
+            await send(LeaseKeepAliveResponse(header=header, ID=number, TTL=renewed.ttls[0]))
+
+    try:
+        async with asyncio.TaskGroup() as sides:
+            sides.create_task(read())
+            sides.create_task(answer())
+    finally:
+        while not open_renewals.empty():
+            if (left := open_renewals.get_nowait()) is not None:
+                left[1].cancel()
+
+
+def _renewal(front: Front, number: int, caller: Caller) -> asyncio.Future[LeasesRenewed]:
+    if number:
+        return front.ask(lease_calls.keep_alive_call([lease_number(number)]), caller)
+    no_such_lease: asyncio.Future[LeasesRenewed] = asyncio.get_running_loop().create_future()
+    no_such_lease.set_result(LeasesRenewed(front.revision, [0]))
+    return no_such_lease
+
+
+_REVOKE: Final = Method(
+    "/etcdserverpb.Lease/LeaseRevoke", "/v3/lease/revoke", LeaseRevokeRequest, LeaseRevokeResponse, revoke
+)
+_TIME_TO_LIVE: Final = Method(
+    "/etcdserverpb.Lease/LeaseTimeToLive",
+    "/v3/lease/timetolive",
+    LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+    time_to_live,
+)
+_LEASES: Final = Method(
+    "/etcdserverpb.Lease/LeaseLeases", "/v3/lease/leases", LeaseLeasesRequest, LeaseLeasesResponse, leases
+)
+METHODS: Final = (
+    Method("/etcdserverpb.Lease/LeaseGrant", "/v3/lease/grant", LeaseGrantRequest, LeaseGrantResponse, grant),
+    Method(
+        "/etcdserverpb.Lease/LeaseKeepAlive",
+        "/v3/lease/keepalive",
+        LeaseKeepAliveRequest,
+        LeaseKeepAliveResponse,
+        converse=keep_alive,
+        is_open=True,  # keep_alive() checks the login itself
+    ),
+    _REVOKE,
+    _TIME_TO_LIVE,
+    _LEASES,
+    # The gateway also has these below /v3/kv, where some clients look for them.
+    replace(_REVOKE, gateway_path="/v3/kv/lease/revoke"),
+    replace(_TIME_TO_LIVE, gateway_path="/v3/kv/lease/timetolive"),
+    replace(_LEASES, gateway_path="/v3/kv/lease/leases"),
+)

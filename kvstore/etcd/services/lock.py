@@ -1,0 +1,248 @@
+"""The services Lock and Election. Both are queues of keys, which Assent's own library and etcdctl share.
+
+A contender is known by its lease, so a client that asks again finds its place in the queue. The rules of the
+queue are in `client/lock_queue.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import wraps
+from typing import Any, Final
+
+from kvstore.client import AsyncClient, Compare, NotHeld, Operation, calls, lock_queue
+from kvstore.client.aio.locks import carry_out, wait_for
+from kvstore.client.contenders import find_first
+from kvstore.client.lock_queue import FOREVER, KeptLease, Place
+from kvstore.client.results import DeleteResult, KeyValue, RangeResult
+from kvstore.client.transactions import Tree, TxnResult, transaction_call
+from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN, Refusal, refusal_of
+from kvstore.etcd.front import Front, lease_number, record
+from kvstore.etcd.method import Answer, Caller, Method
+from kvstore.etcd.proto.messages import (
+    CampaignRequest,
+    CampaignResponse,
+    LeaderKey,
+    LeaderRequest,
+    LeaderResponse,
+    LockRequest,
+    LockResponse,
+    ProclaimRequest,
+    ProclaimResponse,
+    ResignRequest,
+    ResignResponse,
+    UnlockRequest,
+    UnlockResponse,
+)
+
+TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
+LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended
+OBSERVE_SECONDS: Final = 4.0  # until an observer reads again: perhaps no node serves its watch
+
+TIMED_OUT: Final = DEADLINE_EXCEEDED, "context deadline exceeded"
+LEASE_NOT_FOUND: Final = UNKNOWN, "etcdserver: requested lease not found"
+LOCK_LOST: Final = UNKNOWN, "mutex: session is expired"
+NOT_LEADER: Final = UNKNOWN, "election: not leader"
+NO_LEADER: Final = UNKNOWN, "election: no leader"
+LEADER_MISSING: Final = UNKNOWN, '"leader" field must be provided'
+
+
+def _with_unknown_code(answer: Answer) -> Answer:
+    """Keeps an error's text but not its code, as in etcd, where these services are clients of the others."""
+
+    @wraps(answer)
+    async def answer_or_refuse(front: Front, request: Any, caller: Caller) -> Any:
+        try:
+            return await front.awaitable(answer(front, request, caller), caller)
+        except Exception as error:
+            refusal = refusal_of(error)
+            if refusal.code in (UNAVAILABLE, DEADLINE_EXCEEDED):
+                raise
+            raise Refusal(UNKNOWN, refusal.text) from None
+
+    return answer_or_refuse
+
+
+# ---------------------------------------------------------------- the queue
+
+
+class _LeaseOfClient:
+    """A lease that the contender itself keeps alive. The front does not know how long it lasts."""
+
+    def __init__(self, number: int) -> None:
+        self.id = number
+
+    def remaining(self) -> float:
+        return LOOK_AGAIN_SECONDS
+
+
+@asynccontextmanager
+async def _lease_of(front: Front, number: int, caller: Caller) -> AsyncIterator[KeptLease]:
+    """Yields the contender's lease, or grants one that is renewed while it waits and once afterwards."""
+    if number:
+        yield _LeaseOfClient(lease_number(number))
+        return
+    client = front.client_of(caller)
+    lease = await client.lease(TTL_SECONDS, timeout_seconds=caller.wait_seconds)
+    try:
+        yield lease
+        await client.keep_alive(lease)
+    except BaseException:
+        _leave(lease.revoke())
+        raise
+    lease.release()
+
+
+async def _wait_for_turn(front: Front, place: Place, caller: Caller, lost: tuple[int, str]) -> None:
+    """Raises `lost` if the place was lost meanwhile."""
+    try:
+        async with asyncio.timeout(caller.timeout_seconds):
+            await carry_out(front.client_of(caller), place.wait_for_turn(lambda: FOREVER))
+    except NotHeld:
+        raise Refusal(*(lost if place.token else LEASE_NOT_FOUND)) from None
+    except BaseException as error:  # the client has gone, and others wait behind it
+        if place.token and place.former is None:
+            _leave(front.ask(_deletion(place.key, place.token), Caller(user=caller.user)))
+        if isinstance(error, TimeoutError):
+            raise Refusal(*TIMED_OUT) from None
+        raise
+
+
+def _leave(leaving: Awaitable[Any]) -> None:
+    """Runs a cleanup in the background, as a cancelled call has to end. If it fails, the lease expires."""
+    asyncio.ensure_future(leaving).add_done_callback(lambda left: left.cancelled() or left.exception())
+
+
+def _deletion(key: bytes, token: int) -> calls.Call:
+    return transaction_call(Tree((Compare.is_held(key, token),), (Operation.delete(key),)), "linearizable")
+
+
+# ---------------------------------------------------------------- Lock
+
+
+@_with_unknown_code
+async def lock(front: Front, request: LockRequest, caller: Caller) -> LockResponse:
+    async with _lease_of(front, request.lease, caller) as lease:
+        place = Place(request.name, b"", lease, LOOK_AGAIN_SECONDS)
+        await _wait_for_turn(front, place, caller, LOCK_LOST)
+    return LockResponse(header=front.header(place.revision), key=place.key)
+
+
+@_with_unknown_code
+async def unlock(front: Front, request: UnlockRequest, caller: Caller) -> UnlockResponse:
+    done: DeleteResult = await front.ask(calls.delete_call(*calls.one_key(request.key), False), caller)
+    return UnlockResponse(header=front.header(done.revision))
+
+
+# ---------------------------------------------------------------- Election
+
+
+@_with_unknown_code
+async def campaign(front: Front, request: CampaignRequest, caller: Caller) -> CampaignResponse:
+    async with _lease_of(front, request.lease, caller) as lease:
+        place = Place(request.name, request.value, lease, LOOK_AGAIN_SECONDS)
+        await _wait_for_turn(front, place, caller, NOT_LEADER)
+    if place.former is not None and place.former.value != request.value:
+        await _proclaim(front, place.key, place.token, request.value, caller)
+    leader = LeaderKey(name=request.name, key=place.key, rev=place.token, lease=lease.id)
+    return CampaignResponse(header=front.header(place.revision), leader=leader)
+
+
+@_with_unknown_code
+async def proclaim(front: Front, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
+    leader = _named(request.leader)
+    revision = await _proclaim(front, leader.key, leader.rev, request.value, caller)
+    return ProclaimResponse(header=front.header(revision))
+
+
+async def _proclaim(front: Front, key: bytes, token: int, value: bytes, caller: Caller) -> int:
+    change = transaction_call(lock_queue.proclamation(key, token, value), "linearizable")
+    done: TxnResult = await front.ask(change, caller)
+    if not done:
+        raise Refusal(*NOT_LEADER)
+    return done.revision
+
+
+def _named(leader: LeaderKey | None) -> LeaderKey:
+    if leader is None:
+        raise Refusal(*LEADER_MISSING)
+    return leader
+
+
+@_with_unknown_code
+async def resign(front: Front, request: ResignRequest, caller: Caller) -> ResignResponse:
+    """Changes nothing if the contender is no longer the leader."""
+    leader = _named(request.leader)
+    done: TxnResult = await front.ask(_deletion(leader.key, leader.rev), caller)
+    return ResignResponse(header=front.header(done.revision))
+
+
+@_with_unknown_code
+async def leader(front: Front, request: LeaderRequest, caller: Caller) -> LeaderResponse:
+    found = await _first_of_queue(front.client_of(caller), request.name, caller.wait_seconds)
+    first = lock_queue.first_of(found)
+    if first is None:
+        raise Refusal(*NO_LEADER)
+    return LeaderResponse(header=front.header(found.revision), kv=record(first))
+
+
+async def observe(
+    front: Front,
+    requests: AsyncIterator[LeaderRequest],
+    send: Callable[[LeaderResponse], Awaitable[None]],
+    caller: Caller,
+) -> None:
+    """Sends the leader, now and after each change. Rapid changes may be skipped, but never the last one."""
+    request = await anext(requests)
+    client = front.client_of(caller)
+    told: KeyValue | None = None
+    while True:
+        found = await _first_of_queue(client, request.name, FOREVER)  # an outage does not end it
+        first = lock_queue.first_of(found)
+        if first is not None and first != told:
+            told = first
+            if caller.password_hash:
+                await front.logins.learn_up_to(found.revision)
+                await front.logins.check_password(caller)
+            await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):
+                await wait_for(client, lock_queue.change_of_leader(request.name, first, found.revision))
+
+
+def _first_of_queue(
+    client: AsyncClient, name: bytes, timeout_seconds: float | None
+) -> Awaitable[RangeResult]:
+    return carry_out(client, find_first(name, timeout_seconds))
+
+
+METHODS: Final = (
+    Method("/v3lockpb.Lock/Lock", "/v3/lock/lock", LockRequest, LockResponse, lock, may_wait_long=True),
+    Method("/v3lockpb.Lock/Unlock", "/v3/lock/unlock", UnlockRequest, UnlockResponse, unlock),
+    Method(
+        "/v3electionpb.Election/Campaign",
+        "/v3/election/campaign",
+        CampaignRequest,
+        CampaignResponse,
+        campaign,
+        may_wait_long=True,
+    ),
+    Method(
+        "/v3electionpb.Election/Proclaim",
+        "/v3/election/proclaim",
+        ProclaimRequest,
+        ProclaimResponse,
+        proclaim,
+    ),
+    Method("/v3electionpb.Election/Leader", "/v3/election/leader", LeaderRequest, LeaderResponse, leader),
+    Method(
+        "/v3electionpb.Election/Observe",
+        "/v3/election/observe",
+        LeaderRequest,
+        LeaderResponse,
+        converse=observe,
+    ),
+    Method("/v3electionpb.Election/Resign", "/v3/election/resign", ResignRequest, ResignResponse, resign),
+)

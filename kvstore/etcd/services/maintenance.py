@@ -1,0 +1,235 @@
+"""The service Maintenance: the status of the node beside this front, and the upkeep of the store.
+
+Assent compacts, defragments and clears alarms by itself. So some calls have little to do here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from hashlib import sha256
+from tempfile import TemporaryFile
+from typing import Final
+from zlib import crc32
+
+from kvstore import client as assent
+from kvstore.client import NodeStatus
+from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, UNKNOWN, Refusal
+from kvstore.etcd.front import LEARNERS, VERSION, Front, member_number
+from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.proto.admin import (
+    AlarmAction,
+    AlarmMember,
+    AlarmRequest,
+    AlarmResponse,
+    AlarmType,
+    DefragmentRequest,
+    DefragmentResponse,
+    DowngradeAction,
+    DowngradeRequest,
+    DowngradeResponse,
+    HashKVRequest,
+    HashKVResponse,
+    HashRequest,
+    HashResponse,
+    MoveLeaderRequest,
+    MoveLeaderResponse,
+    SnapshotRequest,
+    SnapshotResponse,
+    StatusRequest,
+    StatusResponse,
+)
+
+NODE_SECONDS: Final = 1.0  # how long to wait for the front's own node before another node's status is used
+PART_BYTES: Final = 32 << 10  # of a snapshot
+# Clients detect a snapshot's trailing checksum by the size: a multiple of this, plus 32 bytes.
+BLOCK_BYTES: Final = 512
+
+NOT_COMPACTED: Final = -1  # in place of a revision
+
+_ALARM_CHANGES: Final = (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE)
+_RECORD: Final = b"%b %b %d %d %d %d\n"  # as it is hashed
+
+
+async def status(front: Front, request: StatusRequest, caller: Caller) -> StatusResponse:
+    node = await own_status(front, caller)
+    errors = [f"memberID:{alarm.memberID} alarm:{alarm.alarm.name} " for alarm in alarms_of(front, node)]
+    return StatusResponse(
+        header=front.header(node.revision),
+        version=VERSION,
+        dbSize=node.store_bytes,
+        dbSizeInUse=node.store_bytes,
+        leader=member_number(node.leader) if node.leader is not None else 0,
+        raftIndex=node.commit_index,
+        raftTerm=node.term,
+        raftAppliedIndex=node.applied_index,
+        errors=errors if node.leader is not None else ["etcdserver: no leader", *errors],
+        isLearner=node.member in LEARNERS,
+    )
+
+
+async def own_status(front: Front, caller: Caller) -> NodeStatus:
+    """Returns the status of the node beside this front, or of any other node if that one is silent."""
+    node = await front.client.status(timeout_seconds=caller.wait_seconds)
+    if node.node != front.node and (endpoint := node.peers.get(front.node)):
+        with suppress(assent.AssentError):
+            return await front.client.status(endpoint, timeout_seconds=NODE_SECONDS)
+    return node
+
+
+# ---------------------------------------------------------------- alarms
+
+
+async def alarm(front: Front, request: AlarmRequest, caller: Caller) -> AlarmResponse:
+    """Lists or changes alarms. The cluster's own alarms end with their cause, and cannot be deactivated."""
+    named = request.memberID, request.alarm
+    found: list[AlarmMember] = []
+    if request.action == AlarmAction.GET:
+        found = alarms_of(front, await own_status(front, caller))
+        if request.alarm != AlarmType.NONE:
+            found = [each for each in found if each.alarm == request.alarm]
+    elif request.action in _ALARM_CHANGES and request.alarm in (AlarmType.NOSPACE, AlarmType.CORRUPT):
+        if caller.user:  # 0: nobody has to log in
+            await front.client_of(caller).cluster.members()  # refused to users that may not operate
+        if request.action == AlarmAction.ACTIVATE:
+            await front.alarms.activate(named)
+        if request.action == AlarmAction.ACTIVATE or await front.alarms.deactivate(named):
+            found = [AlarmMember(memberID=request.memberID, alarm=request.alarm)]
+    return AlarmResponse(header=front.header(), alarms=found)
+
+
+def alarms_of(front: Front, node: NodeStatus) -> list[AlarmMember]:
+    """Too little disk space and an exceeded quota are NOSPACE: the cluster then refuses new puts."""
+    full = {*node.space_low, *([node.node] if node.quota_exceeded else [])}
+    known = {*front.alarms.active, *((member_number(name), AlarmType.NOSPACE) for name in full)}
+    return [AlarmMember(memberID=number, alarm=kind) for number, kind in sorted(known)]
+
+
+# ---------------------------------------------------------------- the store as a whole
+
+
+async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -> DefragmentResponse:
+    """Makes the node take a snapshot, which takes its log and all compacted values off its disk."""
+    node = await own_status(front, caller)
+    cluster = front.client_of(caller).cluster
+    try:
+        await cluster.take_snapshot(node.client_endpoint, purge=True)
+    except assent.BadRequest:  # a node of version 0.2
+        await cluster.take_snapshot(node.client_endpoint)
+    return DefragmentResponse()
+
+
+async def hash_all(front: Front, request: HashRequest, caller: Caller) -> HashResponse:
+    revision, checksum = await _checksum(front, 0, caller)
+    return HashResponse(header=front.header(revision), hash=checksum)
+
+
+async def hash_keys(front: Front, request: HashKVRequest, caller: Caller) -> HashKVResponse:
+    revision, checksum = await _checksum(front, request.revision, caller)
+    node = await own_status(front, caller)
+    return HashKVResponse(
+        header=front.header(revision), hash=checksum, compact_revision=node.compact_revision or NOT_COMPACTED
+    )
+
+
+async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, int]:
+    """Returns the store's revision, and a CRC-32 of all records as of `revision`, or of now if it is 0.
+
+    The checksum depends only on the records, so all fronts get the same. Computing it reads the whole store.
+    """
+    checksum, now = 1, 0  # clients take a hash of 0 for a failure
+    pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
+    async for page in pages:
+        now = page.revision
+        checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
+    return now, checksum
+
+
+async def snapshot(
+    front: Front,
+    requests: AsyncIterator[SnapshotRequest],
+    send: Callable[[SnapshotResponse], Awaitable[None]],
+    caller: Caller,
+) -> None:
+    """Sends a backup of Assent, zeros up to a whole block, and the SHA-256 of both.
+
+    The backup waits in a temporary file, so a slow client does not hold up a node.
+    """
+    with TemporaryFile() as file:
+        try:
+            saved = await front.client_of(caller).cluster.save_snapshot(file)
+        except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded) as error:
+            raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # it names what works instead
+        file.write(bytes(-saved.file_bytes % BLOCK_BYTES))
+        left_bytes = file.tell()
+        file.seek(0)
+        digest = sha256()
+        while blob := file.read(PART_BYTES):
+            digest.update(blob)
+            left_bytes -= len(blob)
+            await send(SnapshotResponse(header=front.header(), remaining_bytes=left_bytes, blob=blob))
+    await send(SnapshotResponse(header=front.header(), blob=digest.digest()))
+
+
+# ---------------------------------------------------------------- leader and version
+
+
+async def move_leader(front: Front, request: MoveLeaderRequest, caller: Caller) -> MoveLeaderResponse:
+    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
+    for member in membership.members:
+        if member_number(member.name) == request.targetID:
+            break
+    else:
+        raise Refusal(FAILED_PRECONDITION, "etcdserver: bad leader transferee")
+    try:
+        await front.client_of(caller).cluster.move_leader(member.name, timeout_seconds=caller.wait_seconds)
+    except assent.ChangeRefused as error:
+        raise Refusal(FAILED_PRECONDITION, f"etcdserver: bad leader transferee: {error}") from None
+    return MoveLeaderResponse(header=front.header())
+
+
+async def downgrade(front: Front, request: DowngradeRequest, caller: Caller) -> DowngradeResponse:
+    """Always refuses: only one version of this API is served, so there is no target to downgrade to."""
+    if not 0 <= request.action <= DowngradeAction.CANCEL:
+        raise Refusal(UNKNOWN, "etcdserver: unknown method")
+    if request.action == DowngradeAction.CANCEL:
+        raise Refusal(FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
+    parts = request.version.split(".")
+    if len(parts) not in (2, 3) or not all(part.isdecimal() for part in parts):
+        raise Refusal(INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format")
+    raise Refusal(INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
+
+
+def _path(name: str) -> str:
+    return f"/etcdserverpb.Maintenance/{name}"
+
+
+def _gateway_path(name: str) -> str:
+    return f"/v3/maintenance/{name}"
+
+
+METHODS: Final = (
+    Method(_path("Status"), _gateway_path("status"), StatusRequest, StatusResponse, status, is_open=True),
+    Method(_path("Alarm"), _gateway_path("alarm"), AlarmRequest, AlarmResponse, alarm),
+    Method(
+        _path("Defragment"), _gateway_path("defragment"), DefragmentRequest, DefragmentResponse, defragment
+    ),
+    Method(_path("Hash"), _gateway_path("hash"), HashRequest, HashResponse, hash_all),
+    Method(_path("HashKV"), _gateway_path("hashkv"), HashKVRequest, HashKVResponse, hash_keys),
+    Method(
+        _path("MoveLeader"),
+        _gateway_path("transfer-leadership"),
+        MoveLeaderRequest,
+        MoveLeaderResponse,
+        move_leader,
+    ),
+    Method(_path("Downgrade"), _gateway_path("downgrade"), DowngradeRequest, DowngradeResponse, downgrade),
+    Method(
+        _path("Snapshot"),
+        _gateway_path("snapshot"),
+        SnapshotRequest,
+        SnapshotResponse,
+        converse=snapshot,
+        may_be_old=lambda request: True,  # so that the refusal without a majority is that of the backup
+    ),
+)

@@ -1,0 +1,230 @@
+"""The service Watch: any number of watches on one stream, each with a watch of the client and a task.
+
+The client buffers unread events of a stream up to a limit, and then catches up from the history. Watches
+of equal ranges share one subscription at the node, whatever stream they are on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from itertools import takewhile
+from typing import Any, Final
+
+from kvstore import client
+from kvstore.etcd.counters import WATCHES
+from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, UNAVAILABLE, Refusal
+from kvstore.etcd.front import Front
+from kvstore.etcd.identity import NO_DEADLINE
+from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from kvstore.etcd.services.watcher import ALL_FROM_KEY, Outlet, Send, Watcher, cancel_reason, check_right
+
+NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream
+HOLD_SECONDS: Final = 2.0  # how long events may wait for the answer to a progress request
+# Ends a stream. Clients that know a password log in, and go on where they were.
+LOG_IN_NOW: Final = UNAVAILABLE, "etcdserver: clients have to log in from now on"
+
+
+async def watch(front: Front, requests: AsyncIterator[WatchRequest], send: Send, caller: Caller) -> None:
+    """When the client ends its side, its watches go on."""
+    stream = None
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            stream = _Stream(Outlet(front, send, caller), tasks)
+            async for request in requests:
+                if request.create_request is not None:
+                    await stream.create(request.create_request)
+                elif request.cancel_request is not None:
+                    await stream.cancel(request.cancel_request.watch_id)
+                elif request.progress_request is not None:
+                    stream.report_progress()
+    finally:
+        if stream is not None:
+            stream.close()
+
+
+class _Stream:
+    """The watches of one stream, by their ids. Owned by watch()."""
+
+    def __init__(self, outlet: Outlet, tasks: asyncio.TaskGroup) -> None:
+        self._outlet = outlet
+        self._front = outlet.front
+        self._caller = outlet.caller
+        self._tasks = tasks
+        self._watches: dict[int, Watcher] = {}
+        self._following: dict[int, asyncio.Task[None]] = {}
+        self._next_id = 0
+        self._is_progress_asked = False
+        self._reporting: asyncio.Task[None] | None = None
+        self._judging: asyncio.Task[None] | None = None  # since the first watch
+
+    async def create(self, request: WatchCreateRequest) -> None:
+        """Creates a watch, and answers once it can miss no event. So answers are in request order."""
+        front = self._front
+        known_revision = front.revision
+        try:
+            await front.identify(self._caller, may_wait_long=True)
+            users_revision = front.logins.revision
+            await check_right(front, self._caller, request)
+            number = self._take_id(request.watch_id)
+            watching, is_wider = await _begin(front, request, self._caller)
+        except (client.RequestFailed, Refusal, ValueError) as error:
+            await self._outlet.send(
+                WatchResponse(
+                    header=front.header(),
+                    watch_id=NO_WATCH,
+                    created=True,
+                    canceled=True,
+                    cancel_reason=cancel_reason(error),
+                )
+            )
+            return
+        if request.start_revision:
+            begins_after = request.start_revision - 1
+            header = front.header()
+        else:
+            # The watch begins after all that this front has answered, even if the watch's node lags behind.
+            begins_after = max(watching.revision, known_revision)
+            header = front.header(begins_after)
+        created = Watcher(self._outlet, number, watching, request, begins_after, users_revision)
+        created.is_wider = is_wider
+        self._watches[number] = created
+        await self._outlet.send(WatchResponse(header=header, watch_id=number, created=True))
+        self._following[number] = self._tasks.create_task(self._follow(created))
+        if self._judging is None:
+            self._judging = asyncio.create_task(self._judge_again(users_revision))
+
+    async def _judge_again(self, users_revision: int) -> None:
+        """Ends the watches that have lost their right, also if they have no events to send."""
+        front = self._front
+        while True:
+            await front.logins.wait_for_change(users_revision)
+            users_revision = front.logins.revision
+            if self._caller.user == 0 and front.logins.must_log_in and self._watches:
+                self._tasks.create_task(_refuse(LOG_IN_NOW))
+                return
+            for watch in list(self._watches.values()):
+                await watch.judge()
+
+    def _take_id(self, wanted: int) -> int:
+        if wanted:
+            if wanted in self._watches:
+                raise Refusal(INVALID_ARGUMENT, "mvcc: duplicate watch ID provided on the WatchStream")
+            return wanted
+        while self._next_id in self._watches:
+            self._next_id += 1
+        self._next_id += 1
+        return self._next_id - 1
+
+    async def _follow(self, watch: Watcher) -> None:
+        self._front.traffic.row[WATCHES] += 1
+        try:
+            await watch.follow()
+        finally:
+            self._front.traffic.row[WATCHES] -= 1
+            del self._watches[watch.number], self._following[watch.number]
+
+    async def cancel(self, number: int) -> None:
+        """Returns when the watch has ended, so the next request may use its id again."""
+        if number in self._watches:
+            self._watches[number].cancel()
+            await asyncio.wait([self._following[number]])
+
+    def close(self) -> None:
+        """Ends the watches that no task has begun to follow."""
+        if self._judging is not None:
+            self._judging.cancel()
+        for watch in self._watches.values():
+            watch.cancel()
+
+    # -- progress ----------------------------------------------------------------------------------------
+
+    def report_progress(self) -> None:
+        """Answers soon. Requests that come together may get one answer."""
+        self._is_progress_asked = True
+        if self._reporting is None or self._reporting.done():
+            self._reporting = self._tasks.create_task(self._report_progress())
+
+    async def _report_progress(self) -> None:
+        """Clients resume each watch of the stream right after the revision of the answer. So all events up to
+        that revision come before the answer, and all later ones after it."""
+        while self._is_progress_asked:
+            self._is_progress_asked = False
+            revision = await self._front.newest_revision()
+            await self._catch_up(revision)
+            future = max((each.begins_after for each in self._watches.values()), default=0)
+            if future > self._front.revision:
+                continue  # as in etcd, no answer: that watch would resume before its beginning
+            revision = max([revision, *(each.taken for each in self._watches.values())])
+            if not await self._report_exactly(revision):
+                self._is_progress_asked = True
+
+    async def _report_exactly(self, revision: int) -> bool:
+        """Returns False, and sends nothing, if a watch is too slow or a new one came between."""
+        outlet = self._outlet
+        outlet.limit = revision
+        outlet.released.clear()
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(HOLD_SECONDS):
+                    await self._catch_up(revision)
+            async with outlet.turn:
+                if any(each.is_behind(revision) or each.taken > revision for each in self._watches.values()):
+                    return False
+                await outlet.write(WatchResponse(header=self._front.header(revision), watch_id=NO_WATCH))
+                return True
+        finally:
+            outlet.limit = float("inf")
+            outlet.released.set()
+
+    async def _catch_up(self, revision: int) -> None:
+        behind = [each for each in self._watches.values() if each.is_behind(revision)]
+        await asyncio.gather(*(each.catch_up(revision) for each in behind))
+
+
+async def _refuse(refusal: tuple[int, str]) -> None:
+    raise Refusal(*refusal)
+
+
+async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> tuple[client.AsyncWatch, bool]:
+    """Returns an established watch, and whether its range is wider than the requested one.
+
+    A node limits the number of ranges that are neither a key nor a prefix. The excess is watched by prefix.
+    """
+    if request.start_revision < 0:
+        raise Refusal(*COMPACTED)
+    key, end = request.key or b"\0", request.range_end
+    wants_puts = FilterType.NOPUT not in request.filters
+    options: dict[str, Any] = {
+        "start_revision": request.start_revision,
+        "progress": request.progress_notify,
+        "previous": request.prev_kv,
+        "puts": wants_puts,
+        "deletes": FilterType.NODELETE not in request.filters or not wants_puts,
+        "timeout_seconds": NO_DEADLINE,  # an error would end all watches of the stream
+    }
+    watching = front.contact.tie(front.client.watch(key, end=end, **options), caller)
+    try:
+        with suppress(client.Compacted):  # follow() reports it, after the "created" response
+            await watching
+    except client.Overloaded:
+        if not end:
+            raise
+        common = takewhile(lambda pair: pair[0] == pair[1], zip(key, end))
+        prefix = b"" if end == ALL_FROM_KEY else bytes(byte for byte, _ in common)
+        return await front.contact.tie(front.client.watch(prefix, prefix=True, **options), caller), True
+    return watching, False
+
+
+METHODS: Final = (
+    Method(
+        "/etcdserverpb.Watch/Watch",
+        "/v3/watch",
+        WatchRequest,
+        WatchResponse,
+        converse=watch,
+        is_open=True,  # each watch is refused by itself, and the others of its stream go on
+    ),
+)

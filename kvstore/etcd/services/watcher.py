@@ -1,0 +1,282 @@
+"""One watch of a client of etcd: turns the batches of Assent's watch into responses.
+
+Knows its stream only as an Outlet. Before it sends events, it makes sure that its user may still see them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final
+
+from kvstore import client
+from kvstore.client import WatchBatch, calls
+from kvstore.client.watch_state import size_bytes_of
+from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of
+from kvstore.etcd.front import Front
+from kvstore.etcd.identity import NO_DEADLINE
+from kvstore.etcd.method import Caller
+from kvstore.etcd.proto.encoders import events_response
+from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
+
+ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
+PROGRESS_SECONDS: Final = 5.0  # between two progress notifications of an idle watch
+LAG_SECONDS: Final = 0.01  # until a node is asked again that does not have a revision yet
+FRAGMENT_BYTES: Final = 3 << 19  # of a fragment, and of a response with several revisions
+MOST_REVISIONS: Final = 1000  # in one response, as in etcd
+PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
+# For these refusals, the cancel reason of a watch includes the status code.
+_CODE_NAMES: Final = {
+    DENIED: "PermissionDenied",
+    INVALID_TOKEN: "Unauthenticated",
+    NO_NAME: "InvalidArgument",
+}
+
+Send = Callable[[WatchResponse | bytes], Awaitable[None]]
+
+
+class Outlet:
+    """What the watches of one stream share."""
+
+    def __init__(self, front: Front, send: Send, caller: Caller) -> None:
+        self.front = front
+        self.caller = caller
+        self.write = send  # only for whoever holds `turn`
+        # Held over all fragments of a response: clients have one buffer, and drop what comes between.
+        self.turn = asyncio.Lock()
+        self.limit: float = float("inf")  # watches hold back later revisions, until `released` is set
+        self.released = asyncio.Event()
+
+    async def send(self, response: WatchResponse) -> None:
+        async with self.turn:
+            await self.write(response)
+
+
+async def check_right(front: Front, caller: Caller, request: WatchCreateRequest) -> None:
+    """Lets the cluster check that the caller may read the range. Raises PermissionDenied."""
+    if caller.user == 0:
+        return
+    span = request.key or b"\0", request.range_end
+    call = calls.range_call(span, "linearizable", limit=1, keys_only=True, uncounted=True)
+    await _ask(front.client_of(caller), call)
+
+
+def _ask(asking: client.AsyncClient, call: calls.Call) -> Awaitable[Any]:
+    """Waits through an outage or an overload, since an error would end all watches of the stream."""
+    call.is_internal = True
+    return asking._ask(call, NO_DEADLINE)
+
+
+def cancel_reason(error: BaseException) -> str:
+    """Clients compare this text, and log in again if their token is invalid."""
+    refusal = refusal_of(error)
+    name = _CODE_NAMES.get((refusal.code, refusal.text))
+    return refusal.text if name is None else f"rpc error: code = {name} desc = {refusal.text}"
+
+
+class Watcher:
+    """Owned by its stream, which runs follow()."""
+
+    def __init__(
+        self,
+        outlet: Outlet,
+        number: int,
+        watching: client.AsyncWatch,
+        request: WatchCreateRequest,
+        begins_after: int,
+        users_revision: int,
+    ) -> None:
+        """The caller's right to the range was checked at `users_revision`, or later."""
+        self.number = number
+        self.is_wider = False  # it receives events for more keys than were requested
+        self.begins_after = begins_after
+        self.taken = begins_after  # no response has a higher revision
+        self.revision = begins_after  # all events up to here were sent
+        self._outlet = outlet
+        self._front = outlet.front
+        self._watching = watching
+        self._request = request
+        self._users_revision = users_revision
+        self._wants_nothing = {FilterType.NOPUT, FilterType.NODELETE} <= {*request.filters}
+        self._past = watching._watch.store_revision  # events up to here were missed, and come together
+        self._has_moved = asyncio.Event()
+        self._cancel_reason: str | None = None  # set once it is cancelled
+        self._has_ended = False
+        self._told_at = monotonic()
+        self._reminder: asyncio.TimerHandle | None = None
+        self._telling: asyncio.Future[None] | None = None
+
+    async def follow(self) -> None:
+        """Sends all events until the watch is cancelled or cannot go on."""
+        end = WatchResponse(watch_id=self.number, canceled=True)
+        try:
+            async for batch in self._watching:
+                await self._pass_on(batch)
+            end.cancel_reason = self._cancel_reason or ""
+        except client.Compacted as error:
+            end.compact_revision = error.compact_revision
+        except client.ClusterMismatch:
+            end.compact_revision = await self._front.successor_revision()
+        except client.PermissionDenied as error:  # the user in this front's key file has lost the right
+            end.cancel_reason = cancel_reason(error)
+        finally:
+            self._watching.cancel()
+            for pending in (self._reminder, self._telling):
+                if pending is not None:
+                    pending.cancel()
+        end.header = self._front.header()
+        await self._outlet.send(end)
+        self._has_ended = True  # only now may progress go past what this watch has not sent
+        self._has_moved.set()
+
+    def cancel(self, reason: str = "") -> None:
+        if self._cancel_reason is None:
+            self._cancel_reason = reason
+        self._watching.cancel()
+
+    async def judge(self) -> None:
+        """Cancels the watch if its user may no longer read the range, or has got another password."""
+        logins, caller = self._front.logins, self._outlet.caller
+        while self._users_revision != logins.revision and self._cancel_reason is None:
+            users_revision = logins.revision
+            try:
+                await check_right(self._front, caller, self._request)
+                await logins.check_password(caller)
+                self._users_revision = users_revision
+            except (client.PermissionDenied, Refusal) as error:
+                self.cancel(cancel_reason(error))
+
+    # -- events ------------------------------------------------------------------------------------------
+
+    async def _pass_on(self, batch: WatchBatch) -> None:
+        outlet = self._outlet
+        while batch.revision > outlet.limit:
+            self._reach(batch.revision - 1)
+            await outlet.released.wait()
+        if batch.revision < self.taken or (batch.revision == self.taken and batch.events):
+            self._has_moved.set()
+            return  # from before the watch's beginning, at a node that lags
+        if batch.revision < self._past:
+            batch = self._with_missed(batch)
+        if self.is_wider or self._wants_nothing:
+            batch = self._requested(batch)
+        self.taken = batch.revision
+        if batch.events:
+            await self._send_events(batch)
+        self._reach(batch.revision)
+        if self._request.progress_notify and not batch.events:
+            self._tell_progress()
+
+    def _with_missed(self, batch: WatchBatch) -> WatchBatch:
+        """Joins the revisions of the past that are waiting, as etcd does."""
+        queue, last = self._watching._watch.queue, min(self._past, self._outlet.limit)
+        revision, events, size_bytes = batch.revision, list(batch.events), size_bytes_of(batch)
+        for _ in range(MOST_REVISIONS - 1):
+            if not (queue and queue[0].events and queue[0].revision <= last):
+                break
+            size_bytes += size_bytes_of(queue[0])
+            if size_bytes > FRAGMENT_BYTES:
+                break
+            revision = queue[0].revision
+            events += queue[0].events
+            self._watching._take()
+        self._front.client._pump_soon()  # a watch that was full asks for more
+        return WatchBatch(revision, events)
+
+    def _requested(self, batch: WatchBatch) -> WatchBatch:
+        key, end = self._request.key, self._request.range_end
+        is_open = end == ALL_FROM_KEY
+        events = [] if self._wants_nothing else batch.events
+        return WatchBatch(
+            batch.revision, [event for event in events if key <= event.key and (is_open or event.key < end)]
+        )
+
+    async def _send_events(self, batch: WatchBatch) -> None:
+        outlet = self._outlet
+        if self._request.prev_kv and any(map(_lacks_previous, batch.events)):
+            batch = await self._with_previous(batch)
+        if outlet.caller.user:
+            await self._front.logins.learn_up_to(batch.revision)
+            await self.judge()
+        async with outlet.turn:
+            if self._cancel_reason is None:
+                for response in self._responses(batch):
+                    await outlet.write(response)
+        self._told_at = monotonic()
+
+    async def _with_previous(self, batch: WatchBatch) -> WatchBatch:
+        """Reads the former records that a node has left out because there were too many."""
+        events = list(batch.events)
+
+        async def complete(position: int) -> None:
+            event = events[position]
+            call = calls.range_call(calls.one_key(event.key), "linearizable", revision=event.mod_revision - 1)
+            with suppress(client.Compacted):  # then etcd leaves it out, too
+                for previous in (await _ask(self._front.client, call)).items:
+                    events[position] = event._replace(previous=previous)
+
+        lacking = [position for position, event in enumerate(events) if _lacks_previous(event)]
+        for first in range(0, len(lacking), PREVIOUS_AT_ONCE):
+            await asyncio.gather(*map(complete, lacking[first : first + PREVIOUS_AT_ONCE]))
+        return WatchBatch(batch.revision, events)
+
+    def _responses(self, batch: WatchBatch) -> Iterator[bytes]:
+        header = self._front.encoded_header(batch.revision)
+        events = self._front.event_writer.events(batch)
+        if self._request.fragment:
+            first, size_bytes = 0, 0
+            for position, event in enumerate(events):
+                if size_bytes and size_bytes + len(event) > FRAGMENT_BYTES:
+                    yield events_response(header, self.number, events[first:position], is_cut=True)
+                    first, size_bytes = position, 0
+                size_bytes += len(event)
+            events = events[first:]
+        yield events_response(header, self.number, events, is_cut=False)
+
+    # -- progress ----------------------------------------------------------------------------------------
+
+    def _reach(self, revision: int) -> None:
+        if self._cancel_reason is None:  # otherwise events were dropped
+            self.revision = max(self.revision, revision)
+        self._has_moved.set()
+
+    def is_behind(self, revision: int) -> bool:
+        return self.revision < revision and not self._has_ended
+
+    async def catch_up(self, revision: int) -> None:
+        """Returns when all events up to this revision were sent, or the watch has ended."""
+        while self.is_behind(revision):
+            self._has_moved.clear()
+            self._watching.request_progress()
+            await self._has_moved.wait()
+            if self.is_behind(revision):
+                await asyncio.sleep(LAG_SECONDS)
+
+    def _tell_progress(self) -> None:
+        """Sends a progress notification now, or when it is due, since no further batch may come.
+
+        Asks no node: thousands of watches may be due together."""
+        wait_seconds = self._told_at + PROGRESS_SECONDS - monotonic()
+        if wait_seconds <= 0:
+            if self._telling is None or self._telling.done():
+                self._telling = asyncio.ensure_future(self._send_progress())
+        elif self._reminder is None:
+            self._reminder = asyncio.get_running_loop().call_later(wait_seconds, self._remind)
+
+    def _remind(self) -> None:
+        self._reminder = None
+        self._tell_progress()
+
+    async def _send_progress(self) -> None:
+        async with self._outlet.turn:
+            if self.taken <= self.revision:  # otherwise events are on their way
+                self._told_at = monotonic()
+                await self._outlet.write(
+                    WatchResponse(header=self._front.header(self.taken), watch_id=self.number)
+                )
+
+
+def _lacks_previous(event: client.Event) -> bool:
+    return event.previous is None and not event.is_create
