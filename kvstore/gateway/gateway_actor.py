@@ -23,10 +23,10 @@ from actors import Actor, Address
 from kvstore import protocol
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
-from kvstore.gateway.connected_nodes import Announce, Peers, StorageRefused
 from kvstore.gateway.lease_renewals import LeaseRenewals, is_renewal
 from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.metrics import RequestMeter, series_of_status, total
+from kvstore.gateway.peers import Announce, Peers, StorageRefused
 from kvstore.gateway.pending_requests import (
     MAX_REQUESTS,
     STORAGE_IDS_TICKET,

@@ -12,8 +12,8 @@ from typing import Any
 
 from actors import Address
 from kvstore.gateway.alarm_list import Alarms, View, causes
-from kvstore.gateway.connected_nodes import Announce, MemberNews, StorageRefused
 from kvstore.gateway.gateway_actor import GatewayActor
+from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
 from raft.actor_messages import (
     ChangeRefused,

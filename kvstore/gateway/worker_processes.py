@@ -30,7 +30,7 @@ from typing import NoReturn
 
 from actors import System, bind_listener
 from kvstore.errors import AssentError
-from kvstore.gateway.home_and_worker_gateways import HomeGateway, ProcessEnded, worker_name
+from kvstore.gateway.workers import HomeGateway, ProcessEnded, worker_name
 
 log = logging.getLogger("assent.processes")
 

@@ -43,19 +43,19 @@ from actors import (
 )
 from kvstore import protocol
 from kvstore.backup.restorable_check import CheckedRestore
-from kvstore.gateway.connected_nodes import Announce, MemberNews, StorageRefused
 from kvstore.gateway.gateway_actor import CLIENT_PORT
-from kvstore.gateway.home_and_worker_gateways import (
+from kvstore.gateway.metrics import series_of_loop
+from kvstore.gateway.node_gateway import NodeGateway
+from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
+from kvstore.gateway.space_alarm import SpaceNotice
+from kvstore.gateway.worker_processes import WorkerProcesses
+from kvstore.gateway.workers import (
     AT_HOME,
     HomeGateway,
     WorkerGateway,
     register_worker_messages,
     worker_name,
 )
-from kvstore.gateway.metrics import series_of_loop
-from kvstore.gateway.node_gateway import NodeGateway
-from kvstore.gateway.space_alarm import SpaceNotice
-from kvstore.gateway.worker_processes import WorkerProcesses
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.connection_permissions import NodeGuard

@@ -15,8 +15,8 @@ import msgpack
 
 from actors import Actor, Address, Codec, System, SystemClock, Transport, TransportLimits, ZeroMqTransport
 from kvstore import protocol
-from kvstore.gateway.connected_nodes import Announce, MemberNews
 from kvstore.gateway.metrics import series_of_status
+from kvstore.gateway.peers import Announce, MemberNews
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.settings import NodeSettings

@@ -26,7 +26,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from actors import Address
-from kvstore.gateway.connected_nodes import StorageRefused
+from kvstore.gateway.peers import StorageRefused
 from kvstore.node.address_change_checks import complete
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol.admin import split_address

@@ -16,7 +16,7 @@ import zmq
 
 from actors import Address, MalformedFrame
 from actors.frame_admission import Prefixes
-from kvstore.gateway.connected_nodes import Announce
+from kvstore.gateway.peers import Announce
 from kvstore.node.node import _make_codec
 from raft.actor_messages import Propose, QueryStatus, RoleChanged
 from raft.core import MAX_TERM

@@ -8,7 +8,7 @@ import msgpack
 
 from actors import Address, Codec, MemoryNetwork, System, SystemClock
 from kvstore import protocol
-from kvstore.gateway.connected_nodes import Announce
+from kvstore.gateway.peers import Announce
 from kvstore.node.node_without_cluster import build_waiting_system
 from kvstore.node.settings import NodeSettings
 from kvstore.protocol import Refusal, Results

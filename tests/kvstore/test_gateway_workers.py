@@ -11,9 +11,11 @@ import pytest
 from actors import Address, Codec
 from kvstore import protocol, protocol_codes
 from kvstore.gateway.allowed_public_keys import KeyInDoubt, KnownKeys
-from kvstore.gateway.connected_nodes import Announce, StorageRefused
 from kvstore.gateway.gateway_actor import CLIENT_PORT
-from kvstore.gateway.home_and_worker_gateways import (
+from kvstore.gateway.peers import Announce, StorageRefused
+from kvstore.gateway.pending_requests import HANDOVER_TICKET
+from kvstore.gateway.space_alarm import SpaceNotice
+from kvstore.gateway.workers import (
     MOST_SILENT_SECONDS,
     TICKET_BITS,
     AskNews,
@@ -25,8 +27,6 @@ from kvstore.gateway.home_and_worker_gateways import (
     WorkerGateway,
     register_worker_messages,
 )
-from kvstore.gateway.pending_requests import HANDOVER_TICKET
-from kvstore.gateway.space_alarm import SpaceNotice
 from raft import Configuration
 from raft.actor_messages import (
     Abandoned,

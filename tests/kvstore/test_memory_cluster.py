@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from actors import Address
 from kvstore import protocol
-from kvstore.gateway.connected_nodes import Announce
 from kvstore.gateway.gateway_actor import SWEEP_SECONDS
+from kvstore.gateway.peers import Announce
 from kvstore.protocol import Refusal
 from tests.kvstore.memory_cluster import MemoryCluster
 

@@ -13,10 +13,10 @@ from typing import Any, Final
 from actors import Address, Codec
 from kvstore.errors import AssentError
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.connected_nodes import Announce, StorageRefused
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.metrics import total
 from kvstore.gateway.node_gateway import NodeGateway
+from kvstore.gateway.peers import Announce, StorageRefused
 from kvstore.gateway.pending_requests import PendingFrames
 from kvstore.gateway.space_alarm import SpaceNotice
 from raft.actor_messages import (
