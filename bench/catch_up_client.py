@@ -21,7 +21,7 @@ from bench.fill_with_keys import fill, key_of
 from bench.peers.etcd_cluster import call, encoded, put_once
 from kvstore import protocol
 from kvstore.client import Client
-from kvstore.client.node_statuses import node_status
+from kvstore.loadgen.status import node_status
 
 ANSWER_SECONDS = 60.0
 _TRY_SECONDS = 0.1

@@ -26,7 +26,7 @@ from bench.peers.etcd_load import etcd_load, etcd_mixed_load
 from bench.peers.zookeeper_cluster import ZooKeeperCluster, ZooKeeperFailed, ends_of_logs, zookeeper_version
 from bench.peers.zookeeper_load import zookeeper_load
 from bench.process_cluster import ProcessCluster
-from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
+from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
 
 VALUE_BYTES = 256
 LOAD_SECONDS = 120.0

@@ -41,8 +41,8 @@ from bench.peers.etcd_load import etcd_load
 from bench.process_cluster import ClusterFailed, ProcessCluster
 from bench.watchers import cpu_seconds
 from kvstore.client import Client
-from kvstore.client.load_generator import LoadKind, LoadSettings, run_load
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
 
 ROUNDS = 3
 LAPS = 4  # of each work in a round

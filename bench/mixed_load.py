@@ -1,7 +1,7 @@
 """Mixes reads and puts on the same connections: one put, nine linearizable reads, one put, and so on.
 
 May know: zmq and the client protocol. Takes the request bodies and the checks of answers from
-`kvstore.client.load_generator`, which has only one kind of request at a time.
+`kvstore.loadgen.generator`, which has only one kind of request at a time.
 
 - Every tenth operation is a put, counted over all connections.
 - A request counts only if its own answer came and is right.
@@ -20,10 +20,10 @@ import zmq
 from bench.fill_with_keys import key_of, puts
 from kvstore import protocol
 from kvstore.client.connection_keys import encrypt
-from kvstore.client.load_generator import percentile_ms
-from kvstore.client.load_workloads import VALUES, Connection, Gets, OpenSessions, Puts, Work
-from kvstore.client.node_statuses import node_status
 from kvstore.key_files import ClientKeys
+from kvstore.loadgen.generator import percentile_ms
+from kvstore.loadgen.status import node_status
+from kvstore.loadgen.workloads import VALUES, Connection, Gets, OpenSessions, Puts, Work
 
 PUT_EVERY = 10  # operations
 KEYS = 10_000

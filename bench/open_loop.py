@@ -18,7 +18,7 @@ import zmq
 
 from bench.fill_with_keys import key_of
 from kvstore import protocol
-from kvstore.client.node_statuses import node_status
+from kvstore.loadgen.status import node_status
 
 ANSWER_SECONDS = 10.0  # after the last put was due
 _TIMEOUT_MILLISECONDS = 30_000

@@ -21,8 +21,8 @@ from typing import Any, Self
 import psutil
 
 from bench.ports import free_ports
-from kvstore.client.node_statuses import node_status
 from kvstore.key_files import ClientKeys
+from kvstore.loadgen.status import node_status
 
 ROOT = Path(__file__).resolve().parent.parent
 START_SECONDS = 20.0

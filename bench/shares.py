@@ -20,7 +20,7 @@ from bench.compare_with_peers import WORKLOADS, Workload
 from bench.harness import data_directory, end_orderly
 from bench.machine_description import machine
 from bench.process_cluster import ProcessCluster
-from kvstore.client.load_generator import LoadSettings, run_load
+from kvstore.loadgen.generator import LoadSettings, run_load
 
 PYTHON, LIBZMQ = "Python", "libzmq"
 LOAD_SECONDS = 120.0

@@ -28,7 +28,7 @@ from bench.harness import Row, data_directory, end_orderly, exit_code, row, say,
 from bench.machine_description import machine
 from bench.open_loop import OpenLoop, Timeline
 from bench.process_cluster import ProcessCluster
-from kvstore.client.load_generator import percentile_ms
+from kvstore.loadgen.generator import percentile_ms
 from raft.disk.data_directory import LOG_NAME
 from raft.disk.snapshot_files import DRAFT_NAME
 

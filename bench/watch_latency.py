@@ -29,8 +29,8 @@ from bench.peers.etcd_load import KEY, put_request, watch_request
 from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client.connection_keys import encrypt
-from kvstore.client.load_workloads import Connection, OpenSessions, Puts
 from kvstore.key_files import ClientKeys
+from kvstore.loadgen.workloads import Connection, OpenSessions, Puts
 from kvstore.protocol import prefix_range
 from kvstore.protocol.watch import stream_topic
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.peers.etcd_cluster import EtcdFailed, call, encoded
-from kvstore.client.load_generator import percentile_ms
+from kvstore.loadgen.generator import percentile_ms
 
 KEY = b"/bench/k0001"  # h2load repeats one body, so etcd has one key where Assent's load has many
 NO_KEY = b"/none/k0001"  # nobody writes it

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from bench.mixed_load import PUT_EVERY
 from bench.peers.etcd_load import EtcdLoadResult as LoadResult
 from bench.peers.zookeeper_cluster import ZooKeeperFailed
-from kvstore.client.load_generator import percentile_ms
+from kvstore.loadgen.generator import percentile_ms
 
 KEYS = 1000
 _CREATE, _GET, _SET, _SYNC = 1, 4, 5, 9

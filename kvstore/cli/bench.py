@@ -1,4 +1,4 @@
-"""bench: runs the load generator of kvstore.client.load_generator."""
+"""bench: runs the load generator of kvstore.loadgen.generator."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def bench(
 
     Each request is acknowledged on its own. Keys are written below /bench/, and stay there.
     """
-    from kvstore.client.load_generator import LoadSettings, run_load
+    from kvstore.loadgen.generator import LoadSettings, run_load
 
     invocation: Invocation = ctx.obj
     settings = LoadSettings(

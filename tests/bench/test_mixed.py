@@ -10,7 +10,7 @@ from bench.mixed_load import mixed_load, puts_among
 from bench.peers.etcd_cluster import EtcdFailed
 from bench.peers.etcd_load import mixed_parts, together
 from bench.process_cluster import ProcessCluster
-from kvstore.client.load_workloads import Gets
+from kvstore.loadgen.workloads import Gets
 
 
 @pytest.mark.parametrize("step", [1, 3, 7, 10, 16])

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
-from kvstore.client.load_generator import LoadResult, LoadSettings, run_load
+from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from raft.core.messages import (
     AppendRejected,
     HeartbeatResponse,

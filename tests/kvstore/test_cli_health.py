@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import errors
 from kvstore.cli import exit_codes
-from kvstore.client.load_generator import LoadResult
+from kvstore.loadgen.generator import LoadResult
 from tests.kvstore.fake_clients import FakeClient, FakeCluster
 from tests.kvstore.test_cli import ENDPOINTS, run, status_of
 
@@ -83,6 +83,6 @@ def test_bench_says_why_requests_failed(monkeypatch: pytest.MonkeyPatch) -> None
     figures = dict.fromkeys(LoadResult.__annotations__, 0)
     failed = LoadResult(**{**figures, "errors": 2, "failures": {"permission_denied": 2}})
     monkeypatch.setattr(FakeClient, "status", lambda _: None)
-    monkeypatch.setattr("kvstore.client.load_generator.run_load", lambda _: failed)
+    monkeypatch.setattr("kvstore.loadgen.generator.run_load", lambda _: failed)
     told = run(FakeCluster(), "bench", "put", expect=exit_codes.GENERAL).stderr
     assert told == "assent: requests failed: permission_denied (2)\n"

@@ -17,10 +17,10 @@ import zmq
 
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable, sockets
 from kvstore.client.encryption_probe import WITH_KEYS, Greeting
-from kvstore.client.load_generator import LoadSettings, run_load
-from kvstore.client.node_statuses import node_status
 from kvstore.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.key_files import new_pair, write_client_keys
+from kvstore.loadgen.generator import LoadSettings, run_load
+from kvstore.loadgen.status import node_status
 from tests.actors.proxy import Proxy
 from tests.kvstore.doorkeeper import Doorkeeper
 from tests.kvstore.fake_server import FakeCluster, wait_for

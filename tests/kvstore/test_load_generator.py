@@ -17,9 +17,9 @@ import pytest
 import zmq
 
 from kvstore import protocol
-from kvstore.client import load_generator
-from kvstore.client.load_generator import LoadFailed, LoadRefused, LoadSettings, run_load
-from kvstore.client.node_statuses import node_status
+from kvstore.loadgen import generator
+from kvstore.loadgen.generator import LoadFailed, LoadRefused, LoadSettings, run_load
+from kvstore.loadgen.status import node_status
 from tests.actors.name_server import name_server
 from tests.kvstore.client_clock import StandingClock
 from tests.kvstore.pretended_nodes import (
@@ -50,7 +50,7 @@ def start() -> Iterator[Callable[..., Node]]:
 @pytest.fixture
 def load_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Gives loads a clock that moves only while they pause after refusals, and not while an answer is due."""
-    clock, run = StandingClock(), load_generator._Load._run
+    clock, run = StandingClock(), generator._Load._run
     for name in ("load_generator", "node_statuses"):
         monkeypatch.setattr(f"kvstore.client.{name}.time", SimpleNamespace(perf_counter=clock.now))
 
@@ -66,10 +66,10 @@ def load_clock(monkeypatch: pytest.MonkeyPatch) -> None:
         run(load)
         load._poller = poller
 
-    monkeypatch.setattr(load_generator._Load, "_run", run_and_move)
+    monkeypatch.setattr(generator._Load, "_run", run_and_move)
 
 
-def settings(kind: load_generator.LoadKind, *nodes: Node, **changes: Any) -> LoadSettings:
+def settings(kind: generator.LoadKind, *nodes: Node, **changes: Any) -> LoadSettings:
     defaults: dict[str, Any] = {
         "connections": 4, "in_flight": 8, "value_bytes": 32, "total": 500, "keys": 50,
         "timeout_seconds": DEADLINE_SECONDS, "silence_seconds": DEADLINE_SECONDS,
@@ -127,7 +127,7 @@ def test_a_frame_stays_below_the_limit_of_the_protocol(start: Callable[..., Node
 
 @pytest.mark.parametrize(("kind", "frame_kind"), [("get", protocol.READ), ("local-get", protocol.STALE_READ)])
 def test_gets_find_keys_that_were_written_before(
-    start: Callable[..., Node], kind: load_generator.LoadKind, frame_kind: int
+    start: Callable[..., Node], kind: generator.LoadKind, frame_kind: int
 ) -> None:
     node = start(Store())
     result = run_load(settings(kind, node))
@@ -357,8 +357,8 @@ def test_an_endpoint_that_the_name_server_is_silent_about_does_not_stop_the_othe
         server.silent = {"stuck.test"}
         server.addresses["node.test"] = ("127.0.0.1",)
         named = node.endpoint.replace("127.0.0.1", "node.test")
-        monkeypatch.setattr(load_generator, "_LOOK_UP_SECONDS", 0.1)
-        monkeypatch.setattr(load_generator, "_FIND_SECONDS", 1.0)
+        monkeypatch.setattr(generator, "_LOOK_UP_SECONDS", 0.1)
+        monkeypatch.setattr(generator, "_FIND_SECONDS", 1.0)
         changed = settings("put", node, connections=2, total=20, silence_seconds=0.2)
         changed.endpoints = ["tcp://stuck.test:7001", named]
         result = run_load(changed)
@@ -450,8 +450,8 @@ def test_settings_which_cannot_be_run_are_named(wrong: dict[str, Any]) -> None:
 def test_percentiles_of_a_known_row() -> None:
     latencies = [number / 1000 for number in range(1, 1001)]
     shares = {0.5: 501, 0.99: 991, 0.999: 1000, 1.0: 1000}
-    assert {share: round(load_generator.percentile_ms(latencies, share)) for share in shares} == shares
-    assert load_generator.percentile_ms([], 0.5) == 0
+    assert {share: round(generator.percentile_ms(latencies, share)) for share in shares} == shares
+    assert generator.percentile_ms([], 0.5) == 0
 
 
 def test_latency_is_that_of_the_answer_and_not_of_the_frame_before_it(start: Callable[..., Node]) -> None:

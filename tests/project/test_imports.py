@@ -143,6 +143,9 @@ TABLE = {
     ),
     "kvstore/client/blocking": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     "kvstore/client/aio": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
+    "kvstore/loadgen": Room(
+        (*SERVICE, *MACHINE, "kvstore.client.engine", "kvstore.loadgen"), ANYTHING | {"zmq", "msgpack"}
+    ),
     "kvstore/recipes": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},

@@ -26,8 +26,8 @@ import zmq
 from kvstore import protocol
 from kvstore.client.connection_keys import encrypt
 from kvstore.client.host_lookup import connect, numeric_endpoint
-from kvstore.client.load_workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
-from kvstore.client.node_statuses import node_statuses
+from kvstore.loadgen.status import node_statuses
+from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
