@@ -21,7 +21,7 @@ from bench.idle_connections import raise_descriptor_limit
 from bench.machine_description import machine
 from bench.process_cluster import ClusterFailed
 from kvstore.client import Client
-from kvstore.client.connection_keys import encrypt
+from kvstore.client.engine.credentials import encrypt
 
 WATCHERS = 1000
 TIMES = 5  # that all watchers connect

@@ -19,7 +19,7 @@ import zmq
 
 from bench.fill_with_keys import key_of, puts
 from kvstore import protocol
-from kvstore.client.connection_keys import encrypt
+from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.generator import percentile_ms
 from kvstore.loadgen.status import node_status

@@ -28,7 +28,7 @@ from bench.peers.etcd_grpc_client import PUT, WATCH, GrpcConnection
 from bench.peers.etcd_load import KEY, put_request, watch_request
 from bench.process_cluster import ProcessCluster
 from kvstore import protocol
-from kvstore.client.connection_keys import encrypt
+from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.workloads import Connection, OpenSessions, Puts
 from kvstore.protocol import prefix_range

@@ -20,7 +20,7 @@ from kvstore.errors import AssentError, BadRequest, Compacted, SnapshotGone, Unr
 
 if TYPE_CHECKING:
     from kvstore.client import Client
-    from kvstore.client.snapshot_download import TakenSnapshot
+    from kvstore.client.ops.snapshot import TakenSnapshot
 
 
 @click.command("compact")

@@ -143,7 +143,7 @@ def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:
 
 def _why_silent(endpoint: str, seconds: float) -> str:
     """Tries a plain connection to a silent endpoint, and returns why it seems to be silent."""
-    from kvstore.client.host_lookup import numeric_endpoint
+    from kvstore.client.engine.hosts import numeric_endpoint
     from kvstore.protocol.endpoints import parse_endpoint
 
     address = numeric_endpoint(endpoint, seconds / 2)

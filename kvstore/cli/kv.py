@@ -23,7 +23,7 @@ from kvstore.protocol_codes import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Event, KeyValue, RangeResult, TreeDeleted
-    from kvstore.client.calls import Consistency, Selection
+    from kvstore.client.ops.kv import Consistency, Selection
 
 _NO_END = b"\0"  # of a range
 SORT_TARGETS = ("key", "version", "create", "mod", "value")

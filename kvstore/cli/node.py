@@ -210,7 +210,7 @@ def status(ctx: click.Context) -> None:
 
 def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
     """Names the first host for which no address is found, if there is one."""
-    from kvstore.client.host_lookup import numeric_endpoint
+    from kvstore.client.engine.hosts import numeric_endpoint
     from kvstore.protocol.endpoints import parse_endpoint
 
     unknown = next((each for each in endpoints if not numeric_endpoint(each, LOOK_UP_SECONDS)), None)

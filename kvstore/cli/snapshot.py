@@ -23,7 +23,7 @@ from kvstore.cli.wal import BACKUP, inspect
 if TYPE_CHECKING:
     from kvstore.backup.restore import RestoredNode
     from kvstore.backup.salvage import Salvaged
-    from kvstore.client.snapshot_download import SavedSnapshot
+    from kvstore.client.ops.snapshot import SavedSnapshot
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 FIRST_RETRY_SECONDS = 60  # after a failure. The pause doubles with each failure, up to --every

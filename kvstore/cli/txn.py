@@ -20,7 +20,7 @@ from kvstore.cli.param_types import NOT_NEGATIVE, POSITIVE
 
 if TYPE_CHECKING:
     from kvstore.client import Compare, KeyValue, Operation, TxnResult
-    from kvstore.client.transactions import OperationResult, Sign
+    from kvstore.client.ops.txn import OperationResult, Sign
 
 NUMBERS = ("version", "create", "mod", "lease")
 SIGNS = ("=", "!=", ">", "<")

@@ -22,7 +22,7 @@ from kvstore.errors import RequestFailed, UserExists, UserNotFound
 
 if TYPE_CHECKING:
     from kvstore.client import Client, User
-    from kvstore.client.users import Rights
+    from kvstore.client.ops.users import Rights
     from kvstore.key_files import ClientKeys
 
 HEADER: Final = ("NAME", "MAY", "KEYS")
@@ -188,7 +188,7 @@ def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: A
 @click.pass_context
 def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
     """Take rights away from a user, named as they were given."""
-    from kvstore.client.users import rights_of
+    from kvstore.client.ops.users import rights_of
     from kvstore.protocol.rights_in_words import right_text
 
     given = _some_rights(rights, others)
@@ -368,7 +368,7 @@ def _add_or_finish(
 def _is_part_of(
     known: User, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
 ) -> bool:
-    from kvstore.client.users import rights_of
+    from kvstore.client.ops.users import rights_of
 
     wanted: dict[object, int] = {}
     for right in rights_of(given):

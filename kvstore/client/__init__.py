@@ -14,11 +14,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvstore.client.ambiguous_paths import AmbiguousPath
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.leases import Lease
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
-from kvstore.client.client_side_errors import (
+from kvstore.client.errors import (
     ClusterMismatch,
     Contended,
     HeldByAnother,
@@ -30,7 +29,8 @@ from kvstore.client.client_side_errors import (
     SnapshotOfLaterVersion,
     UsersUnsupported,
 )
-from kvstore.client.cluster_admin import Cluster
+from kvstore.client.ops.cluster import Cluster
+from kvstore.client.ops.paths import AmbiguousPath
 from kvstore.client.results import (
     Alarm,
     Child,
@@ -109,9 +109,9 @@ if TYPE_CHECKING:
     from kvstore.client.aio.locks import AsyncElection, AsyncLeadership, AsyncLock
     from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
     from kvstore.client.blocking.locks import Election, Leadership, Lock
-    from kvstore.client.transaction_functions import Attempt
-    from kvstore.client.transactions import Compare, Operation, Txn, TxnResult
-    from kvstore.client.users import UserChange, UserList, Users
+    from kvstore.client.ops.atomic import Attempt
+    from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
+    from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.key_files import KeyFileUnusable
     from kvstore.protocol.users import Right, User, UserKey
 
@@ -239,15 +239,15 @@ def __getattr__(name: str) -> object:
 
         return getattr(locks, name)
     if name in ("Compare", "Operation", "Txn", "TxnResult"):
-        from kvstore.client import transactions
+        from kvstore.client.ops import txn
 
-        return getattr(transactions, name)
+        return getattr(txn, name)
     if name == "Attempt":
-        from kvstore.client import transaction_functions
+        from kvstore.client.ops import atomic
 
-        return transaction_functions.Attempt
+        return atomic.Attempt
     if name in ("Right", "User", "UserChange", "UserKey", "UserList", "Users"):
-        from kvstore.client import users
+        from kvstore.client.ops import users
 
         return getattr(users, name)
     if name == "KeyFileUnusable":

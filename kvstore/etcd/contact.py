@@ -18,9 +18,10 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from kvstore import client as assent
-from kvstore.client.calls import Call, Consistency
-from kvstore.client.transactions import Tree, transaction_call
-from kvstore.client.watch_state import ClusterWatch, Phase, Watch
+from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.txn import Tree, transaction_call
 from kvstore.etcd.errors import NO_LEADER, Refusal
 from kvstore.etcd.method import LEADER_SECONDS, Caller
 

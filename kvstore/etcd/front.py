@@ -10,7 +10,7 @@ from time import monotonic
 from typing import Any, Final
 
 from kvstore import client as assent
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 from kvstore.etcd.alarms import Alarms
 from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.counters import CallCounters

@@ -19,8 +19,8 @@ from typing import Final
 from kvstore import client as assent
 from kvstore.client import AsyncClient, User, UserList
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.client.calls import Consistency
-from kvstore.client.users import users_call
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.users import users_call
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, WRONG_PASSWORD, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.seals import Seals

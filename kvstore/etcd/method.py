@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 
 if TYPE_CHECKING:
     from kvstore.etcd.front import Front

@@ -10,7 +10,7 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from kvstore.client import AsyncClient, Compacted, KeyValue
-from kvstore.client.calls import history_call
+from kvstore.client.ops.kv import history_call
 from kvstore.client.results import History
 from kvstore.http.lease_listing import Reading
 

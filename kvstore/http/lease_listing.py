@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, TypedDict
 
 from kvstore.client import AsyncClient, PermissionDenied
-from kvstore.client.calls import Consistency
+from kvstore.client.ops.kv import Consistency
 
 AT_ONCE: Final = 1000  # leases that are asked for together; the client takes more requests than this
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from kvstore.client import AsyncClient, Compacted, KeyValue, RangeResult
 from kvstore.client.aio.locks import carry_out
-from kvstore.client.contenders import find_all, lock_of
+from kvstore.client.locks.contenders import find_all, lock_of
 from kvstore.http.lease_listing import Reading, read_leases
 
 MOST_LEASES: Final = 5000  # that are searched for the keys of contenders

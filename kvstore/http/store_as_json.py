@@ -32,8 +32,8 @@ from kvstore.client import (
     TooLarge,
     Unreachable,
 )
-from kvstore.client.calls import key_prefix
-from kvstore.client.tree_calls import tree_path
+from kvstore.client.ops.kv import key_prefix
+from kvstore.client.ops.tree import tree_path
 from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 import zmq
 
 from kvstore import protocol
-from kvstore.client.connection_keys import encrypt
-from kvstore.client.host_lookup import connect, numeric_endpoint
+from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.hosts import connect, numeric_endpoint
 from kvstore.loadgen.status import node_statuses
 from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 import zmq
 
 from kvstore import protocol
-from kvstore.client.connection_keys import encrypt
-from kvstore.client.host_lookup import connect, numeric_endpoint
+from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.hosts import connect, numeric_endpoint
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys

@@ -11,10 +11,10 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from kvstore.client.fork_and_exit import register
-from kvstore.client.lock_queue import FOREVER, FaceStep
+from kvstore.client.engine.watch import Phase
+from kvstore.client.fork import register
+from kvstore.client.locks.queue import FOREVER, FaceStep
 from kvstore.client.logger import log_callback
-from kvstore.client.watch_state import Phase
 from kvstore.recipes.recipe_base import Steps, is_awaited, run
 
 if TYPE_CHECKING:

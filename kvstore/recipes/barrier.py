@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvstore.client.contenders import contends, find_all
-from kvstore.client.lock_queue import Ask, Change
-from kvstore.client.transactions import Operation, Tree
+from kvstore.client.locks.contenders import contends, find_all
+from kvstore.client.locks.queue import Ask, Change
+from kvstore.client.ops.txn import Operation, Tree
 from kvstore.recipes.party import Party
 from kvstore.recipes.recipe_base import MOST_HOLDERS, Deadline, Face, Steps, both_faces, choose_holder
 

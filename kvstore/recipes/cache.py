@@ -19,17 +19,17 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
-from kvstore.client import calls
-from kvstore.client.ambiguous_paths import AmbiguousPath, check
-from kvstore.client.argument_errors import check_function, check_seconds
-from kvstore.client.client_side_errors import ClusterMismatch, KeyRefused, RevisionWentBack
-from kvstore.client.fork_and_exit import OfOneProcess
-from kvstore.client.lock_queue import Ask
+from kvstore.client.arguments import check_function, check_seconds
+from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
+from kvstore.client.fork import OfOneProcess
+from kvstore.client.locks.queue import Ask
 from kvstore.client.logger import client_log
-from kvstore.client.paging import Pager
+from kvstore.client.ops import kv
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.paths import AmbiguousPath, check
+from kvstore.client.ops.tree import tree_path
+from kvstore.client.ops.txn import Operation, Tree
 from kvstore.client.results import Event, KeyValue, WatchBatch
-from kvstore.client.transactions import Operation, Tree
-from kvstore.client.tree_calls import tree_path
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
 from kvstore.recipes.background_steps import Background, Bell, CallBack, Next
 from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, is_awaited, run
@@ -79,7 +79,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     ) -> None:
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
-        self._prefix = calls.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
+        self._prefix = kv.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
         self._unchecked: bytes = b"" if prefix else self._client._bare(path)  # until the first read
         self._on_change = on_change
         self._copy: Items | None = None  # None until start()
@@ -107,14 +107,14 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     def item(self, name: str | bytes) -> KeyValue | None:
         """Returns the record of a name, with its revisions, or None if the name does not exist."""
-        return self._items.get(calls.to_bytes(name, "name"))
+        return self._items.get(kv.to_bytes(name, "name"))
 
     def copy(self) -> dict[bytes, bytes]:
         """Returns all names and values, as of one revision."""
         return {name: item.value for name, item in self._items.copy().items()}
 
     def __getitem__(self, name: str | bytes) -> bytes:
-        return self._items[calls.to_bytes(name, "name")].value
+        return self._items[kv.to_bytes(name, "name")].value
 
     def __contains__(self, name: object) -> bool:
         return isinstance(name, str | bytes) and self.item(name) is not None
@@ -259,7 +259,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         items: Items = {}
         asked_at = monotonic()
         while True:
-            pager, revision = Pager([calls.key_prefix(self._prefix)], "linearizable"), 0
+            pager, revision = Pager([kv.key_prefix(self._prefix)], "linearizable"), 0
             try:
                 while (call := pager.next_call()) is not None:
                     page = yield call

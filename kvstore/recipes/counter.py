@@ -6,7 +6,7 @@ is still as it was read. Otherwise the client tries again, now and then after a 
 
 from __future__ import annotations
 
-from kvstore.client.argument_errors import wrong
+from kvstore.client.arguments import wrong
 from kvstore.recipes.recipe_base import (
     Face,
     Recipe,

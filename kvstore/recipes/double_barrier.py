@@ -17,12 +17,12 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvstore.client.argument_errors import wrong
-from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.contenders import contends, find_all
-from kvstore.client.lock_queue import FOREVER, Ask, Change, KeptLease, Place, PlaceMaker
+from kvstore.client.arguments import wrong
+from kvstore.client.errors import NotHeld
+from kvstore.client.locks.contenders import contends, find_all
+from kvstore.client.locks.queue import FOREVER, Ask, Change, KeptLease, Place, PlaceMaker
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
 from kvstore.client.results import KeyValue
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face, Steps, run

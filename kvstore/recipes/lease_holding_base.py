@@ -11,12 +11,12 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, overload
 
-from kvstore.client.argument_errors import check_function, check_seconds
+from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.blocking import locks as blocking
-from kvstore.client.fork_and_exit import OfOneProcess
-from kvstore.client.lock_queue import Place, PlaceMaker
-from kvstore.client.transactions import Compare
-from kvstore.client.with_block_decorator import Function, around
+from kvstore.client.fork import OfOneProcess
+from kvstore.client.locks.decorator import Function, around
+from kvstore.client.locks.queue import Place, PlaceMaker
+from kvstore.client.ops.txn import Compare
 from kvstore.recipes.recipe_base import Face, Recipe, is_awaited
 
 if TYPE_CHECKING:

@@ -15,15 +15,15 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.argument_errors import check_function, check_seconds, wrong
-from kvstore.client.calls import key_prefix
-from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.contenders import Read, find_all
-from kvstore.client.lock_queue import Change, KeptLease
-from kvstore.client.lock_queue import Steps as PlaceSteps
-from kvstore.client.paging import Pager
+from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.errors import NotHeld
+from kvstore.client.locks.contenders import Read, find_all
+from kvstore.client.locks.queue import Change, KeptLease
+from kvstore.client.locks.queue import Steps as PlaceSteps
+from kvstore.client.ops.kv import key_prefix
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.client.transactions import Compare, Operation
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.party import Membership
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, Steps, both_faces, commit

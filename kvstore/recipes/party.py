@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvstore.client import calls
-from kvstore.client.contenders import find_all
-from kvstore.client.lock_queue import Place, PlaceMaker
-from kvstore.client.lock_queue import Steps as PlaceSteps
+from kvstore.client.locks.contenders import find_all
+from kvstore.client.locks.queue import Place, PlaceMaker
+from kvstore.client.locks.queue import Steps as PlaceSteps
+from kvstore.client.ops import kv
 from kvstore.client.results import KeyValue
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face, Steps, both_faces
@@ -38,7 +38,7 @@ class Party(Holding[Face]):
         on_lost: Callable[[], None] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, on_lost=on_lost)
-        self._options["value"] = calls.checked_value(value)
+        self._options["value"] = kv.checked_value(value)
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
         return self._name, Membership

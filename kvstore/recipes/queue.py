@@ -20,12 +20,12 @@ from collections.abc import Callable, Generator
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_function, check_seconds, wrong
-from kvstore.client.client_side_errors import HeldByAnother, NotHeld
-from kvstore.client.lock_queue import Ask, Change, KeptLease, Place
+from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks.queue import Ask, Change, KeptLease, Place
+from kvstore.client.ops import kv
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, run
@@ -245,7 +245,7 @@ class _Claim(Place):
 
     def _first_free(self, seconds_left: Callable[[], float]) -> Generator[Ask, Any, bytes | None]:
         """Reads the jobs in their order, up to the first one that is not followed by a claim."""
-        start, end = calls.key_prefix(self._jobs)
+        start, end = kv.key_prefix(self._jobs)
         while True:
             page = Operation.range(start, end, limit=_PAGE_KEYS, keys_only=True)
             seen: TxnResult = yield Ask(Tree((), (page,)), self._answer_seconds(seconds_left()))

@@ -16,10 +16,10 @@ from bisect import bisect, insort
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.argument_errors import check_seconds, wrong
-from kvstore.client.lock_queue import Ask
-from kvstore.client.transactions import Compare, Operation, Tree
-from kvstore.client.with_block_decorator import Function, around
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.locks.decorator import Function, around
+from kvstore.client.locks.queue import Ask
+from kvstore.client.ops.txn import Compare, Operation, Tree
 from kvstore.errors import AssentError, NotApplied
 from kvstore.recipes.recipe_base import (
     Face,

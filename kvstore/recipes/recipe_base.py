@@ -14,13 +14,13 @@ from collections.abc import Callable, Coroutine, Generator
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeAlias, TypeVar, overload
 
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_seconds, wrong
+from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.blocking.locks import carry_out
-from kvstore.client.lock_queue import FOREVER, Ask, FaceStep
+from kvstore.client.locks.queue import FOREVER, Ask, FaceStep
+from kvstore.client.ops import kv
+from kvstore.client.ops.atomic import pause_seconds
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
 from kvstore.client.results import KeyValue
-from kvstore.client.transaction_functions import pause_seconds
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import EmptyKey
 
 if TYPE_CHECKING:
@@ -44,10 +44,10 @@ class Recipe(Generic[Face]):
         if not hasattr(client, "_ask"):
             raise TypeError(wrong("client", client, "a Client or an AsyncClient"))
         self._client: Any = client
-        self._name = calls.to_bytes(name, "name").rstrip(b"/")
+        self._name = kv.to_bytes(name, "name").rstrip(b"/")
         if not self._name:
             raise EmptyKey(f"{type(self).__name__} needs a name")
-        calls.one_key(self._name)
+        kv.one_key(self._name)
 
     def _check_block(self, *, is_async: bool) -> None:
         """Raises TypeError if a `with` has to be an `async with`, or the other way round. Otherwise the block

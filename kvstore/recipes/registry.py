@@ -25,14 +25,14 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_function, check_seconds, wrong
-from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.fork_and_exit import OfOneProcess, register
-from kvstore.client.lock_queue import FOREVER, Change, Place, checked_name
+from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.errors import NotHeld
+from kvstore.client.fork import OfOneProcess, register
+from kvstore.client.locks.queue import FOREVER, Change, Place, checked_name
 from kvstore.client.logger import client_log
+from kvstore.client.ops import kv
+from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import WatchBatch
-from kvstore.client.transactions import Compare, Operation
 from kvstore.errors import AssentError, ClientClosed, LeaseNotFound
 from kvstore.recipes.background_steps import Background, Bell, CallBack
 from kvstore.recipes.cache import Cache, Changed
@@ -76,7 +76,7 @@ class Registry(Recipe[Face]):
             self._client,
             key,
             checked_name(self._name + b"//" + line),
-            partial(Operation.put, key, calls.checked_value(value, key)),
+            partial(Operation.put, key, kv.checked_value(value, key)),
             self._ttl_seconds,
             is_healthy,
         )
@@ -97,7 +97,7 @@ class Registry(Recipe[Face]):
 
 
 def _name(argument: str, name: str | bytes) -> bytes:
-    encoded = calls.to_bytes(name, argument)
+    encoded = kv.to_bytes(name, argument)
     if not encoded:
         raise ValueError(wrong(argument, name, "at least one character"))
     return encoded
@@ -113,7 +113,7 @@ class Instances(Cache[Face]):
         its lease ends.
         """
         addresses = list(self)
-        avoided = {calls.to_bytes(address, "failed") for address in failed}
+        avoided = {kv.to_bytes(address, "failed") for address in failed}
         others = [address for address in addresses if address not in avoided] or addresses
         return secrets.choice(others) if others else None
 

@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from kvstore.client.argument_errors import wrong
-from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.lock_queue import Ask, Change, KeptLease, Place, PlaceMaker, Steps
+from kvstore.client.arguments import wrong
+from kvstore.client.errors import NotHeld
+from kvstore.client.locks.queue import Ask, Change, KeptLease, Place, PlaceMaker, Steps
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
 from kvstore.client.results import KeyValue
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face
 from kvstore.recipes.sizes import SizesDiffer, size_of, size_value

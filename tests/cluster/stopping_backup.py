@@ -5,7 +5,7 @@ import signal
 
 from kvstore.backup.backup_file import BackupFile
 from kvstore.cli import main
-from kvstore.client import snapshot_download
+from kvstore.client.ops import snapshot
 
 MEBIBYTE = 1 << 20
 write = BackupFile.write
@@ -19,5 +19,5 @@ def write_and_stop(file, data):
 
 if __name__ == "__main__":
     BackupFile.write = write_and_stop
-    snapshot_download.MOST_EARLY = 2  # otherwise all of a small backup may be in memory by then
+    snapshot.MOST_EARLY = 2  # otherwise all of a small backup may be in memory by then
     main()

@@ -19,7 +19,8 @@ from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
-from kvstore.client import Client, ClusterMismatch, Compacted, KeyValue, snapshot_download
+from kvstore.client import Client, ClusterMismatch, Compacted, KeyValue
+from kvstore.client.ops import snapshot
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import restore_all
@@ -247,13 +248,13 @@ def test_one_node_is_restored_and_the_others_are_added(tmp_path: Path) -> None:
 
 
 def test_a_backup_is_read_while_the_node_writes_its_snapshot(tmp_path: Path, monkeypatch) -> None:
-    complete, early = snapshot_download._Slices.complete, []
+    complete, early = snapshot._Slices.complete, []
 
     def count_early(slices, opened):
         complete(slices, opened)
         early.append(len(slices._early))
 
-    monkeypatch.setattr(snapshot_download._Slices, "complete", count_early)
+    monkeypatch.setattr(snapshot._Slices, "complete", count_early)
     values = {b"/%d" % number: bytes([number]) * 200_000 for number in range(120)}
     with ProcessCluster(tmp_path / "nodes", 1) as cluster, Client(cluster.endpoints) as client:
         for key, value in values.items():

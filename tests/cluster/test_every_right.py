@@ -19,7 +19,7 @@ from bench.encrypted_cluster import KeyedCluster
 from bench.ports import free_ports
 from kvstore import protocol, protocol_codes
 from kvstore.client import Client, Compare, Operation, PermissionDenied, Right
-from kvstore.client.connection_keys import encrypt
+from kvstore.client.engine.credentials import encrypt
 from kvstore.etcd.front import member_number
 from kvstore.etcd.passwords import hashed
 from kvstore.etcd.services.table import BY_GATEWAY_PATH

@@ -13,7 +13,7 @@ from bench.encrypted_cluster import KeyedCluster
 from bench.process_cluster import ROOT
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, PermissionDenied
-from kvstore.client.connection_keys import encrypt
+from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.protocol import CLUSTER_TOPIC
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import msgpack
 
 from kvstore import protocol
-from kvstore.client.lock_queue import Place
-from kvstore.client.transactions import transaction_call
+from kvstore.client.locks.queue import Place
+from kvstore.client.ops.txn import transaction_call
 from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin
 from kvstore.protocol.snapshot_requests import Open, encode_snapshot_request

@@ -11,7 +11,7 @@ import pytest
 
 from bench.process_cluster import ProcessCluster
 from kvstore.client import AsyncClient, Client, Compare, Operation, Users
-from kvstore.client.cluster_admin import Cluster
+from kvstore.client.ops.cluster import Cluster
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.test_readme import COMMAND_SECONDS, environment, undocumented
 

@@ -15,8 +15,8 @@ from collections import Counter
 
 import zmq
 
-from kvstore.client import sockets
-from kvstore.client.sockets import Connections
+from kvstore.client.engine import sockets
+from kvstore.client.engine.sockets import Connections
 from tests.actors.by_hand import PING, FarEnd, message
 from tests.actors.world import DEADLINE_SECONDS
 

@@ -20,9 +20,9 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.client import AsyncClient, Client
-from kvstore.client.core_and_sockets import Engine
-from kvstore.client.links_and_leader_search import Link, LinkState
-from kvstore.client.watch_state import Phase
+from kvstore.client.engine.engine import Engine
+from kvstore.client.engine.links import Link, LinkState
+from kvstore.client.engine.watch import Phase
 from tests.kvstore.fake_server import wait_for
 
 GIVE_UP_SECONDS = 30.0  # then the clock runs by itself, so that a broken client fails and does not hang

@@ -21,7 +21,7 @@ from kvstore.client import (
     TreeDeleted,
     WatchBatch,
 )
-from kvstore.client.snapshot_download import TakenSnapshot
+from kvstore.client.ops.snapshot import TakenSnapshot
 from kvstore.errors import EmptyKey, Fenced
 from kvstore.protocol import prefix_range
 

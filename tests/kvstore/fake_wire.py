@@ -13,8 +13,9 @@ from typing import Any, NamedTuple
 import msgpack
 
 from kvstore import protocol
-from kvstore.client.call_routing import ClientCore
-from kvstore.client.calls import Call, get_call, put_call
+from kvstore.client.engine.core import ClientCore
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import get_call, put_call
 from kvstore.client.results import State
 
 

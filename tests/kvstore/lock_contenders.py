@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore import protocol
-from kvstore.client.calls import Call
-from kvstore.client.contenders import Read
-from kvstore.client.lock_queue import Ask, Change, Place, PlaceMaker
+from kvstore.client.locks.contenders import Read
+from kvstore.client.locks.queue import Ask, Change, Place, PlaceMaker
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
 from kvstore.client.results import decode_history
-from kvstore.client.transactions import Tree, TxnResult, transaction_call
 from kvstore.errors import RequestFailed, error_of_result
 from kvstore.protocol import leases
 from tests.kvstore.machine_log import Log

@@ -431,10 +431,7 @@ def test_a_get_loads_nothing_that_it_does_not_need() -> None:
     modules = set(python("-c", code).stdout.split())
     assert "kvstore.client.blocking.client" in modules
     libraries = {"asyncio", "logging", "hashlib", "pathlib", "psutil", "sortedcontainers"}
-    assert (
-        not (libraries | {"raft", "actors.actor", "kvstore.node.node", "kvstore.client.transactions"})
-        & modules
-    )
+    assert not (libraries | {"raft", "actors.actor", "kvstore.node.node", "kvstore.client.ops.txn"}) & modules
 
 
 def test_no_cluster_is_told_without_a_traceback() -> None:

@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from kvstore.backup.restore import derive_restored_id
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.progress import Progress
-from kvstore.client.client_side_errors import SnapshotBroken, SnapshotDamaged
+from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
 from kvstore.errors import AssentError, NoLeader, Overloaded, Unreachable
 from kvstore.node.find_own_cluster import open_directory, origin_of
 from kvstore.node.settings import derive_cluster_id, load_settings, parse_cluster
@@ -104,8 +104,8 @@ def test_a_save_that_fails_leaves_nothing(tmp_path: Path, error: AssentError, co
 
     source.nodes.fault = fault
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvstore.client.cluster_admin.time.monotonic", lambda: source.nodes.seconds)
-        patch.setattr("kvstore.client.cluster_admin.time.sleep", source.nodes.wait)
+        patch.setattr("kvstore.client.ops.cluster.time.monotonic", lambda: source.nodes.seconds)
+        patch.setattr("kvstore.client.ops.cluster.time.sleep", source.nodes.wait)
         result = run("save", str(tmp_path / "f"), source=source)
     assert result.exit_code == code and result.stderr.startswith("assent: ")
     assert list(tmp_path.iterdir()) == []

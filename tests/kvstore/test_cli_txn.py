@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.wal import _cells, _command
 from kvstore.client import Txn
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 from kvstore.errors import AssentError, error_of_result
 from kvstore.protocol.leases import grant_body
 from tests.kvstore.machine_log import Log

@@ -14,8 +14,8 @@ from click.testing import CliRunner, Result
 
 from kvstore import protocol_codes
 from kvstore.cli import cli, exit_codes
-from kvstore.client.calls import Call
-from kvstore.client.users import Users
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.users import Users
 from kvstore.errors import AssentError, OutcomeUnknown, Unreachable, error_of_result
 from kvstore.etcd.passwords import is_right
 from kvstore.key_files import ClusterKeys, key_text, new_pair, read_client_keys, write_client_keys

@@ -11,7 +11,7 @@ from kvstore import client as library
 from kvstore import errors
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, Compare, Operation
-from kvstore.client import client_side_errors as client_errors
+from kvstore.client import errors as client_errors
 from kvstore.default_endpoints import LOCAL_CLUSTER, VARIABLE
 
 ENDPOINT = "tcp://127.0.0.1:1"

@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import Client, ClusterMismatch, RevisionWentBack, State, paging
+from kvstore.client import Client, ClusterMismatch, RevisionWentBack, State
+from kvstore.client.ops import paging
 from kvstore.state_machine import state_machine
 from tests.kvstore.client_clock import ClientClock, wait_for_end_of_connection
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for

@@ -11,7 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import errors, protocol
-from kvstore.client.calls import Call, delete_call
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import delete_call
 from kvstore.protocol import OK, STATUS
 from tests.kvstore.fake_wire import Desk, Sent
 

@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # libzmq's own bound is 1023 sockets, and a connection takes three.
 MANY_CONNECTIONS = """
 import resource, socket
-from kvstore.client.core_and_sockets import Engine
+from kvstore.client.engine.engine import Engine
 hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 holder = socket.socket()

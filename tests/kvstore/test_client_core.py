@@ -7,8 +7,8 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import State
-from kvstore.client.calls import Call
-from kvstore.client.exactly_once_session import WINDOW
+from kvstore.client.engine.session import WINDOW
+from kvstore.client.ops.call import Call
 from kvstore.protocol import OK
 from tests.kvstore.fake_wire import Desk, endpoint_of
 

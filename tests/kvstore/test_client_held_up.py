@@ -11,8 +11,8 @@ import pytest
 from kvstore import errors
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.requester import HELD_UP_SECONDS
-from kvstore.client.calls import status_call
-from kvstore.client.core_and_sockets import Engine
+from kvstore.client.engine.engine import Engine
+from kvstore.client.ops.kv import status_call
 from tests.kvstore.client_clock import wait_for_end_of_connection
 from tests.kvstore.fake_server import FakeCluster
 from tests.nobody import nobody

@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 import zmq
 
-from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable, sockets
-from kvstore.client.encryption_probe import WITH_KEYS, Greeting
+from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable
+from kvstore.client.engine import sockets
+from kvstore.client.engine.probe import WITH_KEYS, Greeting
 from kvstore.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.key_files import new_pair, write_client_keys
 from kvstore.loadgen.generator import LoadSettings, run_load

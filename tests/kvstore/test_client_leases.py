@@ -11,9 +11,10 @@ import msgpack
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client, lease_calls
-from kvstore.client.lease_calls import keep_alive_call
-from kvstore.client.lease_renewal import Held, LeaseRenewal
+from kvstore.client import AsyncClient, Client
+from kvstore.client.engine.keepalive import Held, LeaseRenewal
+from kvstore.client.ops import leases as lease_calls
+from kvstore.client.ops.leases import keep_alive_call
 from kvstore.client.results import (
     decode_lease_granted,
     decode_lease_info,

@@ -6,13 +6,14 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch, KeyRefused, RevisionWentBack, State
-from kvstore.client.calls import Call, admin_call, status_call
-from kvstore.client.connection_keys import Refusal
-from kvstore.client.links_and_leader_search import (
+from kvstore.client.engine.credentials import Refusal
+from kvstore.client.engine.links import (
     MAX_IDLE_SEARCH_SECONDS,
     MAX_OPEN_PROBES,
     MAX_SEARCH_SECONDS,
 )
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import admin_call, status_call
 from kvstore.protocol import OK, STATUS
 from kvstore.protocol.admin import Initialise
 from tests.kvstore.fake_wire import Desk, Sent, endpoint_of

@@ -13,7 +13,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import Client, HeldByAnother, KeyValue, NotHeld, Operation
-from kvstore.client.lock_queue import Place, Steps
+from kvstore.client.locks.queue import Place, Steps
 from tests.kvstore.client_clock import ClientClock
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
 from tests.project.tree import ROOT

@@ -8,9 +8,9 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import Client, Membership
-from kvstore.client.calls import admin_call, status_call
-from kvstore.client.cluster_admin import Cluster
-from kvstore.client.links_and_leader_search import REFRESH_SECONDS
+from kvstore.client.engine.links import REFRESH_SECONDS
+from kvstore.client.ops.cluster import Cluster
+from kvstore.client.ops.kv import admin_call, status_call
 from kvstore.errors import BadRequest, ChangeRefused, NotMember, OutcomeUnknown
 from kvstore.protocol import ADMIN, OK, STATUS
 from kvstore.protocol.admin import AddMember, ListMembers, PromoteMember

@@ -12,7 +12,8 @@ import pytest
 
 from kvstore import errors
 from kvstore.client import Client
-from kvstore.client.calls import Call, status_call
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import status_call
 from kvstore.protocol import OK
 from tests.kvstore.fake_wire import Desk, endpoint_of
 

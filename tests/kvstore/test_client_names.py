@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from kvstore import errors
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
-from kvstore.client.host_lookup import NamedHosts
+from kvstore.client.engine.hosts import NamedHosts
 from tests.actors.name_server import NameServer, name_server
 from tests.kvstore.fake_server import FakeCluster, wait_for
 

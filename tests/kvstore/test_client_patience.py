@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.client.calls import status_call
-from kvstore.client.links_and_leader_search import (
+from kvstore.client.engine.links import (
     DEAD_SECONDS,
     MAX_IDLE_SEARCH_SECONDS,
     SLOW_SECONDS,
 )
+from kvstore.client.ops.kv import status_call
 from kvstore.protocol import OK, STATUS
 from tests.kvstore.fake_wire import Desk, Sent, endpoint_of
 

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from kvstore import errors
-from kvstore.client.side_links import IDLE_SECONDS, OWN_CALLS, SIDE_LINKS
-from kvstore.client.snapshot_download import snapshot_call
+from kvstore.client.engine.side_links import IDLE_SECONDS, OWN_CALLS, SIDE_LINKS
+from kvstore.client.ops.snapshot import snapshot_call
 from kvstore.protocol import OK, SNAPSHOT, STATUS
 from kvstore.protocol.snapshot_requests import Read
 from tests.kvstore.fake_wire import Desk, endpoint_of

@@ -13,7 +13,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client import Client, State
 from kvstore.client.blocking.waiting_threads import Waiter
-from kvstore.client.calls import put_call
+from kvstore.client.ops.kv import put_call
 from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
 from tests.nobody import nobody
 

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, Compare, KeyValue, Operation, TxnResult
-from kvstore.client.transactions import Tree, Txn, transaction_call
+from kvstore.client.ops.txn import Tree, Txn, transaction_call
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.command_decoding import decode_write
 from tests.kvstore.fake_server import FakeCluster, Plan

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client, paging
+from kvstore.client import AsyncClient, Client
+from kvstore.client.ops import paging
 from kvstore.state_machine import long_range_reads, reads, state_machine, transactions
 from tests.kvstore.fake_server import FakeCluster
 

@@ -10,8 +10,8 @@ import pytest
 
 from kvstore import protocol_codes
 from kvstore.client import BadRequest, Right, User, UserChange, UserNotFound, UsersUnsupported
-from kvstore.client.calls import Call, Pause
-from kvstore.client.users import Users, rights_of
+from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.users import Users, rights_of
 from kvstore.errors import Unreachable
 
 STATUS = {

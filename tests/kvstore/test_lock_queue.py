@@ -7,9 +7,9 @@ import random
 import pytest
 
 from kvstore import protocol
-from kvstore.client import lock_queue
-from kvstore.client.client_side_errors import HeldByAnother, NotHeld
-from kvstore.client.lock_queue import Ask, Change
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks import queue as lock_queue
+from kvstore.client.locks.queue import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
 from tests.kvstore.lock_contenders import NAME, TTL_SECONDS, Contender, Store
 

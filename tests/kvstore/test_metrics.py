@@ -9,7 +9,7 @@ import pytest
 
 from actors import histogram
 from kvstore import errors, protocol
-from kvstore.client.calls import metrics_call
+from kvstore.client.ops.kv import metrics_call
 from kvstore.gateway.metrics import total
 from kvstore.key_files import ClusterKeys, pair_of
 from kvstore.node.store_applier import StoreApplier

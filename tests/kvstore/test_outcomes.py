@@ -7,7 +7,7 @@ import inspect
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import client_side_errors as client_errors
+from kvstore.client import errors as client_errors
 from kvstore.gateway.refusals import CAUSES
 from kvstore.protocol import Refusal
 from raft.actor_messages import Reason

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvstore import errors
-from kvstore.client.watch import Phase
+from kvstore.client.engine.watches import Phase
 from kvstore.watch.watch_plane import WatchPlane
 from tests.kvstore.watch_desk import WatchDesk, replace_watch_plane
 

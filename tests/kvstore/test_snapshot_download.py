@@ -14,9 +14,9 @@ import pytest
 
 from kvstore import protocol
 from kvstore.backup.backup_file import BackupRefused, reading
-from kvstore.client.client_side_errors import SnapshotBroken, SnapshotDamaged
-from kvstore.client.cluster_admin import BlockingCluster
-from kvstore.client.snapshot_download import (
+from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
+from kvstore.client.ops.cluster import BlockingCluster
+from kvstore.client.ops.snapshot import (
     MOST_AHEAD,
     QUICK_AHEAD,
     Ask,
@@ -400,7 +400,7 @@ def test_many_early_slices_are_asked_for_at_once_only_if_the_first_came_quickly(
 
 
 def test_the_slices_that_wait_in_memory_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvstore.client.snapshot_download.MOST_EARLY", 7)
+    monkeypatch.setattr("kvstore.client.ops.snapshot.MOST_EARLY", 7)
     node = WritingNode(40, 2)
     assert node.saved_content(tmp_path / "f") == node.content and len(node.early) == 7
 
@@ -423,7 +423,7 @@ def test_the_node_and_the_event_loop_are_not_kept_waiting_while_early_slices_are
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With a slow target, the node closed the snapshot as idle."""
-    monkeypatch.setattr("kvstore.client.snapshot_download.MOST_EARLY", 50)
+    monkeypatch.setattr("kvstore.client.ops.snapshot.MOST_EARLY", 50)
     node, asked_before, pauses_before, pauses = WritingNode(200, 2), [], [], []
     node.wait = pauses.append
 

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from kvstore.backup.restorable_check import UnusableSnapshot
 from kvstore.backup.salvage import salvage
 from kvstore.cli import cli, exit_codes
-from kvstore.client.client_side_errors import SnapshotOfLaterVersion
+from kvstore.client.errors import SnapshotOfLaterVersion
 from kvstore.node.settings import derive_cluster_id
 from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.state_machine import StoreMachine

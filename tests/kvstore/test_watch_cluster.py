@@ -11,8 +11,8 @@ from functools import partial
 from actors import MemorySubscriber
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, ClusterEvent
-from kvstore.client.watch import MAX_BATCHES, Phase
-from kvstore.client.watch_state import ClusterWatch
+from kvstore.client.engine.watch import ClusterWatch
+from kvstore.client.engine.watches import MAX_BATCHES, Phase
 from kvstore.protocol import watch as watch_frames
 from kvstore.watch.streams import PAUSE_SECONDS_PER_SUBSCRIBER
 from raft import Configuration

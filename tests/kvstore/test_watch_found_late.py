@@ -9,7 +9,7 @@ import msgpack
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client.watch import MAX_BATCHES, Phase
+from kvstore.client.engine.watches import MAX_BATCHES, Phase
 from kvstore.protocol import prefix_range
 from kvstore.protocol import watch as watch_frames
 from tests.kvstore.watch_desk import Frame, WatchDesk

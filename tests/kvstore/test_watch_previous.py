@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import protocol
+from kvstore.client.engine.watches import MAX_BATCHES, Phase, Watch
 from kvstore.client.results import Event
-from kvstore.client.watch import MAX_BATCHES, Phase, Watch
 from kvstore.protocol import PREV_KV, MalformedFrame, prefix_range
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import stream_topic

@@ -11,9 +11,8 @@ from hypothesis import strategies as st
 
 from actors.connection_permissions import EVERYTHING
 from kvstore import errors, protocol
-from kvstore.client.tree_calls import TreeWatch
-from kvstore.client.watch import Phase, Watch, Watches
-from kvstore.client.watch_state import ClusterWatch
+from kvstore.client.engine.watch import ClusterWatch, TreeWatch
+from kvstore.client.engine.watches import Phase, Watch, Watches
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
 from kvstore.protocol.users import Right, mark_of, user_body

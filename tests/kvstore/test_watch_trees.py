@@ -6,8 +6,8 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore.client.tree_calls import TreeWatch
-from kvstore.client.watch import Phase
+from kvstore.client.engine.watch import TreeWatch
+from kvstore.client.engine.watches import Phase
 from kvstore.protocol import PREV_KV, watch
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.watch import stream_topic

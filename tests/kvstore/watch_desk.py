@@ -10,8 +10,8 @@ from collections.abc import Callable
 import msgpack
 
 from kvstore import protocol
+from kvstore.client.engine.watches import Phase, Watch, Watches
 from kvstore.client.results import WatchBatch
-from kvstore.client.watch import Phase, Watch, Watches
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.command_decoding import UNKNOWN_FLAG
 from kvstore.protocol_codes import TREE_ONLY

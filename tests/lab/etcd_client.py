@@ -24,7 +24,7 @@ from kvstore.client import (
     TxnResult,
     WatchBatch,
 )
-from kvstore.client.transactions import Tree
+from kvstore.client.ops.txn import Tree
 from kvstore.errors import AssentError
 from kvstore.etcd.proto import messages as etcd
 from kvstore.protocol.key_paths import tree_range

@@ -125,7 +125,7 @@ TABLE = {
         (*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"zmq", "msgpack"}
     ),
     # It checks what it has received, and so knows the two formats.
-    "kvstore/client/snapshot_download.py": Room(
+    "kvstore/client/ops/snapshot.py": Room(
         (
             *SERVICE,
             "kvstore.backup",
@@ -137,8 +137,10 @@ TABLE = {
         PURE | {"pathlib", "secrets"},
     ),
     # Nodes and clients look up host names in the same way. It is loaded only for endpoints that have a name.
-    "kvstore/client/host_lookup.py": Room((*SERVICE, "kvstore.client", "actors.host_lookup"), PURE | {"zmq"}),
-    "kvstore/client/sockets.py": Room(
+    "kvstore/client/engine/hosts.py": Room(
+        (*SERVICE, "kvstore.client", "actors.host_lookup"), PURE | {"zmq"}
+    ),
+    "kvstore/client/engine/sockets.py": Room(
         (*SERVICE, *MACHINE, "kvstore.client", "actors.libzmq_start_check"), ANYTHING | {"zmq"}
     ),
     "kvstore/client/blocking": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
@@ -376,7 +378,7 @@ def test_the_launcher_runs_the_command_line_and_nothing_else():
         ("kvstore/gateway/gateway_actor.py", "import zmq"),
         ("kvstore/gateway/gateway_actor.py", "from kvstore.state_machine import sessions"),
         ("kvstore/state_machine/leases.py", "import time"),
-        ("kvstore/client/call_routing.py", "from kvstore.node import settings"),
+        ("kvstore/client/engine/core.py", "from kvstore.node import settings"),
         ("kvstore/cli/kv.py", "from zmq import Context"),
         ("kvstore/store/store.py", "import requests"),
     ],

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import random
 
-from kvstore.client.lock_queue import Ask
+from kvstore.client.locks.queue import Ask
 from tests.kvstore.lock_contenders import Store
 
 REQUEST_SECONDS = (0.002, 0.004)
@@ -15,7 +15,7 @@ BEGIN = 1_000_000.0  # seconds since 1970
 def carry_out(steps_of_clients, monkeypatch, seconds=float("inf")):
     """Carries out the steps of all clients, for as long as `seconds`. Returns how many requests that took."""
     rng, store, requests = random.Random(1), Store(), 0
-    monkeypatch.setattr("kvstore.client.transaction_functions.random", rng)
+    monkeypatch.setattr("kvstore.client.ops.atomic.random", rng)
     due = [(BEGIN, number, None) for number in range(len(steps_of_clients))]
     while due and due[0][0] < BEGIN + seconds:
         now, number, answer = heapq.heappop(due)

@@ -12,7 +12,7 @@ import threading
 from contextlib import contextmanager
 
 from kvstore.client import AsyncClient, Client
-from kvstore.client.ambiguous_paths import bare_name
+from kvstore.client.ops.paths import bare_name
 
 WAIT_SECONDS = 20.0
 FACES = {"threads": Client, "asyncio": AsyncClient}

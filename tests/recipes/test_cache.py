@@ -269,7 +269,7 @@ def test_it_goes_on_in_the_next_event_loop(cluster, writer):
 
 
 def test_many_keys_come_in_pages_of_one_revision(face, writer, monkeypatch):
-    monkeypatch.setattr("kvstore.client.paging.PAGE_KEYS", 3)
+    monkeypatch.setattr("kvstore.client.ops.paging.PAGE_KEYS", 3)
     for number in range(10):
         writer.put(f"/app/{number}", "")
     with started(face, "/app") as following:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client import Operation
-from kvstore.client.lock_queue import Ask
-from kvstore.client.transactions import Tree
+from kvstore.client.locks.queue import Ask
+from kvstore.client.ops.txn import Tree
 from kvstore.recipes import Counter
 from tests.kvstore.lock_contenders import Store
 from tests.recipes.at_once import carry_out

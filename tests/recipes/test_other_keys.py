@@ -6,8 +6,9 @@ import random
 
 import pytest
 
-from kvstore.client import HeldByAnother, KeyValue, contenders
-from kvstore.client.contenders import contends, lock_of
+from kvstore.client import HeldByAnother, KeyValue
+from kvstore.client.locks import contenders
+from kvstore.client.locks.contenders import contends, lock_of
 from kvstore.protocol import leases
 from kvstore.recipes import (
     Barrier,

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from kvstore.client import AsyncClient, Client
-from kvstore.client.lock_queue import Ask
+from kvstore.client.locks.queue import Ask
 from kvstore.recipes import RateExceeded, RateLimit
 from tests.kvstore.lock_contenders import Store
 from tests.recipes.at_once import carry_out

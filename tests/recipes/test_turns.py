@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvstore.client.lock_queue import Change
+from kvstore.client.locks.queue import Change
 from kvstore.recipes import Barrier, DoubleBarrier, ReadLock, Semaphore, WriteLock
 from kvstore.recipes.queue import _Claim
 from tests.kvstore.lock_contenders import Contender, Store

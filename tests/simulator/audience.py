@@ -16,12 +16,12 @@ from typing import Protocol
 
 from actors.memory_transport import MemoryClient, MemorySubscriber
 from kvstore import errors
-from kvstore.client import watch as watching
-from kvstore.client import watch_state
-from kvstore.client.call_routing import ClientCore
-from kvstore.client.links_and_leader_search import Link
-from kvstore.client.tree_calls import TreeWatch
-from kvstore.client.watch import Watch, Watches
+from kvstore.client.engine import watch as watch_state
+from kvstore.client.engine import watches as watching
+from kvstore.client.engine.core import ClientCore
+from kvstore.client.engine.links import Link
+from kvstore.client.engine.watch import TreeWatch
+from kvstore.client.engine.watches import Watch, Watches
 from kvstore.watch import streams
 from tests.simulator.cluster import Cluster, SimulatedNode, client_endpoint
 from tests.simulator.oracles import Oracles

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.client.watch import Watch, Watches
+from kvstore.client.engine.watches import Watch, Watches
 from kvstore.store.change_history import History, HistoryPage
 from kvstore.watch.watch_plane import WatchPlane
 from raft.applier.applier_actor import ApplierActor

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from kvstore.client import watch_state
+from kvstore.client.engine import watch
 from kvstore.watch import streams
 from tests.simulator.__main__ import main
 from tests.simulator.campaign import Campaign
@@ -73,9 +73,9 @@ def test_shapes_differ_and_so_do_their_runs() -> None:
 
 
 def test_what_a_run_bounds_is_as_it_was_afterwards() -> None:
-    before = streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch_state.MAX_BATCHES
+    before = streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch.MAX_BATCHES
     run_seed(SEED, 0.0, shape="crowded")
-    assert before == (streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch_state.MAX_BATCHES)
+    assert before == (streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch.MAX_BATCHES)
 
 
 def test_a_campaign_may_be_of_one_shape() -> None:

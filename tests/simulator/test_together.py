@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from kvstore import protocol
+from kvstore.client.engine.watch import TreeWatch
+from kvstore.client.engine.watches import Watch
 from kvstore.client.results import WatchBatch
-from kvstore.client.tree_calls import TreeWatch
-from kvstore.client.watch import Watch
 from kvstore.gateway.space_alarm import SpaceAlarm
 from kvstore.state_machine import children
 from kvstore.state_machine.sessions import Sessions

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.leases import AsyncLeaseKeeper
-from kvstore.client.calls import ABOUT_NODES, Call
+from kvstore.client.ops.call import ABOUT_NODES, Call
 from kvstore.protocol.users import mark_of
 
 

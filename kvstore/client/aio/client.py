@@ -16,17 +16,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, Self, TypeAlias, TypeVar, Unpack
 
 from kvstore import errors
-from kvstore.client import calls, lease_calls, tree_calls
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
 from kvstore.client.aio.requester import AsyncRequester, StateListener
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
-from kvstore.client.ambiguous_paths import bare_name, check, checked
-from kvstore.client.argument_errors import check_function
-from kvstore.client.call_routing import DEFAULT_MAX_OUTSTANDING
-from kvstore.client.calls import AnyLease, Consistency, Selection
-from kvstore.client.cluster_admin import Cluster, Steps
-from kvstore.client.connection_keys import Keys, keys_of_copy
-from kvstore.client.paging import Pager
+from kvstore.client.arguments import check_function
+from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
+from kvstore.client.engine.credentials import Keys, keys_of_copy
+from kvstore.client.engine.watch import TreeWatch
+from kvstore.client.engine.watches import Watch
+from kvstore.client.ops import kv, tree
+from kvstore.client.ops import leases as lease_calls
+from kvstore.client.ops.atomic import Attempt, Attempts
+from kvstore.client.ops.cluster import Cluster, Steps
+from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.paths import bare_name, check, checked
+from kvstore.client.ops.txn import Txn, TxnResult
 from kvstore.client.results import (
     ChildrenResult,
     CompactResult,
@@ -44,16 +49,13 @@ from kvstore.client.results import (
     TreeDeleted,
     WatchBatch,
 )
-from kvstore.client.transaction_functions import Attempt, Attempts
-from kvstore.client.transactions import Txn, TxnResult
-from kvstore.client.watch import Watch
 from kvstore.protocol.admin import Membership
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
     from kvstore.client.aio.locks import AsyncElection, AsyncLock
-    from kvstore.client.snapshot_download import Progress, SavedSnapshot, TakenSnapshot
-    from kvstore.client.users import UserChange, UserList, Users
+    from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
+    from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.protocol.users import User
 
     AsyncUsers = Users[
@@ -129,7 +131,7 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float | None = None,
     ) -> asyncio.Future[PutResult]:
         """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
-        call = calls.put_call(
+        call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )
         return self._ask(call, timeout_seconds)
@@ -143,7 +145,7 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float | None = None,
     ) -> asyncio.Future[KeyValue | None]:
         """Returns the key, or None if it does not exist. See Client.get()."""
-        return self._ask(calls.get_call(key, consistency, revision), timeout_seconds)
+        return self._ask(kv.get_call(key, consistency, revision), timeout_seconds)
 
     def range(
         self,
@@ -163,8 +165,8 @@ class AsyncClient(AsyncRequester):
 
         See Client.range().
         """
-        call = calls.range_call(
-            calls.key_range(key, end),
+        call = kv.range_call(
+            kv.key_range(key, end),
             consistency,
             limit=limit,
             revision=revision,
@@ -187,8 +189,8 @@ class AsyncClient(AsyncRequester):
         **selection: Unpack[Selection],
     ) -> asyncio.Future[RangeResult]:
         """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
-        call = calls.range_call(
-            calls.key_prefix(prefix),
+        call = kv.range_call(
+            kv.key_prefix(prefix),
             consistency,
             limit=limit,
             revision=revision,
@@ -214,7 +216,7 @@ class AsyncClient(AsyncRequester):
         See Client.pages().
         """
         pager = Pager(
-            [calls.key_prefix(prefix)],
+            [kv.key_prefix(prefix)],
             consistency,
             limit=limit,
             revision=revision,
@@ -227,27 +229,27 @@ class AsyncClient(AsyncRequester):
         self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
     ) -> asyncio.Future[DeleteResult]:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
-        call = calls.delete_call(*calls.one_key(key), previous)
+        call = kv.delete_call(*kv.one_key(key), previous)
         return self._ask(call, timeout_seconds)
 
     def delete_prefix(
         self, prefix: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
     ) -> asyncio.Future[DeleteResult]:
         """Deletes all keys that begin with `prefix`, in one revision. See Client.delete_prefix()."""
-        call = calls.delete_call(*calls.key_prefix(prefix), previous)
+        call = kv.delete_call(*kv.key_prefix(prefix), previous)
         return self._ask(call, timeout_seconds)
 
     def delete_all(
         self, prefix: str | bytes, *, timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self._carry_out(tree_calls.delete_steps([calls.key_prefix(prefix)]), timeout_seconds)
+        return self._carry_out(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
 
     def compact(
         self, revision: int, *, timeout_seconds: float | None = None
     ) -> asyncio.Future[CompactResult]:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
-        return self._ask(calls.compact_call(revision), timeout_seconds)
+        return self._ask(kv.compact_call(revision), timeout_seconds)
 
     def txn(self) -> Txn[asyncio.Future[TxnResult]]:
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
@@ -293,7 +295,7 @@ class AsyncClient(AsyncRequester):
 
         See Client.children().
         """
-        call = tree_calls.children_call(path, consistency, limit, start_after, revision)
+        call = tree.children_call(path, consistency, limit, start_after, revision)
         if bare := self._bare(path):
             steps = checked(check(bare, consistency, revision), call)
             return self._running_loop().create_task(self._carry_out(steps, timeout_seconds))
@@ -310,7 +312,7 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float | None = None,
     ) -> AsyncIterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
-        pager = tree_calls.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
+        pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
         await self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         async for page in self._pages_of(pager, timeout_seconds):
             for item in page.items:
@@ -320,7 +322,7 @@ class AsyncClient(AsyncRequester):
         self, path: str | bytes, *, timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
-        deleting = tree_calls.delete_steps(tree_calls.spans_of(tree_calls.tree_path(path)))
+        deleting = tree.delete_steps(tree.spans_of(tree.tree_path(path)))
         return self._carry_out(checked(check(self._bare(path)), deleting), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
@@ -346,7 +348,7 @@ class AsyncClient(AsyncRequester):
         the client's next requests wait until the watch is established. `on_batch` and `on_end` may also be
         coroutine functions. See Client.watch().
         """
-        span = calls.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
+        span = kv.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
         watch = Watch(*span, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes)
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
@@ -364,7 +366,7 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float | None = None,
     ) -> AsyncWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
-        watch = tree_calls.TreeWatch(
+        watch = TreeWatch(
             path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
         )
         following = self._follow(watch, timeout_seconds, on_batch, on_end)
@@ -430,7 +432,7 @@ class AsyncClient(AsyncRequester):
         self, *leases: int | AnyLease, timeout_seconds: float | None = None
     ) -> asyncio.Future[LeasesRenewed]:
         """Renews leases, once. The result has 0 for a lease that does not exist."""
-        call = lease_calls.keep_alive_call([calls.lease_id(lease) for lease in leases])
+        call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
         return self._ask(call, timeout_seconds)
 
     def lease_info(
@@ -491,7 +493,7 @@ class AsyncClient(AsyncRequester):
         self, endpoint: str | None = None, *, timeout_seconds: float | None = None
     ) -> asyncio.Future[NodeStatus]:
         """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
-        call = calls.status_call()
+        call = kv.status_call()
         if endpoint is None:
             return self._ask(call, timeout_seconds)
         return self._ask_node(endpoint, call, timeout_seconds)
@@ -503,7 +505,7 @@ class AsyncClient(AsyncRequester):
 
         See Client.metrics().
         """
-        call = calls.metrics_call()
+        call = kv.metrics_call()
         if endpoint is None:
             return self._ask(call, timeout_seconds)
         return self._ask_node(endpoint, call, timeout_seconds)
@@ -518,7 +520,7 @@ class AsyncClient(AsyncRequester):
         endpoints = self._engine.core.links.configured
         asked = [self.status(endpoint, timeout_seconds=timeout_seconds) for endpoint in endpoints]
         answers = await asyncio.gather(*asked, return_exceptions=True)
-        return calls.all_statuses(endpoints, answers)
+        return kv.all_statuses(endpoints, answers)
 
     def initialise(
         self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: float | None = None
@@ -527,12 +529,12 @@ class AsyncClient(AsyncRequester):
 
         See Client.initialise().
         """
-        return self._ask_node(endpoint, calls.initialise_call(nonce), timeout_seconds)
+        return self._ask_node(endpoint, kv.initialise_call(nonce), timeout_seconds)
 
     @property
     def users(self) -> AsyncUsers:
         """The commands for users, their rights and their keys."""
-        from kvstore.client.users import Users
+        from kvstore.client.ops.users import Users
 
         return Users(self._carry_out)
 
@@ -605,7 +607,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
         timeout_seconds: float = 5.0,
     ) -> SavedSnapshot:
         """Writes all keys to a file. The event loop does the writing. See BlockingCluster.save_snapshot()."""
-        from kvstore.client.snapshot_download import drive_async, save_steps, saving_to
+        from kvstore.client.ops.snapshot import drive_async, save_steps, saving_to
 
         client = self._client
         endpoints = client._engine.core.links.configured if endpoint is None else (endpoint,)
@@ -623,7 +625,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
         self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
     ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
-        from kvstore.client.snapshot_download import drive_async, take_steps
+        from kvstore.client.ops.snapshot import drive_async, take_steps
 
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         return await drive_async(steps, lambda one: _quiet(self._client._ask_node(*one)), asyncio.sleep)

@@ -13,10 +13,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
-from kvstore.client.calls import Call
-from kvstore.client.lease_calls import keep_alive_call, revoke_call
-from kvstore.client.lease_renewal import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
+from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
 from kvstore.client.logger import client_log
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.leases import keep_alive_call, revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
 from kvstore.client_lease_clock import lease_now, seconds_to_wait
 from kvstore.errors import AssentError, ClientClosed

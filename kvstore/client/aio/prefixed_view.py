@@ -12,10 +12,11 @@ from typing import Any
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.watch import AsyncWatch
-from kvstore.client.ambiguous_paths import bare_name, check
-from kvstore.client.calls import Call, Consistency
-from kvstore.client.prefixed_view import Part, consistency_of, copy_under, has_keys
-from kvstore.client.watch import Watch
+from kvstore.client.engine.watches import Watch
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.namespace import Part, consistency_of, copy_under, has_keys
+from kvstore.client.ops.paths import bare_name, check
 
 
 class AsyncClientOfPart(AsyncClient):

@@ -16,15 +16,15 @@ from time import monotonic
 from typing import Any, Final, TypeVar
 
 from kvstore import errors
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_seconds, wrong_seconds
-from kvstore.client.calls import Call, Pause
-from kvstore.client.connection_keys import Keys, read_keys
-from kvstore.client.core_and_sockets import Engine
-from kvstore.client.fork_and_exit import leave_to_parent, register
-from kvstore.client.paging import Pager
+from kvstore.client.arguments import check_seconds, wrong_seconds
+from kvstore.client.engine.credentials import Keys, read_keys
+from kvstore.client.engine.engine import Engine
+from kvstore.client.engine.watches import Watch
+from kvstore.client.fork import leave_to_parent, register
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.paging import Pager
 from kvstore.client.results import RangeResult, State
-from kvstore.client.watch import Watch
 
 HELD_UP_SECONDS: Final = 0.1  # without a look at the sockets: nobody asked, or the loop was held up
 
@@ -55,7 +55,7 @@ class AsyncRequester:
         self._is_inherited = False  # by a forked child, which has not used it yet
         self._loop: asyncio.AbstractEventLoop | None = None  # None until the first call
         self._keys = read_keys(keys)
-        self._begin_anew(calls.endpoint_list(endpoints, self._keys))
+        self._begin_anew(kv.endpoint_list(endpoints, self._keys))
         register(self)
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:

@@ -19,11 +19,11 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kvstore import errors
-from kvstore.client.argument_errors import check_seconds
-from kvstore.client.fork_and_exit import OfOneProcess
+from kvstore.client.arguments import check_seconds
+from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
+from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log, log_callback
 from kvstore.client.results import WatchBatch
-from kvstore.client.watch_state import ClusterWatch, Phase, Watch
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:

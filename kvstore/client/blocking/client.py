@@ -15,17 +15,20 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
 
 from kvstore import errors
-from kvstore.client import calls, lease_calls, tree_calls
-from kvstore.client.ambiguous_paths import bare_name, check
-from kvstore.client.argument_errors import check_function
+from kvstore.client.arguments import check_function
 from kvstore.client.blocking.leases import Lease, LeaseKeeper
 from kvstore.client.blocking.requester import Requester, StateListener
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
-from kvstore.client.call_routing import DEFAULT_MAX_OUTSTANDING
-from kvstore.client.calls import AnyLease, Consistency, Selection
-from kvstore.client.cluster_admin import BlockingCluster
-from kvstore.client.connection_keys import Keys, keys_of_copy
-from kvstore.client.paging import Pager
+from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
+from kvstore.client.engine.credentials import Keys, keys_of_copy
+from kvstore.client.engine.watch import TreeWatch
+from kvstore.client.engine.watches import Watch
+from kvstore.client.ops import kv, tree
+from kvstore.client.ops import leases as lease_calls
+from kvstore.client.ops.cluster import BlockingCluster
+from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.results import (
     ChildrenResult,
     CompactResult,
@@ -43,16 +46,15 @@ from kvstore.client.results import (
     TreeDeleted,
     WatchBatch,
 )
-from kvstore.client.watch import Watch
 from kvstore.client_lease_clock import lease_now
 from kvstore.protocol.admin import Membership
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.locks import Election, Lock
-    from kvstore.client.transaction_functions import Attempt
-    from kvstore.client.transactions import Txn, TxnResult
-    from kvstore.client.users import UserChange, UserList, Users
+    from kvstore.client.ops.atomic import Attempt
+    from kvstore.client.ops.txn import Txn, TxnResult
+    from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.protocol.users import User
 
     BlockingAttempt: TypeAlias = Attempt[KeyValue | None, list[KeyValue], None]
@@ -127,7 +129,7 @@ class Client(Requester):
         `ignore_value` the key keeps its value, and `value` must be empty. With `ignore_lease` it keeps its
         lease.
         """
-        call = calls.put_call(
+        call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )
         result: PutResult = self._ask(call, timeout_seconds)
@@ -146,7 +148,7 @@ class Client(Requester):
         With a `revision`, returns the key as it was then, until that revision is compacted. With "local"
         consistency, reads from the first endpoint that answers, so the result may be stale.
         """
-        found: KeyValue | None = self._ask(calls.get_call(key, consistency, revision), timeout_seconds)
+        found: KeyValue | None = self._ask(kv.get_call(key, consistency, revision), timeout_seconds)
         return found
 
     def range(
@@ -170,8 +172,8 @@ class Client(Requester):
         `max_create_revision` select keys. The result's `count` is always that of the whole range. `revision`
         and `consistency` are as for get().
         """
-        call = calls.range_call(
-            calls.key_range(key, end),
+        call = kv.range_call(
+            kv.key_range(key, end),
             consistency,
             limit=limit,
             revision=revision,
@@ -195,8 +197,8 @@ class Client(Requester):
         **selection: Unpack[Selection],
     ) -> RangeResult:
         """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
-        call = calls.range_call(
-            calls.key_prefix(prefix),
+        call = kv.range_call(
+            kv.key_prefix(prefix),
             consistency,
             limit=limit,
             revision=revision,
@@ -225,7 +227,7 @@ class Client(Requester):
         take `timeout_seconds`.
         """
         pager = Pager(
-            [calls.key_prefix(prefix)],
+            [kv.key_prefix(prefix)],
             consistency,
             limit=limit,
             revision=revision,
@@ -238,7 +240,7 @@ class Client(Requester):
         self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
     ) -> DeleteResult:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
-        call = calls.delete_call(*calls.one_key(key), previous)
+        call = kv.delete_call(*kv.one_key(key), previous)
         result: DeleteResult = self._ask(call, timeout_seconds)
         return result
 
@@ -249,22 +251,22 @@ class Client(Requester):
 
         Raises TooLarge, and deletes nothing, if there are more than 20 000. delete_all() deletes these, too.
         """
-        call = calls.delete_call(*calls.key_prefix(prefix), previous)
+        call = kv.delete_call(*kv.key_prefix(prefix), previous)
         result: DeleteResult = self._ask(call, timeout_seconds)
         return result
 
     def delete_all(self, prefix: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self._carry_out(tree_calls.delete_steps([calls.key_prefix(prefix)]), timeout_seconds)
+        return self._carry_out(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float | None = None) -> CompactResult:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
-        result: CompactResult = self._ask(calls.compact_call(revision), timeout_seconds)
+        result: CompactResult = self._ask(kv.compact_call(revision), timeout_seconds)
         return result
 
     def txn(self) -> Txn[TxnResult]:
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
-        from kvstore.client.transactions import Txn  # slow to load, and many programs need none
+        from kvstore.client.ops.txn import Txn  # slow to load, and many programs need none
 
         return Txn(self._ask)
 
@@ -276,7 +278,7 @@ class Client(Requester):
         times, and should have no other effects. Its exceptions propagate, and nothing is written. After
         `timeout_seconds` there is no further attempt, and Contended is raised.
         """
-        from kvstore.client.transaction_functions import Attempt, Attempts
+        from kvstore.client.ops.atomic import Attempt, Attempts
 
         seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
         attempts = Attempts(function, seconds)
@@ -315,7 +317,7 @@ class Client(Requester):
         A result has about 32 000 names at most. To continue one that was cut, give its last name as
         `start_after`.
         """
-        call = tree_calls.children_call(path, consistency, limit, start_after, revision)
+        call = tree.children_call(path, consistency, limit, start_after, revision)
         self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         result: ChildrenResult = self._ask(call, timeout_seconds)
         return result
@@ -331,7 +333,7 @@ class Client(Requester):
         timeout_seconds: float | None = None,
     ) -> Iterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
-        pager = tree_calls.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
+        pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
         self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
 
@@ -342,9 +344,7 @@ class Client(Requester):
         of them gone. After an error, what was deleted stays deleted, and the method can be called again.
         """
         self._carry_out(check(self._bare(path)), timeout_seconds)
-        return self._carry_out(
-            tree_calls.delete_steps(tree_calls.spans_of(tree_calls.tree_path(path))), timeout_seconds
-        )
+        return self._carry_out(tree.delete_steps(tree.spans_of(tree.tree_path(path))), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -375,7 +375,7 @@ class Client(Requester):
         after the other. Its exceptions are logged, and the watch goes on. If the watch ends by itself, the
         reason is logged, and `on_end` is called with it.
         """
-        span = calls.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
+        span = kv.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
         watch = Watch(*span, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes)
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
@@ -393,7 +393,7 @@ class Client(Requester):
         timeout_seconds: float | None = None,
     ) -> BlockingWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
-        watch = tree_calls.TreeWatch(
+        watch = TreeWatch(
             path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
         )
         self._carry_out(check(self._bare(path)), timeout_seconds)
@@ -470,7 +470,7 @@ class Client(Requester):
 
     def keep_alive(self, *leases: int | AnyLease, timeout_seconds: float | None = None) -> LeasesRenewed:
         """Renews leases, once. The result has 0 for a lease that does not exist."""
-        call = lease_calls.keep_alive_call([calls.lease_id(lease) for lease in leases])
+        call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
         result: LeasesRenewed = self._ask(call, timeout_seconds)
         return result
 
@@ -535,7 +535,7 @@ class Client(Requester):
 
     def status(self, endpoint: str | None = None, *, timeout_seconds: float | None = None) -> NodeStatus:
         """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
-        call = calls.status_call()
+        call = kv.status_call()
         result: NodeStatus = (
             self._ask(call, timeout_seconds)
             if endpoint is None
@@ -548,7 +548,7 @@ class Client(Requester):
 
         docs/protocol.md has the names, and the form of each value. A node of version 0.1.0 raises BadFrame.
         """
-        call = calls.metrics_call()
+        call = kv.metrics_call()
         result: dict[str, Any] = (
             self._ask(call, timeout_seconds)
             if endpoint is None
@@ -563,12 +563,12 @@ class Client(Requester):
         """
         client, endpoints = self._usable(), self._engine.core.links.configured
         asked = [
-            client._begin(client._pinned(endpoint, calls.status_call()), timeout_seconds)
+            client._begin(client._pinned(endpoint, kv.status_call()), timeout_seconds)
             for endpoint in endpoints
         ]
         for _, waiter in asked:
             client._wait(waiter)
-        return calls.all_statuses(endpoints, [call.error or call.value for call, _ in asked])
+        return kv.all_statuses(endpoints, [call.error or call.value for call, _ in asked])
 
     def initialise(
         self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: float | None = None
@@ -577,13 +577,13 @@ class Client(Requester):
 
         This works once for each node. It may be repeated with the same `nonce`.
         """
-        result: Membership = self._ask_node(endpoint, calls.initialise_call(nonce), timeout_seconds)
+        result: Membership = self._ask_node(endpoint, kv.initialise_call(nonce), timeout_seconds)
         return result
 
     @property
     def users(self) -> Users[UserChange, User, UserList]:
         """The commands for users, their rights and their keys."""
-        from kvstore.client.users import Users  # most programs need none
+        from kvstore.client.ops.users import Users  # most programs need none
 
         return Users(self._carry_out)
 

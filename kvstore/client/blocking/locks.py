@@ -12,14 +12,14 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from kvstore.client import lock_queue
-from kvstore.client.argument_errors import check_seconds
-from kvstore.client.client_side_errors import HeldByAnother, NotHeld
-from kvstore.client.contenders import find_first
-from kvstore.client.lock_queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
-from kvstore.client.lock_steps import BaseLock, request_of
+from kvstore.client.arguments import check_seconds
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks import queue
+from kvstore.client.locks.base import BaseLock, request_of
+from kvstore.client.locks.contenders import find_first
+from kvstore.client.locks.decorator import Function, around
+from kvstore.client.locks.queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.client.with_block_decorator import Function, around
 from kvstore.errors import AssentError, Compacted, Overloaded
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ class Election:
     def __init__(self, client: Client, name: str | bytes, ttl_seconds: float) -> None:
         check_seconds("ttl_seconds", ttl_seconds)
         self._client = client
-        self._name = lock_queue.checked_name(name)
+        self._name = queue.checked_name(name)
         self._ttl_seconds = ttl_seconds
 
     def campaign(
@@ -163,7 +163,7 @@ class Election:
     def leader(self) -> KeyValue | None:
         """Returns the leader's key, with its `value`, and its token as `create_revision`. None: nobody
         leads."""
-        return lock_queue.first_of(self._ask())
+        return queue.first_of(self._ask())
 
     def observe(self) -> Iterator[KeyValue]:
         """Yields what leader() returns, now and whenever the leader or its value changes.
@@ -172,11 +172,11 @@ class Election:
         """
         told, found = None, self._ask()
         while True:
-            leader = lock_queue.first_of(found)
+            leader = queue.first_of(found)
             if leader is not None and leader != told:
                 told = leader
                 yield leader
-            wait_for(self._client, lock_queue.change_of_leader(self._name, leader, found.revision))
+            wait_for(self._client, queue.change_of_leader(self._name, leader, found.revision))
             found = self._ask(FOREVER)  # an outage of the cluster does not end it
 
     def _ask(self, timeout_seconds: float | None = None) -> RangeResult:

@@ -26,15 +26,15 @@ from functools import partial
 from typing import Any, Final, Self, TypeVar
 
 from kvstore import errors
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_seconds, wrong_seconds
+from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.blocking.waiting_threads import Waiter, WaitingThreads
-from kvstore.client.calls import Call, Pause
-from kvstore.client.connection_keys import Keys, read_keys
-from kvstore.client.core_and_sockets import Engine
-from kvstore.client.fork_and_exit import leave_to_parent, register
+from kvstore.client.engine.credentials import Keys, read_keys
+from kvstore.client.engine.engine import Engine
+from kvstore.client.fork import leave_to_parent, register
 from kvstore.client.logger import client_log
-from kvstore.client.paging import Pager
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.paging import Pager
 from kvstore.client.results import RangeResult, State
 
 HOUSEKEEPING_SECONDS: Final = 0.05
@@ -76,7 +76,7 @@ class Requester:
         self._beside: Self | None = None  # runs the calls that interrupt this client
         self._take_lock()
         self._keys = read_keys(keys)
-        self._begin_anew(calls.endpoint_list(endpoints, self._keys))
+        self._begin_anew(kv.endpoint_list(endpoints, self._keys))
         register(self)
 
     def _take_lock(self) -> None:

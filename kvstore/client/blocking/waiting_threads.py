@@ -12,7 +12,7 @@ import threading
 from contextlib import suppress
 from typing import Final
 
-from kvstore.client.core_and_sockets import Engine
+from kvstore.client.engine.engine import Engine
 from kvstore.errors import SystemUnsupported
 
 LONGEST_SLEEP_SECONDS: Final = 60.0

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvstore.client import Overloaded
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 from kvstore.etcd.counters import RECEIVED_BYTES, SENT_BYTES
 from kvstore.etcd.errors import (
     CANCELLED,

@@ -13,7 +13,8 @@ from time import monotonic
 from typing import Any, Final, TypeVar
 
 from kvstore import client
-from kvstore.client import calls, tree_calls
+from kvstore.client.ops import kv, tree
+from kvstore.client.ops.call import Call
 from kvstore.client.results import (
     CompactResult,
     DeleteResult,
@@ -45,7 +46,7 @@ from kvstore.etcd.services.checks import check_key, check_put
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
 
 # Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
-_SORTED_BY: Final[tuple[calls.SortTarget, ...]] = ("key", "version", "create", "mod", "value")
+_SORTED_BY: Final[tuple[kv.SortTarget, ...]] = ("key", "version", "create", "mod", "value")
 _SORT_KEYS: Final = ("key", "version", "create_revision", "mod_revision", "value")
 _PLAIN_FIELDS: Final = {"key", "range_end", "serializable"}
 _BOUNDS: Final = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
@@ -58,11 +59,11 @@ Item = TypeVar("Item")
 
 def range_keys(
     front: Front, request: RangeRequest, caller: Caller
-) -> Awaitable[bytes | list[bytes] | LongAnswer] | calls.Call:
+) -> Awaitable[bytes | list[bytes] | LongAnswer] | Call:
     if request.range_end:
         return _range_of_many(front, request, caller)
     if request.__dict__.keys() <= _PLAIN_FIELDS:  # as most are
-        call = calls.key_call(request.key, is_local=request.serializable)
+        call = kv.key_call(request.key, is_local=request.serializable)
     else:
         call = _first_page(request)  # and the only one
     call.decode = lambda result: _range_response(front, decode_range(result))
@@ -197,16 +198,16 @@ def _rest(request: RangeRequest, page: RangeResult) -> RangeRequest | None:
     return rest
 
 
-def _first_page(request: RangeRequest, *, uncounted: bool = False) -> calls.Call:
+def _first_page(request: RangeRequest, *, uncounted: bool = False) -> Call:
     end = request.range_end
-    span = calls.key_range(request.key, end) if end else calls.one_key(request.key)
+    span = kv.key_range(request.key, end) if end else kv.one_key(request.key)
     options = range_options(request)
     if uncounted:
         options["uncounted"] = True
-    return calls.range_call(span, _consistency(request), **options)
+    return kv.range_call(span, _consistency(request), **options)
 
 
-def _consistency(request: RangeRequest) -> calls.Consistency:
+def _consistency(request: RangeRequest) -> kv.Consistency:
     return "local" if request.serializable else "linearizable"
 
 
@@ -273,8 +274,8 @@ async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> R
 # ---------------------------------------------------------------- Put, DeleteRange, Compact
 
 
-def put(front: Front, request: messages.PutRequest, caller: Caller) -> calls.Call:
-    call = calls.put_call(
+def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
+    call = kv.put_call(
         request.key,
         request.value,
         request.prev_kv,
@@ -297,13 +298,13 @@ async def delete_range(
     front: Front, request: messages.DeleteRangeRequest, caller: Caller
 ) -> messages.DeleteRangeResponse:
     """A range that is too large for one command is deleted in pieces, each in a revision of its own."""
-    span = calls.key_range(request.key, request.range_end)
+    span = kv.key_range(request.key, request.range_end)
     try:
-        done: DeleteResult = await front.ask(calls.delete_call(*span, request.prev_kv), caller)
+        done: DeleteResult = await front.ask(kv.delete_call(*span, request.prev_kv), caller)
     except client.TooLarge:
         if request.prev_kv:
             raise
-        gone = await front.client_of(caller)._carry_out(tree_calls.delete_steps([span]), caller.wait_seconds)
+        gone = await front.client_of(caller)._carry_out(tree.delete_steps([span]), caller.wait_seconds)
         done = DeleteResult(gone.revision, gone.deleted, [])
     return delete_response(done, front.header(done.revision))
 
@@ -319,7 +320,7 @@ async def compact(
 ) -> messages.CompactionResponse:
     if request.revision <= 0:
         raise Refusal(*COMPACTED)
-    done: CompactResult = await front.ask(calls.compact_call(request.revision), caller)
+    done: CompactResult = await front.ask(kv.compact_call(request.revision), caller)
     return messages.CompactionResponse(header=front.header(done.revision))
 
 

@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
-from kvstore.client import LeaseNotFound, lease_calls
+from kvstore.client import LeaseNotFound
+from kvstore.client.ops import leases as lease_calls
 from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
 from kvstore.etcd.front import Front, lease_number
 from kvstore.etcd.method import Caller, Method

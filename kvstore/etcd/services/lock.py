@@ -12,12 +12,15 @@ from contextlib import asynccontextmanager, suppress
 from functools import wraps
 from typing import Any, Final
 
-from kvstore.client import AsyncClient, Compare, NotHeld, Operation, calls, lock_queue
+from kvstore.client import AsyncClient, Compare, NotHeld, Operation
 from kvstore.client.aio.locks import carry_out, wait_for
-from kvstore.client.contenders import find_first
-from kvstore.client.lock_queue import FOREVER, KeptLease, Place
+from kvstore.client.locks import queue
+from kvstore.client.locks.contenders import find_first
+from kvstore.client.locks.queue import FOREVER, KeptLease, Place
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
 from kvstore.client.results import DeleteResult, KeyValue, RangeResult
-from kvstore.client.transactions import Tree, TxnResult, transaction_call
 from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN, Refusal, refusal_of
 from kvstore.etcd.front import Front, lease_number, record
 from kvstore.etcd.method import Answer, Caller, Method
@@ -115,7 +118,7 @@ def _leave(leaving: Awaitable[Any]) -> None:
     asyncio.ensure_future(leaving).add_done_callback(lambda left: left.cancelled() or left.exception())
 
 
-def _deletion(key: bytes, token: int) -> calls.Call:
+def _deletion(key: bytes, token: int) -> Call:
     return transaction_call(Tree((Compare.is_held(key, token),), (Operation.delete(key),)), "linearizable")
 
 
@@ -132,7 +135,7 @@ async def lock(front: Front, request: LockRequest, caller: Caller) -> LockRespon
 
 @_with_unknown_code
 async def unlock(front: Front, request: UnlockRequest, caller: Caller) -> UnlockResponse:
-    done: DeleteResult = await front.ask(calls.delete_call(*calls.one_key(request.key), False), caller)
+    done: DeleteResult = await front.ask(kv.delete_call(*kv.one_key(request.key), False), caller)
     return UnlockResponse(header=front.header(done.revision))
 
 
@@ -158,7 +161,7 @@ async def proclaim(front: Front, request: ProclaimRequest, caller: Caller) -> Pr
 
 
 async def _proclaim(front: Front, key: bytes, token: int, value: bytes, caller: Caller) -> int:
-    change = transaction_call(lock_queue.proclamation(key, token, value), "linearizable")
+    change = transaction_call(queue.proclamation(key, token, value), "linearizable")
     done: TxnResult = await front.ask(change, caller)
     if not done:
         raise Refusal(*NOT_LEADER)
@@ -182,7 +185,7 @@ async def resign(front: Front, request: ResignRequest, caller: Caller) -> Resign
 @_with_unknown_code
 async def leader(front: Front, request: LeaderRequest, caller: Caller) -> LeaderResponse:
     found = await _first_of_queue(front.client_of(caller), request.name, caller.wait_seconds)
-    first = lock_queue.first_of(found)
+    first = queue.first_of(found)
     if first is None:
         raise Refusal(*NO_LEADER)
     return LeaderResponse(header=front.header(found.revision), kv=record(first))
@@ -200,7 +203,7 @@ async def observe(
     told: KeyValue | None = None
     while True:
         found = await _first_of_queue(client, request.name, FOREVER)  # an outage does not end it
-        first = lock_queue.first_of(found)
+        first = queue.first_of(found)
         if first is not None and first != told:
             told = first
             if caller.password_hash:
@@ -209,7 +212,7 @@ async def observe(
             await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
         with suppress(TimeoutError):
             async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):
-                await wait_for(client, lock_queue.change_of_leader(request.name, first, found.revision))
+                await wait_for(client, queue.change_of_leader(request.name, first, found.revision))
 
 
 def _first_of_queue(

@@ -12,9 +12,10 @@ from itertools import starmap
 from typing import Final
 
 from kvstore import client
-from kvstore.client import calls, transactions
+from kvstore.client.ops import kv
+from kvstore.client.ops import txn as transactions
+from kvstore.client.ops.txn import TxnResult
 from kvstore.client.results import DeleteResult, PutResult, RangeResult
-from kvstore.client.transactions import TxnResult
 from kvstore.etcd.errors import INVALID_ARGUMENT, TIMED_OUT, Refusal
 from kvstore.etcd.front import Front, lease_number, record
 from kvstore.etcd.method import Caller, Method
@@ -48,7 +49,7 @@ async def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> mes
     return _txn_response(done, front.header(done.revision), before, after)
 
 
-def _consistency(request: messages.TxnRequest) -> calls.Consistency:
+def _consistency(request: messages.TxnRequest) -> kv.Consistency:
     return "local" if _is_serializable(request) else "linearizable"
 
 

@@ -12,8 +12,10 @@ from time import monotonic
 from typing import Any, Final
 
 from kvstore import client
-from kvstore.client import WatchBatch, calls
-from kvstore.client.watch_state import size_bytes_of
+from kvstore.client import WatchBatch
+from kvstore.client.engine.watch import size_bytes_of
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of
 from kvstore.etcd.front import Front
 from kvstore.etcd.identity import NO_DEADLINE
@@ -59,11 +61,11 @@ async def check_right(front: Front, caller: Caller, request: WatchCreateRequest)
     if caller.user == 0:
         return
     span = request.key or b"\0", request.range_end
-    call = calls.range_call(span, "linearizable", limit=1, keys_only=True, uncounted=True)
+    call = kv.range_call(span, "linearizable", limit=1, keys_only=True, uncounted=True)
     await _ask(front.client_of(caller), call)
 
 
-def _ask(asking: client.AsyncClient, call: calls.Call) -> Awaitable[Any]:
+def _ask(asking: client.AsyncClient, call: Call) -> Awaitable[Any]:
     """Waits through an outage or an overload, since an error would end all watches of the stream."""
     call.is_internal = True
     return asking._ask(call, NO_DEADLINE)
@@ -212,7 +214,7 @@ class Watcher:
 
         async def complete(position: int) -> None:
             event = events[position]
-            call = calls.range_call(calls.one_key(event.key), "linearizable", revision=event.mod_revision - 1)
+            call = kv.range_call(kv.one_key(event.key), "linearizable", revision=event.mod_revision - 1)
             with suppress(client.Compacted):  # then etcd leaves it out, too
                 for previous in (await _ask(self._front.client, call)).items:
                     events[position] = event._replace(previous=previous)

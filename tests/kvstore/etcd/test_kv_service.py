@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvstore import protocol
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 from kvstore.etcd.errors import INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, UNAVAILABLE
 from kvstore.etcd.front import MOST_UNSENT, member_number
 from kvstore.etcd.method import Caller

@@ -80,7 +80,7 @@ def test_a_watch_at_a_node_that_lags_does_not_tell_what_its_client_has_seen(
 ) -> None:
     """A watch that has given up on the leader begins at its node's revision. The front corrects that."""
     if not waits_for_leader:
-        monkeypatch.setattr("kvstore.client.watch.LEADER_WAIT_SECONDS", 0.0)
+        monkeypatch.setattr("kvstore.client.engine.watches.LEADER_WAIT_SECONDS", 0.0)
 
     async def scenario(front: CalledFront) -> None:
         front.cluster.lead("n2")

@@ -19,14 +19,14 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
-from kvstore.client import calls
-from kvstore.client.calls import Call
-from kvstore.client.client_side_errors import HeldByAnother, NotHeld
-from kvstore.client.contenders import Read, Span, contends, find_all
-from kvstore.client.contenders import lock_of as lock_of
-from kvstore.client.contenders import place_key as place_key
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks.contenders import Read, Span, contends, find_all
+from kvstore.client.locks.contenders import lock_of as lock_of
+from kvstore.client.locks.contenders import place_key as place_key
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
 from kvstore.client.results import KeyValue, RangeResult, WatchBatch
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult
 from kvstore.errors import Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
 from kvstore.protocol.key_paths import below
 
@@ -91,10 +91,10 @@ class KeptLease(Protocol):
 
 def checked_name(name: str | bytes) -> bytes:
     """Returns the name without slashes at its end. Raises EmptyKey and TooLarge."""
-    encoded = calls.to_bytes(name, "name").rstrip(b"/")
+    encoded = kv.to_bytes(name, "name").rstrip(b"/")
     if not encoded:
         raise EmptyKey("a lock or an election needs a name")
-    calls.one_key(encoded + b"/" + _LONGEST_LEASE)
+    kv.one_key(encoded + b"/" + _LONGEST_LEASE)
     return encoded
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvstore.client.links_and_leader_search import BARRED_SECONDS, Link, Links, LinkState
+from kvstore.client.engine.links import BARRED_SECONDS, Link, Links, LinkState
 
 SIDE_LINKS: Final = 2  # beside one link
 DISTANT_SECONDS: Final = 0.01  # a node that takes this long to answer is worth side links

@@ -10,8 +10,9 @@ from collections.abc import Generator
 from contextlib import suppress
 from typing import Any, TypeAlias, TypeVar
 
-from kvstore.client import calls
-from kvstore.client.calls import Call, Consistency
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol import MAX_KEY_BYTES
 from kvstore.protocol.key_paths import SEPARATOR, below
@@ -36,7 +37,7 @@ class AmbiguousPath(BadRequest):
 
 def bare_name(path: str | bytes) -> bytes:
     """Returns a path that lacks its first slash, without slashes at its end. Empty: it needs no check."""
-    encoded = calls.to_bytes(path, "path")
+    encoded = kv.to_bytes(path, "path")
     is_bare = not encoded.startswith(SEPARATOR) and len(encoded) < MAX_KEY_BYTES
     return encoded.rstrip(SEPARATOR) if is_bare else b""
 
@@ -45,7 +46,7 @@ def check(bare: bytes, consistency: Consistency = "linearizable", revision: int 
     """Raises AmbiguousPath if there is a key at or below what bare_name() returned."""
     for span in ((bare, b""), below(bare)) if bare else ():
         with suppress(PermissionDenied):  # a user does not mean keys that it may not read
-            look = calls.range_call(
+            look = kv.range_call(
                 span, consistency, limit=1, revision=revision, keys_only=True, uncounted=True
             )
             if (yield look).items:

@@ -18,10 +18,10 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvstore import protocol
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import CHANGES, FOR_ANY_NODE, Call
-from kvstore.client.client_side_errors import ClusterMismatch, KeyRefused
-from kvstore.client.extra_wait_when_busy import MOST_DELAY_SECONDS, ExtraWait
+from kvstore.client.arguments import wrong
+from kvstore.client.engine.timeouts import MOST_DELAY_SECONDS, ExtraWait
+from kvstore.client.errors import ClusterMismatch, KeyRefused
+from kvstore.client.ops.call import CHANGES, FOR_ANY_NODE, Call
 from kvstore.client.results import NodeStatus
 from kvstore.errors import (
     AssentError,
@@ -36,8 +36,8 @@ from kvstore.errors import (
 from kvstore.protocol.endpoints import parse_endpoint
 
 if TYPE_CHECKING:
-    from kvstore.client.connection_keys import Refusal
-    from kvstore.client.learned_endpoints import EndpointsOfFile
+    from kvstore.client.engine.credentials import Refusal
+    from kvstore.client.engine.endpoints import EndpointsOfFile
 
 # The search probes one node in each interval, so on average a new leader is found after half of one. The
 # interval stays short while an election may be the reason, and grows when the search takes longer.

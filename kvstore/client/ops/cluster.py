@@ -11,8 +11,9 @@ import time
 from collections.abc import Callable, Generator, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, TypeVar
 
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import Call, Pause, admin_call, raise_revision_call, status_call
+from kvstore.client.arguments import wrong
+from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.kv import admin_call, raise_revision_call, status_call
 from kvstore.client.results import NodeStatus
 from kvstore.errors import AssentError, BadRequest, ChangeRefused
 from kvstore.protocol import MalformedFrame, admin
@@ -21,7 +22,7 @@ from kvstore.protocol.admin import Membership
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from kvstore.client.snapshot_download import Progress, SavedSnapshot, TakenSnapshot
+    from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
 
 BeginAtNode = Callable[[str, Call, float | None], Callable[[], Any]]
 """Asks the node at this endpoint and no other. Returns a function that waits for the answer."""
@@ -170,7 +171,7 @@ class BlockingCluster(Cluster[Membership]):
         Raises SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion, BackupRefused, or the error of a
         request.
         """
-        from kvstore.client.snapshot_download import drive, save_steps, saving_to
+        from kvstore.client.ops.snapshot import drive, save_steps, saving_to
 
         endpoints = self._endpoints if endpoint is None else (endpoint,)
         with saving_to(target, overwrite=overwrite) as sink:
@@ -197,7 +198,7 @@ class BlockingCluster(Cluster[Membership]):
         The node may take `timeout_seconds` for each answer, or stall that long. Raises SnapshotBroken, or the
         error of a request.
         """
-        from kvstore.client.snapshot_download import drive, take_steps
+        from kvstore.client.ops.snapshot import drive, take_steps
 
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)

@@ -14,7 +14,7 @@ from collections import deque
 from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 from kvstore.errors import Overloaded
 
 MAX_QUEUED_BYTES: Final = 64 << 20

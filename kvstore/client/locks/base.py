@@ -15,16 +15,17 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, ClassVar
 
-from kvstore.client import calls, lock_queue
-from kvstore.client.argument_errors import check_function, check_seconds
-from kvstore.client.calls import Call
-from kvstore.client.client_side_errors import NotHeld
-from kvstore.client.contenders import Read
-from kvstore.client.fork_and_exit import OfOneProcess, register
-from kvstore.client.lease_renewal import BaseLease, Flag, call_listener
-from kvstore.client.lock_queue import Ask, Place, PlaceMaker, Steps
+from kvstore.client.arguments import check_function, check_seconds
+from kvstore.client.engine.keepalive import BaseLease, Flag, call_listener
+from kvstore.client.errors import NotHeld
+from kvstore.client.fork import OfOneProcess, register
+from kvstore.client.locks import queue
+from kvstore.client.locks.contenders import Read
+from kvstore.client.locks.queue import Ask, Place, PlaceMaker, Steps
 from kvstore.client.logger import client_log
-from kvstore.client.transactions import Compare, TxnResult, transaction_call
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.txn import Compare, TxnResult, transaction_call
 from kvstore.errors import AssentError, LeaseNotFound
 
 
@@ -53,8 +54,8 @@ class BaseLock(OfOneProcess, ABC):
         check_seconds("wait_seconds", wait_seconds)
         check_function("on_lost", on_lost)
         self._client = client
-        self._name = lock_queue.checked_name(name)
-        self._value = calls.checked_value(value)
+        self._name = queue.checked_name(name)
+        self._value = kv.checked_value(value)
         self._make_place = make_place
         self._ttl_seconds = ttl_seconds
         self._wait_seconds = wait_seconds
@@ -184,7 +185,7 @@ class BaseLock(OfOneProcess, ABC):
         """The steps of a leader's proclaim()."""
         if not self._is_held:
             raise NotHeld(self.key, self._why_unheld)
-        done: TxnResult = yield Ask(lock_queue.proclamation(self.key, self.token, value), None)
+        done: TxnResult = yield Ask(queue.proclamation(self.key, self.token, value), None)
         if not done.succeeded:
             raise NotHeld(self.key)
 

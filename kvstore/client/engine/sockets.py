@@ -17,9 +17,9 @@ from weakref import WeakSet
 import zmq
 
 from actors.libzmq_start_check import check_start
-from kvstore.client.connection_keys import HANDSHAKE_FAILED, HUNG_UP, KeyRing, Refusal
-from kvstore.client.encryption_probe import Greeting
-from kvstore.client.host_lookup import NamedHosts
+from kvstore.client.engine.credentials import HANDSHAKE_FAILED, HUNG_UP, KeyRing, Refusal
+from kvstore.client.engine.hosts import NamedHosts
+from kvstore.client.engine.probe import Greeting
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys

@@ -17,14 +17,14 @@ import random
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from kvstore.client.call_routing import ClientCore
+from kvstore.client.engine.core import ClientCore
+from kvstore.client.engine.sockets import Connections
+from kvstore.client.engine.watches import Watches
 from kvstore.client.results import State
-from kvstore.client.sockets import Connections
-from kvstore.client.watch import Watches
 from kvstore.errors import ClientClosed
 
 if TYPE_CHECKING:
-    from kvstore.client.connection_keys import Refusal
+    from kvstore.client.engine.credentials import Refusal
     from kvstore.key_files import ClientKeys
 
 _MOST_ROUNDS: Final = 8  # of run_until_idle(), before its caller may do something else
@@ -44,7 +44,7 @@ class Engine:
         )
         self.core.links.why_unknown = self.connections.why_unknown
         if keys is not None and keys.path and set(endpoints) <= set(keys.endpoints):
-            from kvstore.client.learned_endpoints import EndpointsOfFile
+            from kvstore.client.engine.endpoints import EndpointsOfFile
 
             self.core.links.key_file = EndpointsOfFile(keys)
         self.watches = Watches(self.core, self.connections, has_keys=keys is not None)

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvstore import protocol
-from kvstore.client.argument_errors import check_seconds, wrong
-from kvstore.client.calls import AnyLease, Call, Consistency, lease_id, read_kind
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import AnyLease, Consistency, lease_id, read_kind
 from kvstore.client.results import (
     decode_lease_granted,
     decode_lease_info,

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import zmq
 
-from kvstore.client.argument_errors import wrong
-from kvstore.client.encryption_probe import NO_KEYS, WITH_KEYS
+from kvstore.client.arguments import wrong
+from kvstore.client.engine.probe import NO_KEYS, WITH_KEYS
 from kvstore.default_endpoints import KEYS_VARIABLE
 
 if TYPE_CHECKING:

@@ -14,7 +14,8 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
-from kvstore.client.calls import Call, Consistency, range_call
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency, range_call
 from kvstore.client.results import KeyValue, RangeResult
 from kvstore.errors import Compacted
 from kvstore.protocol.key_paths import AFTER, below

@@ -15,13 +15,14 @@ from time import monotonic
 from typing import Any, Final, Generic, TypeVar
 
 from kvstore import protocol
-from kvstore.client import calls
-from kvstore.client.argument_errors import check_seconds, wrong
-from kvstore.client.calls import AnyLease, Call
-from kvstore.client.client_side_errors import Contended
-from kvstore.client.paging import Pager
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.errors import Contended
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import AnyLease
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.client.transactions import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.errors import Compacted, TooManyOperations
 from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 
@@ -58,7 +59,7 @@ class Attempt(Generic[Found, Listed, Written]):
 
     def get(self, key: str | bytes) -> Found:
         """Returns the key, or None if it does not exist."""
-        found: Found = self._carry_out(self._get(calls.one_key(key)), self._timeout_seconds)
+        found: Found = self._carry_out(self._get(kv.one_key(key)), self._timeout_seconds)
         return found
 
     def range(self, key: str | bytes, end: str | bytes, *, limit: int = 0) -> Listed:
@@ -67,12 +68,12 @@ class Attempt(Generic[Found, Listed, Written]):
         The attempt fails if any of them changes, or another one joins them. The function may write only if it
         reads fewer than 128 keys.
         """
-        listed: Listed = self._carry_out(self._range(calls.key_range(key, end), limit), self._timeout_seconds)
+        listed: Listed = self._carry_out(self._range(kv.key_range(key, end), limit), self._timeout_seconds)
         return listed
 
     def prefix(self, prefix: str | bytes, *, limit: int = 0) -> Listed:
         """Returns a list of all keys that begin with `prefix`, at most `limit` if given. See range()."""
-        listed: Listed = self._carry_out(self._range(calls.key_prefix(prefix), limit), self._timeout_seconds)
+        listed: Listed = self._carry_out(self._range(kv.key_prefix(prefix), limit), self._timeout_seconds)
         return listed
 
     def put(
@@ -114,7 +115,7 @@ class Attempt(Generic[Found, Listed, Written]):
         return items[0]
 
     def _range(self, span: Span, limit: int) -> Generator[Call, Any, list[KeyValue]]:
-        calls.check_limit(limit)
+        kv.check_limit(limit)
         key, end = span
         own = {name: item for name, (_, item) in self._writes.items() if _is_within(name, span)}
         # Each of its own writes may hide one of the keys that are there.

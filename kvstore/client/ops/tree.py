@@ -1,6 +1,6 @@
-"""Keys as paths: the calls behind children(), walk(), delete_tree() and watch_tree().
+"""Keys as paths: the calls behind children(), walk() and delete_tree().
 
-May know: calls, paths, results and watches. If a request takes several calls, a generator yields them one by
+May know: calls, paths and results. If a request takes several calls, a generator yields them one by
 one, and is sent their results or thrown their errors. The blocking or the asyncio client drives it.
 """
 
@@ -11,18 +11,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import errors, protocol
-from kvstore.client import calls, results
-from kvstore.client.calls import Call, Consistency
-from kvstore.client.links_and_leader_search import Link
-from kvstore.client.paging import Pager
-from kvstore.client.results import DeleteResult, RangeResult, TreeDeleted, WatchBatch
-from kvstore.client.watch import Watch
-from kvstore.protocol.key_paths import below, is_at_or_below, is_tree_range, normal_path
+from kvstore.client import results
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.paging import Pager
+from kvstore.client.results import DeleteResult, RangeResult, TreeDeleted
+from kvstore.protocol.key_paths import below, normal_path
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
-from kvstore.protocol.watch import stream_topic
 
 if TYPE_CHECKING:
-    from kvstore.client.prefixed_view import Part
+    pass
 
 _OVERHEAD_BYTES: Final = 64
 
@@ -31,7 +30,7 @@ Steps = Generator[Call, Any, TreeDeleted]
 
 def tree_path(path: str | bytes) -> bytes:
     """Returns the path in its normal form. Raises TooLarge."""
-    normal = normal_path(calls.to_bytes(path, "path"))
+    normal = normal_path(kv.to_bytes(path, "path"))
     if len(normal) > protocol.MAX_KEY_BYTES:
         raise errors.TooLarge(f"the path has {len(normal)} bytes, more than {protocol.MAX_KEY_BYTES}")
     return normal
@@ -45,11 +44,11 @@ def spans_of(path: bytes) -> list[tuple[bytes, bytes]]:
 def children_call(
     path: str | bytes, consistency: Consistency, limit: int, start_after: str | bytes, revision: int
 ) -> Call:
-    calls.check_limit(limit)
-    calls.check_revision("revision", revision)
-    start = calls.to_bytes(start_after, "start_after")
+    kv.check_limit(limit)
+    kv.check_revision("revision", revision)
+    start = kv.to_bytes(start_after, "start_after")
     body = protocol.children_body(tree_path(path), limit=limit, start_after=start, revision=revision)
-    call = Call(calls.read_kind(consistency), results.decode_children, len(body))
+    call = Call(kv.read_kind(consistency), results.decode_children, len(body))
     call.body = body
     return call
 
@@ -97,9 +96,9 @@ def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps:
         cut = end
         while True:
             try:
-                gone: DeleteResult = yield calls.delete_call(start, cut, False)
+                gone: DeleteResult = yield kv.delete_call(start, cut, False)
             except errors.TooLarge:
-                page: RangeResult = yield calls.range_call(
+                page: RangeResult = yield kv.range_call(
                     (start, end),
                     "linearizable",
                     limit=protocol.MAX_DELETE_KEYS,
@@ -113,33 +112,3 @@ def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps:
                 break
             start, cut = cut, end
     return TreeDeleted(revision, deleted, pieces)
-
-
-class TreeWatch(Watch):
-    """A watch of a path and all keys below it.
-
-    Between "/a" and "/a/" there are keys such as "/a-b". The stream of a tree leaves them out. Nodes of
-    version 0.1.0 only have streams of ranges, and there the watch itself leaves them out.
-    """
-
-    def __init__(self, path: str | bytes, start_revision: int, **options: bool) -> None:
-        calls.check_revision("start_revision", start_revision)
-        self._path = tree_path(path)
-        key, end = below(self._path)
-        if len(self._path) == protocol.MAX_KEY_BYTES:
-            end = b""  # no key is long enough to be below it
-        super().__init__(self._path or key, end, start_revision, **options)
-
-    def move_to(self, part: Part) -> None:
-        super().move_to(part)
-        self._path = part.path + self._path
-
-    def adapt_to(self, link: Link) -> None:
-        self.is_tree = link.has_trees and is_tree_range(self.key, self.range_end)
-        self.topic = stream_topic(self.key, self.range_end, is_full=self.is_full, is_tree=self.is_tree)
-
-    def wanted(self, batch: WatchBatch) -> WatchBatch:
-        if self.is_tree:
-            return super().wanted(batch)
-        revision, events = super().wanted(batch)
-        return WatchBatch(revision, [event for event in events if is_at_or_below(event.key, self._path)])

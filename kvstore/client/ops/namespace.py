@@ -18,8 +18,11 @@ from typing import Any, Final
 import msgpack
 
 from kvstore import protocol_codes
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import ABOUT_NODES, Call, Consistency
+from kvstore.client.arguments import wrong
+from kvstore.client.ops.call import ABOUT_NODES, Call
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.tree import tree_path
+from kvstore.client.ops.txn import TxnResult
 from kvstore.client.results import (
     DeleteResult,
     Event,
@@ -29,8 +32,6 @@ from kvstore.client.results import (
     RangeResult,
     WatchBatch,
 )
-from kvstore.client.transactions import TxnResult
-from kvstore.client.tree_calls import tree_path
 from kvstore.errors import BadRequest
 from kvstore.protocol import range_is_inverted
 from kvstore.protocol.key_paths import SEPARATOR, below

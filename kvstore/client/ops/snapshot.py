@@ -20,9 +20,9 @@ from typing import Any, BinaryIO, Final, NamedTuple, TypeVar
 from zlib import crc32
 
 from kvstore.backup.backup_file import BackupFile
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import Call
-from kvstore.client.client_side_errors import SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion
+from kvstore.client.arguments import wrong
+from kvstore.client.errors import SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion
+from kvstore.client.ops.call import Call
 from kvstore.errors import (
     AssentError,
     DeadlineExceeded,

@@ -11,14 +11,17 @@ from collections.abc import Callable
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
-from kvstore import errors
-from kvstore.client.links_and_leader_search import Link
+from kvstore import errors, protocol
+from kvstore.client.engine.links import Link
+from kvstore.client.ops import kv
+from kvstore.client.ops.tree import tree_path
 from kvstore.client.results import NodeStatus, WatchBatch
 from kvstore.protocol import CLUSTER_TOPIC, EVENT_DELETE, EVENT_PUT, watch
+from kvstore.protocol.key_paths import below, is_at_or_below, is_tree_range
 from kvstore.protocol.watch import ClusterEvent, StreamHeader
 
 if TYPE_CHECKING:
-    from kvstore.client.prefixed_view import Part
+    from kvstore.client.ops.namespace import Part
 
 MAX_BATCHES: Final = 1024  # in the queue of a watch; what comes then is read from the history later
 MAX_WATCH_BYTES: Final = 16 << 20  # the same limit in bytes
@@ -273,3 +276,33 @@ def size_bytes_of(batch: WatchBatch) -> int:
         if event.previous is not None:
             size_bytes += len(event.previous.key) + len(event.previous.value) + _EVENT_BYTES
     return size_bytes
+
+
+class TreeWatch(Watch):
+    """A watch of a path and all keys below it.
+
+    Between "/a" and "/a/" there are keys such as "/a-b". The stream of a tree leaves them out. Nodes of
+    version 0.1.0 only have streams of ranges, and there the watch itself leaves them out.
+    """
+
+    def __init__(self, path: str | bytes, start_revision: int, **options: bool) -> None:
+        kv.check_revision("start_revision", start_revision)
+        self._path = tree_path(path)
+        key, end = below(self._path)
+        if len(self._path) == protocol.MAX_KEY_BYTES:
+            end = b""  # no key is long enough to be below it
+        super().__init__(self._path or key, end, start_revision, **options)
+
+    def move_to(self, part: Part) -> None:
+        super().move_to(part)
+        self._path = part.path + self._path
+
+    def adapt_to(self, link: Link) -> None:
+        self.is_tree = link.has_trees and is_tree_range(self.key, self.range_end)
+        self.topic = watch.stream_topic(self.key, self.range_end, is_full=self.is_full, is_tree=self.is_tree)
+
+    def wanted(self, batch: WatchBatch) -> WatchBatch:
+        if self.is_tree:
+            return super().wanted(batch)
+        revision, events = super().wanted(batch)
+        return WatchBatch(revision, [event for event in events if is_at_or_below(event.key, self._path)])

@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Final
 
 from kvstore import protocol
-from kvstore.client.calls import Call
+from kvstore.client.ops.call import Call
 
 FRAME_BYTES: Final = 2 << 20  # the size of a frame at most, with its envelope
 _ENVELOPE_BYTES: Final = 64

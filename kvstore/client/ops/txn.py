@@ -12,9 +12,11 @@ from functools import partial
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar, Unpack
 
 from kvstore import protocol
-from kvstore.client import calls, results
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import AnyLease, Call, Consistency, Selection
+from kvstore.client import results
+from kvstore.client.arguments import wrong
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.results import DeleteResult, KeyValue, PutResult, RangeResult
 from kvstore.errors import TooLarge
 from kvstore.protocol import MalformedFrame
@@ -83,13 +85,13 @@ class Compare(NamedTuple):
     @staticmethod
     def lease(key: str | bytes, sign: Sign, lease: int | AnyLease, *, prefix: bool = False) -> Compare:
         """Compares the id of the key's lease; 0 means none."""
-        held_by = calls.lease_id(lease) if lease else 0
+        held_by = kv.lease_id(lease) if lease else 0
         return _number(protocol.COMPARE_LEASE, key, sign, held_by, prefix)
 
     @staticmethod
     def value(key: str | bytes, sign: Sign, value: str | bytes, *, prefix: bool = False) -> Compare:
         """Compares the value, byte by byte."""
-        return _compare(protocol.COMPARE_VALUE, key, sign, calls.checked_value(value), prefix)
+        return _compare(protocol.COMPARE_VALUE, key, sign, kv.checked_value(value), prefix)
 
     @staticmethod
     def exists(key: str | bytes) -> Compare:
@@ -123,7 +125,7 @@ def _number(target: int, key: str | bytes, sign: Sign, number: int, prefix: bool
 def _compare(target: int, key: str | bytes, sign: Sign, operand: int | bytes, prefix: bool) -> Compare:
     if sign not in _SIGNS:
         raise ValueError(f"sign: {sign!r} is none of {', '.join(_SIGNS)}")
-    span = calls.key_prefix(key) if prefix else calls.one_key(key)
+    span = kv.key_prefix(key) if prefix else kv.one_key(key)
     return Compare(target, _SIGNS[sign], *span, operand)
 
 
@@ -149,28 +151,28 @@ class Operation:
         ignore_lease: bool = False,
     ) -> Operation:
         """As client.put()."""
-        flags = calls.put_flags(previous, ignore_value=ignore_value, ignore_lease=ignore_lease)
-        number = calls.lease_id(lease) if lease else 0
-        item = (protocol.PUT, calls.one_key(key)[0], calls.checked_value(value), number, flags)
+        flags = kv.put_flags(previous, ignore_value=ignore_value, ignore_lease=ignore_lease)
+        number = kv.lease_id(lease) if lease else 0
+        item = (protocol.PUT, kv.one_key(key)[0], kv.checked_value(value), number, flags)
         return Operation(item, results.decode_put, is_write=True)
 
     @staticmethod
     def delete(key: str | bytes, *, previous: bool = False) -> Operation:
-        return _delete(calls.one_key(key), previous)
+        return _delete(kv.one_key(key), previous)
 
     @staticmethod
     def delete_range(key: str | bytes, end: str | bytes, *, previous: bool = False) -> Operation:
-        return _delete(calls.key_range(key, end), previous)
+        return _delete(kv.key_range(key, end), previous)
 
     @staticmethod
     def delete_prefix(prefix: str | bytes, *, previous: bool = False) -> Operation:
-        return _delete(calls.key_prefix(prefix), previous)
+        return _delete(kv.key_prefix(prefix), previous)
 
     @staticmethod
     def get(key: str | bytes, *, revision: int = 0) -> Operation:
         """Reads a key. A transaction can read a past `revision` only if it has no writes at all."""
-        found = _range(calls.one_key(key), revision=revision)
-        return replace(found, decode=calls.first_item)
+        found = _range(kv.one_key(key), revision=revision)
+        return replace(found, decode=kv.first_item)
 
     @staticmethod
     def range(
@@ -184,7 +186,7 @@ class Operation:
         **selection: Unpack[Selection],
     ) -> Operation:
         """As client.range(). `revision` as for get()."""
-        span = calls.key_range(key, end)
+        span = kv.key_range(key, end)
         return _range(
             span, limit=limit, revision=revision, keys_only=keys_only, count_only=count_only, **selection
         )
@@ -200,7 +202,7 @@ class Operation:
         **selection: Unpack[Selection],
     ) -> Operation:
         """As client.prefix(). `revision` as for get()."""
-        span = calls.key_prefix(prefix)
+        span = kv.key_prefix(prefix)
         return _range(
             span, limit=limit, revision=revision, keys_only=keys_only, count_only=count_only, **selection
         )
@@ -228,7 +230,7 @@ def _range(
     count_only: bool = False,
     **selection: Unpack[Selection],
 ) -> Operation:
-    item = calls.range_item(
+    item = kv.range_item(
         span, limit=limit, revision=revision, keys_only=keys_only, count_only=count_only, **selection
     )
     return Operation(item, results.decode_range, is_write=False)
@@ -304,7 +306,7 @@ def _check_kind(name: str, given: tuple[object, ...], kind: type) -> None:
 
 
 def transaction_call(tree: Tree, consistency: Consistency = "linearizable") -> Call:
-    kind = calls.read_kind(consistency)
+    kind = kv.read_kind(consistency)
     if tree.is_write:
         if kind != protocol.READ:
             raise ValueError("a transaction that may write cannot be local")

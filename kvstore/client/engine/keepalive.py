@@ -15,11 +15,11 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol
 
 from kvstore import protocol
-from kvstore.client.argument_errors import check_function
-from kvstore.client.calls import Call
-from kvstore.client.fork_and_exit import OfOneProcess
-from kvstore.client.lease_calls import revoke_call
+from kvstore.client.arguments import check_function
+from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.leases import revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import ClientClosed, SessionExpired

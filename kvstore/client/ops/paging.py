@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, Unpack
 
-from kvstore.client.calls import Call, Consistency, Selection, check_limit, range_call
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import Consistency, Selection, check_limit, range_call
 from kvstore.client.results import RangeResult
 
 PAGE_KEYS: Final = 10_000  # at most; a node also cuts a page at 4 MiB

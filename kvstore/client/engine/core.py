@@ -18,22 +18,9 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import errors, protocol
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import (
-    ALONE_IN_FRAME,
-    CHANGES,
-    FOR_ANY_NODE,
-    FOR_FOLLOWERS,
-    OUT_OF_SERVICE,
-    UNKNOWN_OUTCOMES,
-    Call,
-    close_session_call,
-    final_error,
-    open_session_call,
-)
-from kvstore.client.client_side_errors import KeyRefused, RevisionWentBack
-from kvstore.client.exactly_once_session import Session
-from kvstore.client.links_and_leader_search import (
+from kvstore.client.arguments import wrong
+from kvstore.client.engine.batching import encode_frame, split_frames
+from kvstore.client.engine.links import (
     CHECK_SECONDS,
     GRACE_SECONDS,
     SLOW_SECONDS,
@@ -43,13 +30,25 @@ from kvstore.client.links_and_leader_search import (
     Verdict,
     Wire,
 )
-from kvstore.client.pending_calls import PendingCalls
-from kvstore.client.request_batching import encode_frame, split_frames
+from kvstore.client.engine.pending import PendingCalls
+from kvstore.client.engine.session import Session
+from kvstore.client.engine.side_links import SideLinks
+from kvstore.client.errors import KeyRefused, RevisionWentBack
+from kvstore.client.ops.call import (
+    ALONE_IN_FRAME,
+    CHANGES,
+    FOR_ANY_NODE,
+    FOR_FOLLOWERS,
+    OUT_OF_SERVICE,
+    UNKNOWN_OUTCOMES,
+    Call,
+    final_error,
+)
+from kvstore.client.ops.kv import close_session_call, open_session_call
 from kvstore.client.results import State, decode_status
-from kvstore.client.side_links import SideLinks
 
 if TYPE_CHECKING:
-    from kvstore.client.connection_keys import Refusal
+    from kvstore.client.engine.credentials import Refusal
 
 DEFAULT_MAX_OUTSTANDING: Final = 4096
 QUEUE_FACTOR: Final = 16  # calls that may wait, for each one that may be in flight

@@ -12,21 +12,13 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack
 
 from kvstore import protocol_codes
-from kvstore.client.ambiguous_paths import bare_name, check
-from kvstore.client.argument_errors import wrong
-from kvstore.client.calls import (
-    Call,
-    Consistency,
-    Pause,
-    admin_call,
-    key_prefix,
-    read_kind,
-    status_call,
-    to_bytes,
-)
-from kvstore.client.client_side_errors import UsersUnsupported
+from kvstore.client.arguments import wrong
+from kvstore.client.errors import UsersUnsupported
+from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.kv import Consistency, admin_call, key_prefix, read_kind, status_call, to_bytes
+from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.tree import tree_path
 from kvstore.client.results import NodeStatus
-from kvstore.client.tree_calls import tree_path
 from kvstore.errors import AssentError, BadRequest, UserNotFound
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.admin import ListMembers, Member, Membership

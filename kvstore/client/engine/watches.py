@@ -16,11 +16,9 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from kvstore import errors, protocol
-from kvstore.client.call_routing import ClientCore
-from kvstore.client.calls import Call, history_call, status_call
-from kvstore.client.links_and_leader_search import Link, LinkState
-from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, make_full_batch, split_batch
-from kvstore.client.watch_state import (
+from kvstore.client.engine.core import ClientCore
+from kvstore.client.engine.links import Link, LinkState
+from kvstore.client.engine.watch import (
     MAX_BATCHES,
     MAX_WATCH_BYTES,
     PAGE_SECONDS,
@@ -31,6 +29,9 @@ from kvstore.client.watch_state import (
     Watch,
     size_bytes_of,
 )
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import history_call, status_call
+from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, make_full_batch, split_batch
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import NO_EPOCH, StreamHeader
