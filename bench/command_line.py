@@ -49,7 +49,7 @@ def steps(endpoints: Sequence[str]) -> dict[str, list[str]]:
     return {
         "python alone": [sys.executable, "-c", "pass"],
         "python, libraries": [sys.executable, "-c", "import zmq, msgpack, click"],
-        "python, all imports": [sys.executable, "-c", "import kvstore.cli.kv, kvstore.client"],
+        "python, all imports": [sys.executable, "-c", "import kvstore.cli.data.kv, kvstore.client"],
         GET: command(endpoints, "get", KEY),
     }
 

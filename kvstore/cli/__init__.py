@@ -20,57 +20,69 @@ from typing import IO, Any, NoReturn
 import click
 
 from kvstore import default_endpoints
-from kvstore.cli.global_options import Endpoints, Invocation, parse_endpoints, read_endpoints
-from kvstore.cli.param_types import Seconds
+from kvstore.cli.options import Endpoints, Invocation, parse_endpoints, read_endpoints
+from kvstore.cli.params import Seconds
 
 # name -> (module, attribute, its line in `--help`, which is shown without importing the module)
 COMMANDS = {
-    "put": ("kvstore.cli.kv", "put", "Store a value under a key."),
-    "get": ("kvstore.cli.kv", "get", "Show the value of a key, or all keys with a prefix."),
-    "del": ("kvstore.cli.kv", "delete", "Delete a key, or all keys with a prefix."),
-    "ls": ("kvstore.cli.ls_and_tree", "ls", "List the names directly below a path."),
-    "tree": ("kvstore.cli.ls_and_tree", "tree", "Show everything below a path as a tree."),
+    "put": ("kvstore.cli.data.kv", "put", "Store a value under a key."),
+    "get": ("kvstore.cli.data.kv", "get", "Show the value of a key, or all keys with a prefix."),
+    "del": ("kvstore.cli.data.kv", "delete", "Delete a key, or all keys with a prefix."),
+    "ls": ("kvstore.cli.data.tree", "ls", "List the names directly below a path."),
+    "tree": ("kvstore.cli.data.tree", "tree", "Show everything below a path as a tree."),
     "watch": (
-        "kvstore.cli.watch",
+        "kvstore.cli.data.watch",
         "watch",
         "Show changes of keys, or run a command for each.",
     ),
-    "run": ("kvstore.cli.run_with_environment", "run", "Run a command with keys as its environment."),
-    "txn": ("kvstore.cli.txn", "txn", "Compare keys, then carry out one of two lists of operations."),
-    "import": ("kvstore.cli.import_export", "import_file", "Store a file as keys."),
-    "export": ("kvstore.cli.import_export", "export_prefix", "Write the keys below a path as a file."),
+    "run": ("kvstore.cli.data.run", "run", "Run a command with keys as its environment."),
+    "txn": ("kvstore.cli.data.txn", "txn", "Compare keys, then carry out one of two lists of operations."),
+    "import": ("kvstore.cli.transfer.commands", "import_file", "Store a file as keys."),
+    "export": ("kvstore.cli.transfer.commands", "export_prefix", "Write the keys below a path as a file."),
     "compact": (
-        "kvstore.cli.compact",
+        "kvstore.cli.admin.compact",
         "compact",
         "Discard the history of the keys, or the log of the nodes.",
     ),
-    "lock": ("kvstore.cli.locks", "lock", "Run a command while holding a lock."),
-    "elect": ("kvstore.cli.locks", "elect", "Run a command while leading an election, or show who leads."),
-    "lease": ("kvstore.cli.leases", "lease", "Manage leases: keys that are deleted unless they are renewed."),
-    "keys": ("kvstore.cli.key_files", "keys", "Make and replace the keys of encrypted connections."),
-    "user": ("kvstore.cli.user", "user", "Manage users: who may do what, and with which keys."),
-    "up": ("kvstore.cli.up", "up", "Run a whole cluster on this machine."),
-    "node": ("kvstore.cli.node", "node", "Run one node of a cluster."),
-    "etcd": ("kvstore.cli.serve_etcd", "etcd", "Serve clients of etcd."),
-    "http": ("kvstore.cli.serve_http", "http", "Serve metrics, health and a page of the cluster."),
-    "status": ("kvstore.cli.node", "status", "Show the state of every node."),
-    "health": ("kvstore.cli.health", "health", "Say whether the cluster serves."),
-    "doctor": ("kvstore.cli.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
-    "top": ("kvstore.cli.health", "top", "Show what all nodes do, again and again."),
-    "cluster": ("kvstore.cli.members", "cluster", "Form a new cluster."),
-    "member": ("kvstore.cli.members", "member", "List, add, remove and replace members."),
-    "change-membership": ("kvstore.cli.members", "change_membership", "Set all voters in one step."),
-    "move-leader": ("kvstore.cli.members", "move_leader", "Hand leadership to another node."),
-    "snapshot": ("kvstore.cli.snapshot", "snapshot", "Save all keys to a file, and restore them from it."),
-    "wal": ("kvstore.cli.wal", "wal", "Inspect the log of a stopped node."),
-    "bench": ("kvstore.cli.bench", "bench", "Measure the speed of puts and gets."),
+    "lock": ("kvstore.cli.data.locks", "lock", "Run a command while holding a lock."),
+    "elect": (
+        "kvstore.cli.data.locks",
+        "elect",
+        "Run a command while leading an election, or show who leads.",
+    ),
+    "lease": (
+        "kvstore.cli.data.leases",
+        "lease",
+        "Manage leases: keys that are deleted unless they are renewed.",
+    ),
+    "keys": ("kvstore.cli.admin.keys", "keys", "Make and replace the keys of encrypted connections."),
+    "user": ("kvstore.cli.admin.user", "user", "Manage users: who may do what, and with which keys."),
+    "up": ("kvstore.cli.serve.up", "up", "Run a whole cluster on this machine."),
+    "node": ("kvstore.cli.serve.node", "node", "Run one node of a cluster."),
+    "etcd": ("kvstore.cli.serve.etcd", "etcd", "Serve clients of etcd."),
+    "http": ("kvstore.cli.serve.http", "http", "Serve metrics, health and a page of the cluster."),
+    "status": ("kvstore.cli.admin.status", "status", "Show the state of every node."),
+    "health": ("kvstore.cli.admin.health", "health", "Say whether the cluster serves."),
+    "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
+    "top": ("kvstore.cli.admin.health", "top", "Show what all nodes do, again and again."),
+    "cluster": ("kvstore.cli.admin.members", "cluster", "Form a new cluster."),
+    "member": ("kvstore.cli.admin.members", "member", "List, add, remove and replace members."),
+    "change-membership": ("kvstore.cli.admin.members", "change_membership", "Set all voters in one step."),
+    "move-leader": ("kvstore.cli.admin.members", "move_leader", "Hand leadership to another node."),
+    "snapshot": (
+        "kvstore.cli.admin.snapshot",
+        "snapshot",
+        "Save all keys to a file, and restore them from it.",
+    ),
+    "wal": ("kvstore.cli.admin.wal", "wal", "Inspect the log of a stopped node."),
+    "bench": ("kvstore.cli.data.bench", "bench", "Measure the speed of puts and gets."),
     "completion": (
-        "kvstore.cli.help_and_completion",
+        "kvstore.cli.help",
         "completion",
         "Let a shell complete commands and options.",
     ),
-    "help": ("kvstore.cli.help_and_completion", "show_help", "Show the help of a command."),
-    "version": ("kvstore.cli.help_and_completion", "show_version", "Show the version."),
+    "help": ("kvstore.cli.help", "show_help", "Show the help of a command."),
+    "version": ("kvstore.cli.help", "show_version", "Show the version."),
 }
 
 
@@ -97,7 +109,7 @@ class Group(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not (ctx.resilient_parsing or name.startswith("-") or name in self.list_commands(ctx)):
-            from kvstore.cli.help_and_completion import unknown_command
+            from kvstore.cli.help import unknown_command
 
             raise unknown_command(ctx, name, self.list_commands(ctx))
         return super().resolve_command(ctx, args)

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from bench.process_cluster import ROOT, ProcessCluster
-from kvstore.cli.tree_to_keys import encode_value, flatten
+from kvstore.cli.formats.tree import encode_value, flatten
 from kvstore.client import Client, Event
 from tests.cluster.packages import installed_packages, package_tree
 

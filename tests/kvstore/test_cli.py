@@ -420,7 +420,7 @@ def test_help_lists_every_command_and_imports_none() -> None:
     for name, (_module, _attribute, line) in COMMANDS.items():
         assert re.search(rf"^  {name} +{re.escape(line[:30])}", shown, re.MULTILINE), name
     modules = shown.splitlines()[-1].split()
-    assert not {"zmq", "msgpack", "asyncio", "psutil", "json", "kvstore.cli.kv"} & set(modules)
+    assert not {"zmq", "msgpack", "asyncio", "psutil", "json", "kvstore.cli.data.kv"} & set(modules)
 
 
 def test_a_get_loads_nothing_that_it_does_not_need() -> None:

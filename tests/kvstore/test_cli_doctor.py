@@ -14,7 +14,7 @@ from click.testing import CliRunner, Result
 from bench.ports import free_ports
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
+from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
 from kvstore.client import Alarm, ClusterMismatch, KeyRefused
 from kvstore.gateway.alarm_list import ALARMS, View, causes
 from kvstore.protocol.metric_names import BUCKETS

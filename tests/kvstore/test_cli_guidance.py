@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from kvstore.cli import COMMANDS, exit_codes
-from kvstore.cli.help_and_completion import _OTHER_NAMES
+from kvstore.cli.help import _OTHER_NAMES
 from tests.kvstore.fake_clients import FakeCluster
 from tests.kvstore.test_cli import ROOT, run
 

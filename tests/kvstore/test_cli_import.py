@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli import exit_codes
-from kvstore.cli.file_formats import parse
+from kvstore.cli.formats.registry import parse
 from tests.kvstore.fake_clients import FakeCluster
 from tests.kvstore.test_cli import run
 

@@ -11,7 +11,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore import protocol
-from kvstore.cli import cli, wal
+from kvstore.cli import cli
+from kvstore.cli.admin import wal
 from kvstore.client import Client
 from kvstore.protocol import leases
 from tests.kvstore.fake_server import FakeCluster

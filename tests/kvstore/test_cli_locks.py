@@ -19,7 +19,8 @@ import pytest
 from click.testing import CliRunner
 
 from actors import ManualClock
-from kvstore.cli import cli, exit_codes, lock_guard
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.data import lock_guard
 from kvstore.client import Client
 from kvstore.client_lease_clock import LOOK_SECONDS
 from tests.kvstore.fake_server import FakeCluster, wait_for

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.global_options import Invocation
+from kvstore.cli.options import Invocation
 from kvstore.client import Member, Membership, NodeStatus
 from kvstore.errors import BadRequest, ChangeRefused, ChangeUnfinished, NotMember, OutcomeUnknown, Unreachable
 from kvstore.key_files import ClusterKeys, new_pair

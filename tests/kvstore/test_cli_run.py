@@ -13,8 +13,8 @@ import pytest
 
 from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
+from kvstore.cli.data.run import Settings
 from kvstore.cli.exit_codes import BadKey
-from kvstore.cli.run_with_environment import Settings
 from kvstore.client import Client
 from tests.kvstore.fake_clients import FakeCluster, WatchBatch, event
 from tests.kvstore.test_cli import run

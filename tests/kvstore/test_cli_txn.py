@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.wal import _cells, _command
+from kvstore.cli.admin.wal import _cells, _command
 from kvstore.client import Txn
 from kvstore.client.ops.call import Call
 from kvstore.errors import AssentError, error_of_result

@@ -18,8 +18,8 @@ import psutil
 import pytest
 
 from bench.ports import free_ports, own_ports
-from kvstore.cli.up import Fronts
-from kvstore.cli.up_ports_and_folders import LocalCluster, existing_cluster
+from kvstore.cli.serve.local_cluster import LocalCluster, existing_cluster
+from kvstore.cli.serve.up import Fronts
 from kvstore.client import Client, KeyRefused
 from kvstore.node.settings import derive_cluster_id
 from raft.disk.data_directory import DataDirectory

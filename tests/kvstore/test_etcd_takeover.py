@@ -13,9 +13,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from kvstore.cli import etcd_reader
-from kvstore.cli.etcd_reader import Access, EtcdSource, Page, Row, SourceFailed
-from kvstore.cli.import_from_etcd import MARGIN, TakenOver, take_over
+from kvstore.cli.transfer import etcd_reader
+from kvstore.cli.transfer.etcd_reader import Access, EtcdSource, Page, Row, SourceFailed
+from kvstore.cli.transfer.from_etcd import MARGIN, TakenOver, take_over
 from kvstore.client import AsyncClient, ChangeRefused, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
 from kvstore.etcd.front import Front

@@ -9,8 +9,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.cli.file_formats import FORMATS, decode, dump, format_of, parse
-from kvstore.cli.tree_to_keys import OWN_VALUE, Tree, flatten
+from kvstore.cli.formats.registry import FORMATS, dump, format_of, parse
+from kvstore.cli.formats.text import decode
+from kvstore.cli.formats.tree import OWN_VALUE, Tree, flatten
 from kvstore.errors import TreeError
 
 SETTINGS = {

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.cli import json_toml_files
-from kvstore.cli.tree_to_keys import OWN_VALUE, Tree, flatten, rebuild
+from kvstore.cli.formats import json_toml
+from kvstore.cli.formats.tree import OWN_VALUE, Tree, flatten, rebuild
 from kvstore.errors import TreeError
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
@@ -32,21 +32,21 @@ TREES = st.dictionaries(
 @settings(max_examples=300, deadline=None)
 @given(TREES)
 def test_any_tree_without_null_survives_toml(tree: Tree) -> None:
-    text = json_toml_files.dump(tree, "toml").decode()
-    assert json_toml_files.parse(text, "toml") == tree
+    text = json_toml.dump(tree, "toml").decode()
+    assert json_toml.parse(text, "toml") == tree
     assert tomllib.loads(text) == tree
 
 
 @settings(max_examples=200, deadline=None)
 @given(TREES)
 def test_any_tree_survives_json(tree: Tree) -> None:
-    assert json_toml_files.parse(json_toml_files.dump(tree, "json").decode(), "json") == tree
+    assert json_toml.parse(json_toml.dump(tree, "json").decode(), "json") == tree
 
 
 @settings(max_examples=200, deadline=None)
 @given(TREES, st.sampled_from(("json", "toml")))
 def test_file_to_keys_to_file(tree: Tree, format_name: str) -> None:
-    read = json_toml_files.parse(json_toml_files.dump(tree, format_name).decode(), format_name)
+    read = json_toml.parse(json_toml.dump(tree, format_name).decode(), format_name)
     assert sorted(flatten(read, "/p")) == sorted(flatten(tree, "/p"))
 
 
@@ -56,7 +56,7 @@ def test_toml_is_written_as_a_person_would() -> None:
         "db": {"host": "a", "pool": {"size": 3}, "empty": {}},
         "only": {"below": {"x": 1}},
     }
-    assert json_toml_files.dump(tree, "toml").decode() == (
+    assert json_toml.dump(tree, "toml").decode() == (
         'debug = false\n\n[db]\nhost = "a"\n\n[db.pool]\nsize = 3\n\n[db.empty]\n\n[only.below]\nx = 1\n'
     )
 
@@ -65,10 +65,10 @@ def test_toml_is_written_as_a_person_would() -> None:
 def test_what_is_no_number_in_json_comes_out_as_a_string_and_goes_in_as_it_was(value: bytes) -> None:
     """Whoever put it. Python would write NaN and Infinity, which nobody else reads."""
     for format_name in ("json", "toml"):
-        text = json_toml_files.dump(rebuild([(b"/u/x", value)], "/u"), format_name).decode()
+        text = json_toml.dump(rebuild([(b"/u/x", value)], "/u"), format_name).decode()
         if format_name == "json":
             assert json.loads(text, parse_constant=pytest.fail) == {"x": value.decode()}
-        assert flatten(json_toml_files.parse(text, format_name), "/u") == [(b"/u/x", value)]
+        assert flatten(json_toml.parse(text, format_name), "/u") == [(b"/u/x", value)]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_what_is_no_number_in_json_comes_out_as_a_string_and_goes_in_as_it_was(v
 )
 def test_numbers_too_large_or_none_at_all_are_kept_as_they_are_written(format_name: str, text: str) -> None:
     for number in ("1e400", *(("inf", "-inf", "nan") if format_name == "toml" else ("NaN", "-Infinity"))):
-        items = flatten(json_toml_files.parse(text % number, format_name))
+        items = flatten(json_toml.parse(text % number, format_name))
         assert items == [(b"/a", number.encode())]
         assert rebuild(items) == {"a": number}
 
@@ -93,24 +93,24 @@ def test_numbers_too_large_or_none_at_all_are_kept_as_they_are_written(format_na
 )
 def test_no_digit_of_a_number_is_lost(written: str, stored: bytes) -> None:
     for format_name, text in (("json", f'{{"a": {written}}}'), ("toml", f"a = {written}")):
-        assert flatten(json_toml_files.parse(text, format_name)) == [(b"/a", stored)]
+        assert flatten(json_toml.parse(text, format_name)) == [(b"/a", stored)]
 
 
 def test_a_tree_of_numbers_that_json_has_not_is_refused() -> None:
     with pytest.raises(TreeError, match="no infinite numbers"):
-        json_toml_files.dump({"a": math.inf}, "json")
+        json_toml.dump({"a": math.inf}, "json")
 
 
 def test_bytes_that_are_not_utf8_survive_json_and_are_refused_by_toml() -> None:
     tree = rebuild([(b"/p/a", b"\xff")], "/p")
-    again = json_toml_files.parse(json_toml_files.dump(tree, "json").decode(), "json")
+    again = json_toml.parse(json_toml.dump(tree, "json").decode(), "json")
     assert flatten(again, "/p") == [(b"/p/a", b"\xff")]
     with pytest.raises(TreeError, match="not UTF-8"):
-        json_toml_files.dump(tree, "toml")
+        json_toml.dump(tree, "toml")
 
 
 @pytest.mark.parametrize("tree", [1, "text", ["list"], None])
 def test_toml_has_a_table_at_its_root(tree: Tree) -> None:
-    assert json.loads(json_toml_files.dump(tree, "json")) == tree
+    assert json.loads(json_toml.dump(tree, "json")) == tree
     with pytest.raises(TreeError, match="root of a TOML file must be a table"):
-        json_toml_files.dump(tree, "toml")
+        json_toml.dump(tree, "toml")

@@ -11,7 +11,8 @@ import pytest
 from click.testing import CliRunner
 
 from actors import host_lookup
-from kvstore.cli import cli, exit_codes, http_and_etcd_startup
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.serve import startup
 from kvstore.process import listen, logs
 
 OPEN_ADDRESS = "198.51.100.7"
@@ -28,7 +29,7 @@ def bound(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     monkeypatch.setattr(listen, "bind", bind)
     monkeypatch.setattr(logs, "configure", lambda *_: None)
-    monkeypatch.setattr(http_and_etcd_startup, "ending_signals", set)  # those of the tests stay as they are
+    monkeypatch.setattr(startup, "ending_signals", set)  # those of the tests stay as they are
     monkeypatch.setattr(host_lookup, "_own_addresses", {})
     monkeypatch.setattr(host_lookup, "_loopback_only", set())
     return bound

@@ -12,8 +12,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore.backup.backup_file import BackupRefused, reading
-from kvstore.cli import cli, exit_codes, snapshot
-from kvstore.cli.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, Rotation, SnapshotFolder
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.admin import snapshot
+from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, Rotation, SnapshotFolder
 from kvstore.errors import Unreachable
 from raft.storage import StorageError, StorageFailed
 from tests.kvstore.test_cli_snapshot import Source
@@ -104,7 +105,7 @@ def test_a_disk_without_room_for_the_trial_is_named(tmp_path: Path, monkeypatch:
     def full(*_: object, **__: object) -> None:
         raise OSError(28, "No space left on device", "/tmp/assent-trial-1")
 
-    monkeypatch.setattr("kvstore.cli.snapshot_folder.TemporaryDirectory", full)
+    monkeypatch.setattr("kvstore.cli.admin.snapshot_folder.TemporaryDirectory", full)
     with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder, pytest.raises(StorageFailed) as failure:
         folder.take(save, BEGIN)
     assert "No space left on device: '/tmp/assent-trial-1'" in str(failure.value)

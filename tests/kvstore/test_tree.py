@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.cli.tree_to_keys import OWN_VALUE, Tree, decode_value, encode_value, flatten, rebuild
+from kvstore.cli.formats.tree import OWN_VALUE, Tree, decode_value, encode_value, flatten, rebuild
 from kvstore.errors import TreeError
 
 

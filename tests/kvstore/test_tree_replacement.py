@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from bench.process_cluster import ProcessCluster
-from kvstore.cli.import_replace import replace_tree
+from kvstore.cli.transfer.replace import replace_tree
 from kvstore.client import Client
 
 

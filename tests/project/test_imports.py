@@ -379,7 +379,7 @@ def test_the_launcher_runs_the_command_line_and_nothing_else():
         ("kvstore/gateway/gateway_actor.py", "from kvstore.state_machine import sessions"),
         ("kvstore/state_machine/leases.py", "import time"),
         ("kvstore/client/engine/core.py", "from kvstore.node import settings"),
-        ("kvstore/cli/kv.py", "from zmq import Context"),
+        ("kvstore/cli/data/kv.py", "from zmq import Context"),
         ("kvstore/store/store.py", "import requests"),
     ],
 )

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvstore.cli import serve_etcd
+from kvstore.cli.serve import etcd
 from kvstore.client import AsyncClient
 from kvstore.etcd.errors import NO_LEADER
 from kvstore.etcd.front import Front
@@ -48,7 +48,7 @@ def test_probes_are_answered_and_calls_wait_while_no_node_has_answered(silent_cl
         async with asyncio.timeout(60), AsyncClient(silent_cluster.endpoints) as client:
             front = Front(client)
             server = Server(front, listener)
-            starting = asyncio.create_task(serve_etcd._start(front, server, ()))
+            starting = asyncio.create_task(etcd._start(front, server, ()))
             await until(lambda: "started pid=" in caplog.text)
             assert await status_of(port, "/livez") == 200
             assert await status_of(port, "/readyz") == 503
@@ -89,7 +89,7 @@ def test_a_front_beside_a_node_listens_only_when_that_has_answered(silent_cluste
             for node in ("n1", ""):
                 front = Front(client, node)
                 server = Listening(front)
-                starting = asyncio.create_task(serve_etcd._start(front, server, ()))
+                starting = asyncio.create_task(etcd._start(front, server, ()))
                 silent_cluster.unmute("n1")
                 await starting
                 await front.close()

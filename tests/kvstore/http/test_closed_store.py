@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.cli.serve_http import own_names, why_closed
+from kvstore.cli.serve.http import own_names, why_closed
 from kvstore.key_files import ClientKeys, ClusterKeys, new_pair
 from kvstore.protocol.endpoints import parse_endpoint
 

@@ -1,0 +1,1 @@
+"""Commands for operators: the state of a cluster, members, users, credentials, backups and logs."""

@@ -1,0 +1,129 @@
+"""compact: discards the history of the keys, or the log that a snapshot replaces.
+
+Knows only the blocking client. One command compacts the history of the whole cluster. Each node compacts its
+log on its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvstore.cli import exit_codes, output
+from kvstore.cli.options import Invocation
+from kvstore.cli.params import POSITIVE
+from kvstore.cli.progress import Progress
+from kvstore.errors import AssentError, BadRequest, Compacted, SnapshotGone, Unreachable
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
+    from kvstore.client.ops.snapshot import TakenSnapshot
+
+
+@click.command("compact")
+@click.argument("revision", type=POSITIVE, metavar="[REV]", required=False)
+@click.option(
+    "--log", "is_log", is_flag=True, help="Let each node take a snapshot and drop its log before it."
+)
+@click.option(
+    "--node", "names", multiple=True, metavar="NAME", help="With --log: only this node. Can be repeated."
+)
+@click.pass_context
+def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple[str, ...]) -> None:
+    """Discard the history before revision REV, which becomes the oldest that can be read.
+
+    The current values stay. With --log, each node in turn also takes a snapshot and drops most of its log
+    before it. With both REV and --log, it drops all of that log: values that were replaced or deleted up to
+    REV have then left its files. Backups still have them.
+    """
+    if revision is None and not is_log:
+        raise click.UsageError("give a revision REV, --log, or both")
+    if names and not is_log:
+        raise click.UsageError("--node works only with --log")
+    invocation: Invocation = ctx.obj
+    shown: dict[str, object] = {}
+    code = exit_codes.OK
+    with invocation.client() as client:
+        if revision is not None:
+            shown |= _compact_history(invocation, client, revision, is_log=is_log)
+        if is_log:
+            shown["logs"], code = _compact_logs(invocation, client, names, purge=revision is not None)
+    if invocation.write_out == "json":
+        output.write_json(shown)
+    ctx.exit(code)
+
+
+def _compact_history(
+    invocation: Invocation, client: Client, revision: int, *, is_log: bool
+) -> dict[str, int]:
+    try:
+        with Progress("discarding history"):
+            at = client.compact(revision).revision
+    except Compacted as error:
+        if not is_log:
+            raise
+        # The logs may still have that history, for example after this command has failed at one node.
+        revision, at = error.compact_revision, client.status().revision
+    if invocation.write_out != "json":
+        output.write_line(f"compacted {revision}".encode())
+    return {"revision": at, "compact_revision": revision}
+
+
+def _compact_logs(
+    invocation: Invocation, client: Client, names: tuple[str, ...], *, purge: bool
+) -> tuple[list[dict[str, object]], int]:
+    """The result of each node, and the exit code. A failure on one node does not stop the others."""
+    from kvstore.cli.admin.status import status_rows
+
+    rows = status_rows(client, invocation.timeout_seconds)
+    known = {row["node"] for row in rows}
+    if missing := sorted(set(names) - known):
+        raise click.BadParameter(f"no node has the name {', '.join(missing)}", param_hint="--node")
+    done: list[dict[str, object]] = []
+    code = exit_codes.OK
+    for row in rows:
+        if names and row["node"] not in names:
+            continue
+        try:
+            done.append(_compact_log(invocation, client, row, purge=purge))
+        except AssentError as error:
+            click.echo(f"assent: {row['node'] or row['endpoint']}: {exit_codes.message_of(error)}", err=True)
+            code = code or exit_codes.code_of(error) or exit_codes.GENERAL
+    return done, code
+
+
+def _compact_log(
+    invocation: Invocation, client: Client, row: dict[str, Any], *, purge: bool
+) -> dict[str, object]:
+    if row["role"] == "unreachable":
+        raise Unreachable((row["endpoint"],))
+    take = partial(client.cluster.take_snapshot, row["endpoint"], timeout_seconds=invocation.timeout_seconds)
+    with Progress(f"{row['node']} takes a snapshot"):
+        taken = _purge(take, row["node"]) if purge else take()
+    if invocation.write_out != "json":
+        text = f"{taken.node} has a snapshot at index {taken.log_index} of {taken.size_bytes} bytes"
+        output.write_line(text.encode())
+    return {
+        "node": taken.node,
+        "snapshot_index": taken.log_index,
+        "snapshot_term": taken.term,
+        "snapshot_bytes": taken.size_bytes,
+    }
+
+
+def _purge(take: Callable[..., TakenSnapshot], node: str) -> TakenSnapshot:
+    try:
+        return take(purge=True)
+    except SnapshotGone:
+        take()  # the disk has no room for a new segment, and this frees some
+        return take(purge=True)
+    except BadRequest:
+        click.echo(
+            f"assent: {node} runs an older release, which keeps deleted values in the last part of "
+            "its log: run this command again after its upgrade",
+            err=True,
+        )
+        return take()

@@ -1,0 +1,170 @@
+"""doctor: looks at a whole cluster, and says what is wrong and what to do.
+
+Knows the blocking client. It asks all nodes at the same time, so a cluster that is down costs no more time
+than one silent node. `doctor_checks.py` judges what it finds.
+"""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import sys
+import textwrap
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kvstore.cli import escapes, exit_codes, output
+from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
+from kvstore.cli.options import Invocation
+from kvstore.cli.progress import Progress
+from kvstore.default_endpoints import LOCAL_CLUSTER
+from kvstore.errors import AssentError, PermissionDenied
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
+
+_COLOURS: Final = {OK: "green", WARNING: "yellow", ERROR: "red"}
+_HEADER: Final = ("RESULT", "CHECK", "FOUND", "WHAT TO DO")
+_THREADS: Final = 32
+_INDENT: Final = 24  # of the text that describes a finding
+
+
+@click.command("doctor")
+@click.pass_context
+def doctor(ctx: click.Context) -> None:
+    """Look at the whole cluster, and say what is wrong and what to do.
+
+    Each line is ok, a warning or an error. The exit code is 0 if there is no error. One node that answers is
+    enough to find the others. The command takes no longer than --timeout.
+    """
+    invocation: Invocation = ctx.obj
+    with Progress("waiting for nodes"):
+        findings = list(check(_look(invocation)))
+    if invocation.write_out == "json":
+        output.write_json({"findings": [finding._asdict() for finding in findings]})
+    elif invocation.write_out == "table":
+        output.write_table(_HEADER, findings)
+    else:
+        for finding in findings:
+            output.write_raw(_lines(finding).encode())
+    if any(finding.result == ERROR for finding in findings):
+        output.flush()
+        ctx.exit(exit_codes.GENERAL)
+
+
+def _lines(finding: CheckResult) -> str:
+    """The result, the check, what was found, and below it what to do."""
+    is_terminal = sys.stdout.isatty()
+    result = finding.result.ljust(8)
+    if is_terminal:
+        result = click.style(result, _COLOURS[finding.result])
+    indent = " " * _INDENT
+    width = max(_INDENT + 40, shutil.get_terminal_size().columns) if is_terminal else sys.maxsize
+    paragraphs = [
+        textwrap.fill(
+            escapes.in_one_line(text),
+            width,
+            initial_indent=indent,
+            subsequent_indent=indent,
+            break_long_words=False,
+        )
+        for text in (finding.found, finding.remedy)
+        if text
+    ]
+    return f"{result} {finding.check.ljust(_INDENT - 9)}" + "\n".join(paragraphs)[_INDENT:] + "\n"
+
+
+# ---------------------------------------------------------------- asking the nodes
+
+
+def _look(invocation: Invocation) -> SeenCluster:
+    """Asks the given endpoints, and then the other nodes that they know. Each round gets half the time."""
+    seconds = invocation.timeout_seconds / 2
+    with invocation.client() as client, ThreadPoolExecutor(_THREADS) as threads:
+        seen = list(threads.map(lambda endpoint: _ask(client, endpoint, seconds), invocation.endpoints))
+        asked = {node.endpoint for node in seen}
+        known = {
+            endpoint: name
+            for node in seen
+            if node.status is not None
+            for name, endpoint in node.status.peers.items()
+        }
+        names = {node.status.node for node in seen if node.status is not None}
+        others = [endpoint for endpoint, name in known.items() if endpoint not in asked and name not in names]
+        read = threads.submit(_read, client, seconds) if names else None
+        silent = [node.endpoint for node in seen if node.is_silent]
+        reasons = threads.map(lambda endpoint: _why_silent(endpoint, seconds), silent)
+        seen += threads.map(lambda endpoint: _ask(client, endpoint, seconds), others)
+        why = dict(zip(silent, reasons))
+        seen = [
+            node._replace(name=known.get(node.endpoint, node.name), why_silent=why.get(node.endpoint, ""))
+            for node in seen
+        ]
+        return SeenCluster(
+            _without_guesses(seen),
+            read_error=None if read is None else read.result(),
+            has_keys=invocation.keys is not None,
+        )
+
+
+def _ask(client: Client, endpoint: str, seconds: float) -> AskedNode:
+    try:
+        status = client.status(endpoint, timeout_seconds=seconds)
+    except AssentError as error:
+        return AskedNode(endpoint, error=error)
+    seen = AskedNode(endpoint, status.node, status)
+    with suppress(AssentError):  # a node of version 0.1.0 knows no metrics
+        return seen._replace(metrics=client.metrics(endpoint, timeout_seconds=seconds))
+    return seen
+
+
+def _read(client: Client, seconds: float) -> AssentError | None:
+    """Does a linearizable read, which needs a leader and a majority. Returns the error, if any."""
+    try:
+        client.get(b"/", timeout_seconds=seconds)
+    except PermissionDenied:
+        return None  # this refusal needed a majority, too
+    except AssentError as error:
+        return error
+    return None
+
+
+def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:
+    """Drops default endpoints that no member has. They are a guess: a single node has only the first."""
+    members = {name for node in seen if node.status is not None for name in node.status.members}
+    if not members or not members <= {node.name for node in seen}:
+        return seen
+    guessed = LOCAL_CLUSTER.split(",")
+    return [node for node in seen if node.name or node.endpoint not in guessed]
+
+
+def _why_silent(endpoint: str, seconds: float) -> str:
+    """Tries a plain connection to a silent endpoint, and returns why it seems to be silent."""
+    from kvstore.client.engine.hosts import numeric_endpoint
+    from kvstore.protocol.endpoints import parse_endpoint
+
+    address = numeric_endpoint(endpoint, seconds / 2)
+    if not address:
+        return f"no address is found for the name {parse_endpoint(endpoint).host}"
+    place = parse_endpoint(address)
+    try:
+        _connect(place.path or (place.host.strip("[]"), place.port), seconds / 2)
+    except (ConnectionRefusedError, FileNotFoundError):
+        return "nothing listens there"
+    except TimeoutError:
+        return "the machine does not answer, or a firewall is in the way"
+    except OSError as error:
+        return error.strerror or str(error)
+    return "a program listens there, but it hangs or is no node"
+
+
+def _connect(address: str | tuple[str, int], seconds: float) -> None:
+    if isinstance(address, tuple):
+        socket.create_connection(address, seconds).close()
+        return
+    with socket.socket(socket.AF_UNIX) as plain:
+        plain.settimeout(seconds)
+        plain.connect(address)

@@ -1,0 +1,400 @@
+"""The checks of `assent doctor`: what is judged, by which limits, and what to do.
+
+Pure: knows the answers of the nodes, and asks nobody. Each check yields a result whenever it has data
+to judge. Nodes of earlier versions report less.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvstore.cli.admin.alarms import ToldAlarm, merged
+from kvstore.http.problems_and_remedies import REMEDIES, remedy_name
+from kvstore.http.rates import quantile
+from kvstore.protocol.metric_names import BOUNDS_SECONDS
+
+if TYPE_CHECKING:
+    from kvstore.client import NodeStatus
+    from kvstore.errors import AssentError
+
+OK: Final = "ok"
+WARNING: Final = "warning"
+ERROR: Final = "error"
+
+MOST_LAG_ENTRIES: Final = 10_000  # beyond this a node may need a snapshot: the others keep no more entries
+MOST_SYNC_SECONDS: Final = 0.1
+# docs/configuration.md: the election timeout should be three times the longest round trip.
+ROUND_TRIPS_IN_ELECTION: Final = 3
+FULL_SHARE: Final = 0.8  # of the open files
+SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
+
+
+_IF_LOST: Final = (
+    ' If their data is lost for good, follow "A lost majority" in docs/operations.md: stop a node that is '
+    "left, and save its data with `assent snapshot salvage`."
+)
+# Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
+_LOST_FRAMES: Final = {
+    "connection_refused": "It has as many clients as its open files allow. Raise that limit.",
+    "host_unknown": "Look whether the name service knows all members.",
+    "mailbox_full": "It gets more than it can handle. Look at its processor, and at `assent top`.",
+    "peer_frame_too_large": "Look whether all nodes run the same version.",
+}
+
+
+class CheckResult(NamedTuple):
+    """One line of the output of `assent doctor`."""
+
+    result: str  # OK, WARNING or ERROR
+    check: str
+    found: str
+    remedy: str = ""
+
+
+class AskedNode(NamedTuple):
+    """What a node answered, or why it did not."""
+
+    endpoint: str
+    name: str = ""  # empty if unknown
+    status: NodeStatus | None = None
+    metrics: Mapping[str, Any] = {}  # empty if the node runs an earlier version
+    error: AssentError | None = None  # not None if and only if there is no status
+    why_silent: str = ""
+
+    @property
+    def is_silent(self) -> bool:
+        """True if the node sent no answer at all, not even a refusal of this client."""
+        from kvstore.client import ClusterMismatch, KeyRefused
+
+        return self.error is not None and not isinstance(self.error, ClusterMismatch | KeyRefused)
+
+
+class SeenCluster(NamedTuple):
+    """Everything that the checks judge."""
+
+    nodes: Sequence[AskedNode]
+    read_error: AssentError | None  # why a read that needs a majority failed
+    has_keys: bool  # the client has encryption keys
+
+    @property
+    def statuses(self) -> list[NodeStatus]:
+        return [node.status for node in self.nodes if node.status is not None]
+
+    @property
+    def newest(self) -> NodeStatus:
+        """The status that knows the present leader and members best: the leader's own, if it answers."""
+        return max(self.statuses, key=lambda each: (bool(each.leader), each.term, each.role == "leader"))
+
+
+class Absence(NamedTuple):
+    """Why a member takes no part in the cluster although it answers clients, and what to do."""
+
+    why: str
+    remedy: str
+
+
+def check(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """Yields all findings, ordered so that a cause comes before its effects."""
+    yield from _endpoints(cluster)
+    if not cluster.statuses:
+        return
+    yield from _versions(cluster)
+    absent = _absent_members(cluster)
+    for name, absence in sorted(absent.items()):
+        yield CheckResult(WARNING, "members", f"{name} takes no part: {absence.why}", absence.remedy)
+    yield from _quorum(cluster, absent)
+    yield from _lag(cluster)
+    yield from _round_trips(cluster)
+    yield from _syncs(cluster)
+    yield from _disks(cluster)
+    yield from _open_files(cluster)
+    yield from _frames(cluster)
+    yield from _alarms(cluster, absent)
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(sorted(names))
+
+
+# ---------------------------------------------------------------- who answers
+
+
+def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
+    from kvstore.client import ClusterMismatch, KeyRefused
+
+    answering = [status.node for status in cluster.statuses]
+    if answering:
+        yield CheckResult(OK, "endpoints", f"{_listed(answering)} answer{'s' * (len(answering) == 1)}")
+    for node in cluster.nodes:
+        who = f"{node.name} at {node.endpoint}" if node.name else node.endpoint
+        if isinstance(node.error, KeyRefused):
+            yield CheckResult(ERROR, "keys", str(node.error))
+        elif isinstance(node.error, ClusterMismatch):
+            found = f"{who} is of another cluster, {node.error.found_cluster_id}"
+            remedy = "Remove it from --endpoints, or start it with the --cluster of the others."
+            yield CheckResult(ERROR, "endpoints", found, remedy)
+        elif node.error is not None:
+            why = f": {node.why_silent}" if node.why_silent else ""
+            remedy = "Start it. If it runs, look at its log, its machine and the network."
+            if not answering:
+                remedy = "Start the nodes, or name others with --endpoints."
+            yield CheckResult(
+                WARNING if answering else ERROR, "endpoints", f"{who} does not answer{why}", remedy
+            )
+    if answering:
+        found = "connections are encrypted" if cluster.has_keys else "the cluster has no keys"
+        yield CheckResult(OK, "keys", found)
+
+
+def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
+    nodes: dict[str, list[str]] = {}
+    for status in cluster.statuses:
+        nodes.setdefault(status.version, []).append(status.node)
+    found = "; ".join(f"{_listed(names)}: {version}" for version, names in sorted(nodes.items()))
+    if len(nodes) == 1:
+        yield CheckResult(OK, "versions", f"all have {next(iter(nodes))}")
+    else:
+        remedy = "Finish the upgrade. What is new works once all nodes have it."
+        yield CheckResult(WARNING, "versions", found, remedy)
+
+
+# ---------------------------------------------------------------- member participation
+
+
+def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
+    """Returns the members that answer clients but take no part, by name."""
+    newest = cluster.newest
+    leader_hears: Mapping[str, int] = next(
+        (node.metrics.get("peer_reachable", {}) for node in cluster.nodes if node.name == newest.leader), {}
+    )
+    return {
+        status.node: absence
+        for status in cluster.statuses
+        if newest.members.get(status.node) not in (None, "leaving")
+        and (absence := _data_fault(status) or _link_fault(status, newest, leader_hears))
+    }
+
+
+def _data_fault(status: NodeStatus) -> Absence | None:
+    """Finds what is wrong with a member's data directory."""
+    if status.fenced is not None:
+        return Absence(f"it is fenced: {status.fenced.get('reason')}", _advice("fenced", status.node))
+    if status.refused_by:
+        why = f"it is refused by {_listed(status.refused_by)}"
+        return Absence(why, f"If it was replaced just now, wait. {_advice('refused', status.node)}")
+    if status.member == "waiting":
+        remedy = (
+            "If it was added just now, wait. Otherwise start it on its old data directory. If that is lost: "
+            f"`assent member replace {status.node}`"
+        )
+        return Absence("it does not know that it is a member", remedy)
+    return None
+
+
+def _link_fault(status: NodeStatus, newest: NodeStatus, leader_hears: Mapping[str, int]) -> Absence | None:
+    """Finds a cut between a member and the leader, in either direction."""
+    if newest.leader is None:
+        return None
+    if (status.leader, status.term) != (newest.leader, newest.term):
+        why = f"it does not follow {newest.leader}, the leader of term {newest.term}"
+    elif not leader_hears.get(status.node, 1):
+        why = f"the leader {newest.leader} does not hear it"
+    else:
+        return None
+    remedy = (
+        "After a start or an election, look again. If this lasts, check the network, and that the address of "
+        f"{status.node} in `assent member list` leads to its peer endpoint, {status.peer_endpoint}."
+    )
+    return Absence(why, remedy)
+
+
+def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
+    newest = cluster.newest
+    voters = {name for name, role in newest.members.items() if role == "voter"}
+    heard = voters & {status.node for status in cluster.statuses}
+    if cluster.read_error is not None:
+        missing = _listed(voters - heard)
+        remedy = (
+            f"Start {missing}." if missing else "Look whether the nodes reach each other: `assent status`."
+        )
+        if len(heard) <= len(voters) // 2:
+            remedy += _IF_LOST
+        if not voters:
+            remedy = "Begin a cluster with `assent cluster init`, or add the node: `assent member add`."
+        yield CheckResult(ERROR, "quorum", f"no majority answers: {cluster.read_error}", remedy)
+        return
+    if newest.leader is None:
+        found = "a majority answers now, but the nodes knew no leader a moment ago"
+        yield CheckResult(WARNING, "quorum", found, "Look again: an election was under way.")
+        return
+    active = heard - absent.keys()
+    found = f"{newest.leader} leads, and {len(active)} of {len(voters)} voters take part"
+    if len(active) <= len(voters) // 2 + 1 and active != voters:
+        remedy = f"Bring back {_listed(voters - active)} before you restart another node."
+        if heard != voters:
+            remedy += " If a node is lost, replace it: `assent member replace`."
+        yield CheckResult(WARNING, "quorum", f"{found}: if one more fails, the cluster stops", remedy)
+    else:
+        yield CheckResult(OK, "quorum", found)
+
+
+# ---------------------------------------------------------------- how well it works
+
+
+def _lag(cluster: SeenCluster) -> Iterator[CheckResult]:
+    newest = max(status.commit_index for status in cluster.statuses)
+    behind = {status.node: newest - status.applied_index for status in cluster.statuses}
+    late = {name: entries for name, entries in behind.items() if entries > MOST_LAG_ENTRIES}
+    for name, entries in sorted(late.items()):
+        remedy = "Wait while it catches up. If it does not, look at its disk, its processor and its network."
+        yield CheckResult(WARNING, "lag", f"{name} is {entries} log entries behind", remedy)
+    if not late:
+        most = max(behind.values())
+        yield CheckResult(
+            OK, "lag", f"no node is more than {most} log entries behind" if most else "no node is behind"
+        )
+
+
+def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
+    timeouts = {status.node: status.election_timeout_ms for status in cluster.statuses}
+    known = {ms for ms in timeouts.values() if ms}
+    if len(known) > 1:
+        found = "; ".join(f"{name}: {ms} ms" for name, ms in sorted(timeouts.items()) if ms)
+        remedy = "Start all nodes with the same --election-timeout-ms."
+        yield CheckResult(WARNING, "round trips", f"the election timeouts differ: {found}", remedy)
+    slowest = _slowest(
+        (f"from {node.name} to {peer}", times)
+        for node in cluster.nodes
+        if node.status is not None and node.status.role == "leader"
+        for peer, times in node.metrics.get("peer_round_trip_seconds", {}).items()
+    )
+    if slowest is None or not known:
+        return
+    where, seconds = slowest
+    # A histogram tells only the bucket of a time. The rule is surely broken if the bucket's bottom breaks it.
+    least = max((bound for bound in BOUNDS_SECONDS if bound < seconds), default=0.0)
+    most = min(bound for bound in BOUNDS_SECONDS if bound > least)
+    found = (
+        f"the 99th percentile {where} is between {_milliseconds(least)} and {_milliseconds(most)}; "
+        f"the election timeout is {min(known)} ms"
+    )
+    if least * 1000 * ROUND_TRIPS_IN_ELECTION > min(known):
+        remedy = (
+            "Give all nodes an --election-timeout-ms of three round trips, as far as its limit allows, or "
+            "look why these are slow."
+        )
+        yield CheckResult(WARNING, "round trips", found, remedy)
+    else:
+        yield CheckResult(OK, "round trips", found)
+
+
+def _syncs(cluster: SeenCluster) -> Iterator[CheckResult]:
+    slowest = _slowest((node.name, node.metrics.get("wal_sync_seconds")) for node in cluster.nodes)
+    if slowest is None:
+        return
+    name, seconds = slowest
+    found = f"99 % take at most about {_milliseconds(seconds)} on {name}, the slowest disk"
+    if seconds > MOST_SYNC_SECONDS:
+        remedy = "Give the data directory a faster disk, or one that nothing else writes to."
+        yield CheckResult(WARNING, "disk syncs", found, remedy)
+    else:
+        yield CheckResult(OK, "disk syncs", found)
+
+
+def _slowest(times: Iterable[tuple[str, Sequence[float] | None]]) -> tuple[str, float] | None:
+    """Returns the name with the highest 99th percentile, and that time. None if nothing was measured."""
+    known = [(name, quantile(each)) for name, each in times if each]
+    found = [(name, seconds) for name, seconds in known if seconds is not None]
+    return max(found, key=lambda one: one[1], default=None)
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{seconds * 1000:{'.3g' if seconds < 0.1 else '.0f'}} ms"
+
+
+# ---------------------------------------------------------------- what may run out
+
+
+def _disks(cluster: SeenCluster) -> Iterator[CheckResult]:
+    scarce = False
+    for status in cluster.statuses:
+        free, wanted = status.space_free_bytes, status.space_wanted_bytes
+        if not wanted or free >= SCARCE_SPACE_FACTOR * wanted:
+            continue
+        scarce = True
+        found = f"{status.node} has {free >> 20} MiB free, and needs {wanted >> 20}"
+        remedy = "Make room on that disk. Otherwise it will refuse puts."
+        yield CheckResult(ERROR if status.space == "low" else WARNING, "disk space", found, remedy)
+    if not scarce:
+        least = min(cluster.statuses, key=lambda status: status.space_free_bytes)
+        yield CheckResult(
+            OK, "disk space", f"at least {least.space_free_bytes >> 20} MiB free, on {least.node}"
+        )
+
+
+def _open_files(cluster: SeenCluster) -> Iterator[CheckResult]:
+    files = [
+        (open_files / most, f"{open_files} of {most} on {node.name}")
+        for node in cluster.nodes
+        if (open_files := node.metrics.get("process_open_fds"))
+        and (most := node.metrics.get("process_max_fds"))
+    ]
+    if not files:
+        return
+    share, found = max(files)
+    if share > FULL_SHARE:
+        remedy = "Raise the hard limit: `ulimit -n`, or LimitNOFILE= of a systemd service."
+        yield CheckResult(WARNING, "open files", found, remedy)
+    else:
+        yield CheckResult(OK, "open files", found)
+
+
+def _advice(name: str, subject: str, revision: int = 0) -> str:
+    """Returns what to do about a row of REMEDIES, the same as on the cluster's web page."""
+    known = REMEDIES[name]
+    what_to_do = f"{known.advice} `{known.command}`" if known.command else known.advice
+    if known.command == "assent doctor":
+        what_to_do = known.advice.rpartition(". ")[0] + "."  # the last sentence refers to this command
+    return what_to_do.format(subject=subject, peer="ENDPOINT", revision=revision)
+
+
+def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence]) -> tuple[str, str]:
+    """Returns an alarm's severity and remedy."""
+    if alarm.name not in REMEDIES:
+        return WARNING, "This alarm is of a later version. See its docs/operations.md."
+    result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
+    if alarm.name in ("member_silent", "no_leader") and alarm.subject in absent:
+        return result, absent[alarm.subject].remedy
+    if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
+        return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
+    revision = max(status.revision for status in cluster.statuses)
+    return result, _advice(remedy_name(alarm.name, alarm.text), alarm.subject, revision)
+
+
+def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
+    known = [node for node in cluster.nodes if "lost_frames_total" in node.metrics]
+    is_well = True
+    for node in known:
+        for reason, count in node.metrics["lost_frames_total"].items():
+            if reason in _LOST_FRAMES:
+                is_well = False
+                found = f"{node.name} lost {count} since its start: {reason}"
+                yield CheckResult(WARNING, "dropped frames", found, _LOST_FRAMES[reason])
+    if known and is_well:
+        yield CheckResult(OK, "dropped frames", "none that matter")
+
+
+def _alarms(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
+    # A member that takes no part misses the healthy nodes, too. The fault is its own, and is named already.
+    alarms = merged(
+        (status.node, [alarm])
+        for status in cluster.statuses
+        for alarm in status.alarms
+        if not (alarm.name == "member_silent" and status.node in absent)
+    )
+    for alarm in alarms:
+        result, remedy = _remedy(alarm, cluster, absent)
+        yield CheckResult(result, "alarm", alarm.sentence(), remedy)
+    if not alarms:
+        yield CheckResult(OK, "alarms", "none")

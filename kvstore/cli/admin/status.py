@@ -1,0 +1,177 @@
+"""status: shows the state of all nodes. Knows only the client."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvstore.cli import output
+from kvstore.cli.admin.alarms import trouble_lines
+from kvstore.cli.options import Invocation
+from kvstore.cli.progress import Progress
+from kvstore.default_endpoints import LOCAL_CLUSTER
+from kvstore.errors import AssentError, Unreachable
+
+if TYPE_CHECKING:
+    from kvstore.client import Alarm, Client, NodeStatus
+
+LOOK_UP_SECONDS = 1.0  # for a host name, when no node has answered
+STATUS_HEADER = ("NODE", "ROLE", "MEMBER", "TERM", "COMMIT", "APPLIED", "REVISION", "ENDPOINT")
+# Only in JSON: with them, the table would be wider than a terminal.
+_MORE = (
+    "cluster_id",
+    "priority",
+    "last_index",
+    "log_first_index",
+    "log_bytes",
+    "snapshot_index",
+    "snapshot_term",
+)
+_SPACE = (
+    "space",
+    "space_free_bytes",
+    "space_wanted_bytes",
+    "space_low",
+    "store_bytes",
+    "quota_bytes",
+    "quota_exceeded",
+)
+_WATCH = ("watchers", "memory_bytes", "gateway_processes")
+
+
+@click.command("status")
+@click.pass_context
+def status(ctx: click.Context) -> None:
+    """Show the state of every node.
+
+    Asks the nodes at --endpoints, and those that they know. Fails only if none of them answers.
+
+    MEMBER is voter, learner, spare, or leaving for a voter that a change removes. After it, `joint` says that
+    old and new voters decide together during that change. A node that is waiting or removed is no member.
+    """
+    invocation: Invocation = ctx.obj
+    with invocation.client() as client, Progress("waiting for nodes"):
+        rows = status_rows(client, invocation.timeout_seconds)
+    if invocation.write_out == "json":
+        output.write_json({"nodes": [row | {"alarms": _as_objects(row["alarms"])} for row in rows]})
+    elif invocation.write_out == "simple":
+        for row in rows:
+            output.write_line(*(_cell(row[name.lower()]) for name in STATUS_HEADER))
+    else:
+        output.write_table(
+            STATUS_HEADER, [[_cell(row[name.lower()]) for name in STATUS_HEADER] for row in rows]
+        )
+    for line in (*_strangers(rows), *trouble_lines(rows)):
+        output.say(line)
+    if all(row["role"] == "unreachable" for row in rows):
+        output.flush()
+        raise Unreachable(invocation.endpoints, _why_unknown(invocation.endpoints))
+
+
+def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
+    """Names the first host for which no address is found, if there is one."""
+    from kvstore.client.engine.hosts import numeric_endpoint
+    from kvstore.protocol.endpoints import parse_endpoint
+
+    unknown = next((each for each in endpoints if not numeric_endpoint(each, LOOK_UP_SECONDS)), None)
+    return unknown and f"no address is found for {parse_endpoint(unknown).host}"
+
+
+def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
+    """The nodes at the given endpoints, and the other nodes that they know."""
+    from kvstore.client import ClusterMismatch
+
+    answers = client.status_all(timeout_seconds=seconds)
+    known = {
+        endpoint: name for answer in answers.values() if answer for name, endpoint in answer.peers.items()
+    }
+    heard = {answer.client_endpoint for answer in answers.values() if answer}
+    members = {name for answer in answers.values() if answer for name in answer.members}
+    to_ask = known.keys() - answers.keys() - heard
+    if client.counters["cluster_mismatch"]:  # then some silent nodes do run, in another cluster
+        to_ask |= {endpoint for endpoint, answer in answers.items() if answer is None}
+    strangers: dict[str, str] = {}  # cluster ids by endpoint
+
+    def ask(endpoint: str) -> None:
+        answers[endpoint] = None
+        try:
+            answers[endpoint] = client.status(endpoint, timeout_seconds=seconds)
+        except ClusterMismatch as mismatch:
+            strangers[endpoint] = mismatch.found_cluster_id
+        except AssentError:
+            pass
+
+    if to_ask:  # all at once, so that several silent nodes take no longer than one
+        from concurrent.futures import ThreadPoolExecutor
+
+        with ThreadPoolExecutor(32) as threads:
+            list(threads.map(ask, to_ask))
+    rows = [_status_row(endpoint, known.get(endpoint), answer) for endpoint, answer in answers.items()]
+    for row in rows:
+        if row["endpoint"] in strangers:
+            row |= {"role": "other cluster", "cluster_id": strangers[row["endpoint"]]}
+    if members and members <= {row["node"] for row in rows}:
+        # The default endpoints are a guess. A cluster of one node has only the first of them.
+        guessed = LOCAL_CLUSTER.split(",")
+        rows = [row for row in rows if row["node"] or row["cluster_id"] or row["endpoint"] not in guessed]
+    return sorted(rows, key=lambda row: (row["node"] is None, row["node"], row["endpoint"]))
+
+
+def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> dict[str, Any]:
+    """The row of one node. If it did not answer, the row has what the others know of it."""
+    row: dict[str, Any] = dict.fromkeys(
+        [
+            *(name.lower() for name in STATUS_HEADER),
+            *("leader", "watch_endpoint", "refused_by", "fenced", "divergence", "alarms"),
+            *(*_MORE, *_SPACE, *_WATCH),
+        ]
+    )
+    if answer is None:
+        return row | {"node": name, "role": "unreachable", "endpoint": endpoint, "version": None}
+    return row | {
+        "node": answer.node,
+        "role": answer.role,
+        "member": _member(answer),
+        "term": answer.term,
+        "commit": answer.commit_index,
+        "applied": answer.applied_index,
+        "revision": answer.revision,
+        "endpoint": answer.client_endpoint,
+        "leader": answer.leader,
+        "watch_endpoint": answer.watch_endpoint,
+        "version": answer.version,
+        "members": answer.members,
+        "is_joint": answer.is_joint,
+        "refused_by": answer.refused_by,
+        "fenced": answer.fenced,
+        "divergence": answer.divergence,
+        "alarms": answer.alarms,
+        **{name: getattr(answer, name) for name in (*_MORE, *_SPACE, *_WATCH)},
+    }
+
+
+def _strangers(rows: list[dict[str, Any]]) -> list[str]:
+    return [
+        f"assent: {row['endpoint']} is of cluster {row['cluster_id']}, but the node that answered first is "
+        "not: they were started with a different --cluster or --cluster-token"
+        for row in rows
+        if row["role"] == "other cluster"
+    ]
+
+
+def _as_objects(alarms: tuple[Alarm, ...] | None) -> list[dict[str, Any]] | None:
+    return None if alarms is None else [alarm._asdict() for alarm in alarms]
+
+
+def _member(answer: NodeStatus) -> str:
+    """The node's membership, with "joint" while old and new voters decide together."""
+    if answer.refused_by:
+        return "refused"
+    if answer.fenced is not None:
+        return "fenced"
+    return f"{answer.member}, joint" if answer.is_joint else answer.member
+
+
+def _cell(value: object) -> bytes:
+    return b"-" if value is None else str(value).encode()

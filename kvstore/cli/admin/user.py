@@ -1,0 +1,426 @@
+"""user: add users, give them rights and keys, and take both away.
+
+Knows the blocking client and key files. A user is added in several steps, and each may fail. So the same
+command, given again, finishes what was begun.
+
+A key file ends with .new until the cluster knows the key. A finished key that was removed never comes back:
+somebody else may have it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from kvstore.cli import Group, output
+from kvstore.cli.options import Invocation, read_standard_input
+from kvstore.errors import RequestFailed, UserExists, UserNotFound
+
+if TYPE_CHECKING:
+    from kvstore.client import Client, User
+    from kvstore.client.ops.users import Rights
+    from kvstore.key_files import ClientKeys
+
+HEADER: Final = ("NAME", "MAY", "KEYS")
+FIRST_LABEL: Final = "main"
+_FILE_HELP: Final = "Write the key to FILE.  [default: {}.key]"
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+def _takes_rights(function: Function) -> Function:
+    """Adds the options that name rights. The function gets them as `others` and `**rights`."""
+    options = (
+        click.option("--read", multiple=True, metavar="PATH", help="Reading PATH and all keys below it."),
+        click.option("--write", multiple=True, metavar="PATH", help="Reading and writing PATH and below."),
+        click.option("--read-prefix", multiple=True, metavar="PREFIX", help="Reading keys with this prefix."),
+        click.option("--write-prefix", multiple=True, metavar="PREFIX", help="Reading and writing them."),
+        click.option("--operate", is_flag=True, help="Members, leadership, compaction, leases of others."),
+        click.option("--admin", is_flag=True, help="Everything, users too."),
+        click.option(
+            "--rights-of", "others", multiple=True, metavar="USER", help="What USER may do, now and later."
+        ),
+    )
+    for option in reversed(options):
+        function = option(function)
+    return function
+
+
+@click.group("user", cls=Group)
+def user() -> None:
+    """Manage users: who may do what, and with which keys.
+
+    A user may do only what it was granted. The key in root.key may do everything.
+    """
+
+
+@user.command("add")
+@click.argument("name")
+@_takes_rights
+@click.option("--label", default=FIRST_LABEL, show_default=True, help="What to call this key of the user.")
+@click.option("--file", "path", metavar="FILE", help=_FILE_HELP.format("NAME"))
+@click.option("--no-key", is_flag=True, help="Make no key, as for a user that only serves --rights-of.")
+@click.pass_context
+def add(
+    ctx: click.Context,
+    /,
+    name: str,
+    others: tuple[str, ...],
+    label: str,
+    path: str | None,
+    no_key: bool,
+    **rights: Any,
+) -> None:
+    """Add a user, and write its key to a file.
+
+    Whoever has that file can do what the user may do. Its name ends with .new until the cluster knows the
+    key. If this command fails halfway, run it again: it finishes what was begun.
+    """
+    from kvstore.key_files import ROOT
+
+    invocation: Invocation = ctx.obj
+    if name == ROOT:
+        raise click.BadParameter(f"{ROOT} may do everything already, and `assent keys root` writes its key.")
+    given = _rights(rights)
+    key = None if no_key or invocation.keys is None else _UserKey(name, path or _file_named(name), invocation)
+    with invocation.client() as client:
+        if key is not None:
+            key.check(client, label)
+        _add_or_finish(client, name, label, given, others, key)
+        for other in others:
+            client.users.include(name, other)
+        if key is not None:
+            key.make_known(client, label)
+        added = client.users.show(name)
+    _show(invocation, added, key)
+    if key is None and not no_key:
+        output.say(f"assent: {name} has no key, because this cluster has none: see `assent keys`")
+
+
+@user.command("list")
+@click.pass_context
+def list_users(ctx: click.Context) -> None:
+    """Show all users, their rights and keys."""
+    with ctx.obj.client() as client:
+        users = client.users.list().users
+    if ctx.obj.write_out == "json":
+        output.write_json([_facts(one) for one in users])
+        return
+    rows = [(one.name, _may(one), ", ".join(key.label for key in one.keys) or "-") for one in users]
+    if ctx.obj.write_out == "table":
+        output.write_table(HEADER, rows)
+    else:
+        for row in rows:
+            output.write_line(*(cell.encode() for cell in row))
+
+
+@user.command("show")
+@click.argument("name")
+@click.pass_context
+def show(ctx: click.Context, name: str) -> None:
+    """Show what a user may do, and its keys.
+
+    A key has a label, a number that identifies it in logs, and its public part.
+    """
+    with ctx.obj.client() as client:
+        _show(ctx.obj, client.users.show(name))
+
+
+@user.command("remove")
+@click.argument("name")
+@click.pass_context
+def remove(ctx: click.Context, name: str) -> None:
+    """Remove a user and its keys.
+
+    Whoever is connected with one of them is disconnected.
+    """
+    with ctx.obj.client() as client:
+        client.users.remove(name)
+
+
+@user.command("password")
+@click.argument("name")
+@click.option("--remove", "is_removed", is_flag=True, help="Remove the user's password.")
+@click.pass_context
+def password(ctx: click.Context, name: str, is_removed: bool) -> None:
+    """Set the password with which clients of etcd log in as this user.
+
+    The command prompts for the password. If standard input is not a terminal, its first line is used.
+    """
+    from kvstore.etcd.passwords import hashed
+
+    given = "" if is_removed else _read_password()
+    with ctx.obj.client() as client:
+        client.users.set_password(name, hashed(given) if given else b"")
+
+
+def _read_password() -> str:
+    if sys.stdin is not None and sys.stdin.isatty():
+        return str(click.prompt("Password", hide_input=True, confirmation_prompt=True))
+    first, _, _ = read_standard_input().partition(b"\n")
+    if not first:
+        raise click.UsageError("the password is empty. `--remove` leaves the user without one.")
+    return first.removesuffix(b"\r").decode(errors="surrogateescape")
+
+
+@user.command("grant")
+@click.argument("name")
+@_takes_rights
+@click.pass_context
+def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
+    """Give a user more rights."""
+    given = _some_rights(rights, others)
+    with ctx.obj.client() as client:
+        if given:
+            client.users.grant(name, **given)
+        for other in others:
+            client.users.include(name, other)
+        _show(ctx.obj, client.users.show(name))
+
+
+@user.command("revoke")
+@click.argument("name")
+@_takes_rights
+@click.pass_context
+def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
+    """Take rights away from a user, named as they were given."""
+    from kvstore.client.ops.users import rights_of
+    from kvstore.protocol.rights_in_words import right_text
+
+    given = _some_rights(rights, others)
+    with ctx.obj.client() as client:
+        for right in rights_of(given):
+            if not client.users.revoke(name, rights=[right]).changed:
+                _say_missing(f"{name} was not given `{right_text(right)}`, so it was not taken away")
+        for other in others:
+            if not client.users.exclude(name, other).changed:
+                _say_missing(f"{name} does not have the rights of {other}, so they were not taken away")
+        _show(ctx.obj, client.users.show(name))
+
+
+def _say_missing(text: str) -> None:
+    """Reports that there was nothing to remove. That is not a failure: this may be the retry of a command
+    whose answer was lost."""
+    output.say(f"assent: {text}")
+
+
+# ---------------------------------------------------------------- keys
+
+
+@user.group("key", cls=Group)
+def key() -> None:
+    """Manage the keys of a user.
+
+    If each host has its own key, you can remove one without affecting the others.
+    """
+
+
+@key.command("add")
+@click.argument("name")
+@click.argument("label")
+@click.option("--file", "path", metavar="FILE", help=_FILE_HELP.format("NAME-LABEL"))
+@click.option("--public", metavar="KEY", help="Add this public key. Its owner has the secret one.")
+@click.pass_context
+def add_key(ctx: click.Context, name: str, label: str, path: str | None, public: str | None) -> None:
+    """Make another key for a user.
+
+    Its name is LABEL, and its file NAME-LABEL.key. Whoever has the file can do what the user may do.
+    """
+    from kvstore.key_files import key_of
+
+    invocation: Invocation = ctx.obj
+    made = None
+    if public is None:
+        if invocation.keys is None:
+            raise click.UsageError("name your own key file with --keys: the new one is for the same cluster.")
+        made = _UserKey(name, path or _file_named(f"{name}-{label}"), invocation)
+    public_key = key_of(public)
+    if public is not None and public_key is None:
+        raise click.BadParameter("a public key has 40 characters", param_hint="--public")
+    with invocation.client() as client:
+        if made is not None:
+            made.check(client, label)
+            made.make_known(client, label)
+        elif public_key is not None:
+            client.users.add_key(name, label, public_key)
+        _show(invocation, client.users.show(name), made)
+
+
+@key.command("remove")
+@click.argument("name")
+@click.argument("label")
+@click.pass_context
+def remove_key(ctx: click.Context, name: str, label: str) -> None:
+    """Remove one key of a user.
+
+    Whoever is connected with it is disconnected. The other keys stay.
+    """
+    with ctx.obj.client() as client:
+        if not client.users.remove_key(name, label).changed:
+            _say_missing(f"{name} has no key {label!r}, so none was removed")
+        _show(ctx.obj, client.users.show(name))
+
+
+def _file_named(name: str) -> str:
+    """Returns where a key is written by default: in the working directory, whatever its name is."""
+    if os.path.basename(name) != name:
+        raise click.UsageError(f"no file can be called {name!r}. Choose one with --file.")
+    return f"{name}.key"
+
+
+class _UserKey:
+    """A key, and the file that it is in or will be in."""
+
+    def __init__(self, name: str, path: str, invocation: Invocation) -> None:
+        """Raises KeyFileUnusable if there is a file that is for another user or another cluster."""
+        from kvstore.key_files import ClientKeys, KeyFileUnusable, new_pair, read_client_keys
+
+        own = invocation.keys
+        assert own is not None, "it was checked"
+        self.path = path
+        self._unfinished = f"{path}.new"
+        self._is_finished = os.path.lexists(path)
+        found = path if self._is_finished else self._unfinished
+        self._is_written = os.path.lexists(found)
+        if not self._is_written:
+            self.keys: ClientKeys = ClientKeys(name, new_pair(), own.cluster_keys, invocation.endpoints)
+            return
+        self.keys = read_client_keys(found)
+        if self.keys.name != name:
+            raise KeyFileUnusable(found, f"is the key of {self.keys.name}. Choose another file with --file")
+        if not set(self.keys.cluster_keys) & set(own.cluster_keys):
+            raise KeyFileUnusable(found, "is for another cluster. Choose another file with --file")
+
+    def check(self, client: Client, label: str) -> None:
+        """Raises KeyFileUnusable if there is a finished file, and the user does not have its key."""
+        from kvstore.key_files import KeyFileUnusable
+
+        if self._is_finished and not self._is_known(client, label):
+            name = self.keys.name
+            reason = f"exists, and {name} has no such key {label!r}. Delete it, or choose another with --file"
+            raise KeyFileUnusable(self.path, reason)
+
+    def _is_known(self, client: Client, label: str) -> bool:
+        try:
+            keys = client.users.show(self.keys.name).keys
+        except UserNotFound:
+            return False
+        return any((key.label, key.public_key) == (label, self.keys.pair.public) for key in keys)
+
+    def make_known(self, client: Client, label: str) -> None:
+        """Adds the key to the cluster. Writes the file first, because a key that nobody has is useless."""
+        from kvstore.key_files import write_client_keys
+
+        if self._is_finished:
+            return
+        if not self._is_written:
+            write_client_keys(self._unfinished, self.keys)
+        try:
+            client.users.add_key(self.keys.name, label, self.keys.pair.public)
+        except RequestFailed as refusal:
+            if not refusal.may_be_applied:
+                os.unlink(self._unfinished)  # the cluster will never know this key
+            raise
+        os.rename(self._unfinished, self.path)
+
+
+# ---------------------------------------------------------------- rights
+
+
+def _rights(options: dict[str, Any]) -> Rights:
+    """Returns only the rights that were given as options."""
+    named: Any = {name: value for name, value in options.items() if value}
+    rights: Rights = named
+    return rights
+
+
+def _some_rights(options: dict[str, Any], others: tuple[str, ...]) -> Rights:
+    rights = _rights(options)
+    if not rights and not others:
+        raise click.UsageError("name a right, such as --read PATH.")
+    return rights
+
+
+def _add_or_finish(
+    client: Client, name: str, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
+) -> None:
+    """Adds a user, or finishes an earlier call. An existing user is accepted only if it has no right or key
+    beyond those that this call gives it."""
+    try:
+        client.users.add(name, **given)
+        return
+    except UserExists:
+        known = client.users.show(name)
+    if not _is_part_of(known, label, given, others, key):
+        text = (
+            f"{name} exists and has other rights or keys: `assent user show {name}`. Change it with "
+            f"`assent user grant {name}` and `assent user key add {name} LABEL`"
+        )
+        raise UserExists(text)
+    if given:
+        client.users.grant(name, **given)
+
+
+def _is_part_of(
+    known: User, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
+) -> bool:
+    from kvstore.client.ops.users import rights_of
+
+    wanted: dict[object, int] = {}
+    for right in rights_of(given):
+        wanted[right[1:]] = wanted.get(right[1:], 0) | right.allows
+    return (
+        not any(right.allows & ~wanted.get(right[1:], 0) for right in known.rights)
+        and set(known.includes) <= set(others)
+        and all(
+            key is not None and (each.label, each.public_key) == (label, key.keys.pair.public)
+            for each in known.keys
+        )
+    )
+
+
+# ---------------------------------------------------------------- output
+
+
+def _may(one: User) -> str:
+    from kvstore.protocol.rights_in_words import right_text
+
+    parts = [*map(right_text, one.rights), *(f"all that {other} may" for other in one.includes)]
+    return ", ".join(parts) or "nothing"
+
+
+def _facts(one: User) -> dict[str, object]:
+    from kvstore.key_files import key_text
+    from kvstore.protocol.rights_in_words import right_text
+
+    return {
+        "name": one.name,
+        "number": one.number,
+        "rights": [right_text(right) for right in one.rights],
+        "rights_of": list(one.includes),
+        "keys": [
+            {"label": each.label, "number": each.number, "public": key_text(each.public_key)}
+            for each in one.keys
+        ],
+        "has_password": bool(one.password),
+    }
+
+
+def _show(invocation: Invocation, one: User, written: _UserKey | None = None) -> None:
+    from kvstore.key_files import key_text
+
+    if invocation.write_out == "json":
+        output.write_json(_facts(one) | ({"file": written.path} if written is not None else {}))
+        return
+    rows = [("user", one.name), ("may", _may(one))]
+    rows += [("key", f"{each.label} {each.number} {key_text(each.public_key)}") for each in one.keys]
+    rows += [("file", written.path)] if written is not None else []
+    if invocation.write_out == "table":
+        output.write_table(("USER", one.name), rows[1:])
+    else:
+        for row in rows:
+            output.write_line(*(cell.encode() for cell in row))

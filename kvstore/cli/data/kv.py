@@ -1,0 +1,313 @@
+"""put, get and del: the commands on keys.
+
+They know the blocking client and how results are written. `exit_codes` has the exit codes of failures.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvstore.cli import output
+from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound
+from kvstore.cli.options import Invocation, read_standard_input
+from kvstore.cli.params import POSITIVE
+from kvstore.cli.progress import Progress
+from kvstore.protocol import prefix_range
+from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
+from kvstore.protocol_codes import MAX_KEY_BYTES
+
+if TYPE_CHECKING:
+    from kvstore.client import Client, Event, KeyValue, RangeResult, TreeDeleted
+    from kvstore.client.ops.kv import Consistency, Selection
+
+_NO_END = b"\0"  # of a range
+SORT_TARGETS = ("key", "version", "create", "mod", "value")
+
+
+class PutCommand(click.Command):
+    """Explains what to do when a value looks like an option, as -5 does."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if error.possibilities:
+                raise  # most likely a mistyped option
+            hint = "If it is the value, write -- before it: assent put KEY -- -5"
+            raise click.UsageError(f"{error.format_message()} {hint}", ctx) from None
+
+
+@click.command("put", cls=PutCommand)
+@click.argument("key")
+@click.argument("value")
+@click.option("--previous", is_flag=True, help="Also show the value before this change.")
+@click.option("--lease", type=POSITIVE, metavar="ID", help="Delete KEY when this lease ends.")
+@click.pass_obj
+def put(invocation: Invocation, key: str, value: str, previous: bool, lease: int | None) -> None:
+    """Store VALUE under KEY, and show the revision of this change.
+
+    If VALUE is -, the value is read from standard input, byte for byte. Write -- before a value that begins
+    with a dash: assent put KEY -- -5
+    """
+    data = read_standard_input() if value == "-" else os.fsencode(value)
+    with invocation.client() as client, Progress("waiting for an answer"):
+        result = client.put(key_bytes(key), data, previous=previous, lease=lease or 0)
+    before = result.previous
+    if invocation.write_out == "json":
+        shown: dict[str, object] = {"revision": result.revision}
+        if previous:
+            shown["previous"] = None if before is None else item_json(before)
+        output.write_json(shown)
+        return
+    output.write_line(f"revision {result.revision}".encode())
+    if previous and before is not None:
+        output.write_lines(before.value + b"\n")
+
+
+@click.command("get")
+@click.argument("key")
+@click.option("--prefix", is_flag=True, help="Show all keys that begin with KEY, and their values.")
+@click.option("--from-key", is_flag=True, help="Show KEY and all keys after it, in the order of keys.")
+@click.option("--keys-only", is_flag=True, help="With --prefix: omit the values.")
+@click.option("--count-only", is_flag=True, help="With --prefix: show only how many keys there are.")
+@click.option("--limit", type=POSITIVE, help="With --prefix: show at most N keys.")
+@click.option(
+    "--sort-by",
+    type=click.Choice(SORT_TARGETS),
+    help="With --prefix: what to sort by. `create` and `mod` are the revisions of creation and last change.",
+)
+@click.option(
+    "--order", type=click.Choice(["ascending", "descending"]), help="With --prefix: the direction of sorting."
+)
+@click.option(
+    "--min-mod-rev", type=POSITIVE, help="With --prefix: only keys last changed at revision N or later."
+)
+@click.option(
+    "--max-mod-rev", type=POSITIVE, help="With --prefix: only keys last changed at revision N or earlier."
+)
+@click.option(
+    "--min-create-rev", type=POSITIVE, help="With --prefix: only keys created at revision N or later."
+)
+@click.option(
+    "--max-create-rev", type=POSITIVE, help="With --prefix: only keys created at revision N or earlier."
+)
+@click.option("--local", is_flag=True, help="Ask one node for what it has now, which may be old.")
+@click.option("--rev", "revision", type=POSITIVE, help="Show what was stored at revision N.")
+@click.option("--raw", is_flag=True, help="Write the value without a newline after it.")
+@click.pass_obj
+def get(
+    invocation: Invocation,
+    /,
+    key: str,
+    prefix: bool,
+    from_key: bool,
+    keys_only: bool,
+    count_only: bool,
+    limit: int | None,
+    local: bool,
+    revision: int | None,
+    raw: bool,
+    **chosen: str | int | None,
+) -> None:
+    """Show the value of KEY.
+
+    Sorted by anything but the key, an answer has at most 4 MiB, and more than 262144 keys need a --limit of
+    131072 or less.
+    """
+    if prefix and from_key:
+        raise click.UsageError("use either --prefix or --from-key, not both")
+    is_range = prefix or from_key
+    if not is_range and (keys_only or count_only or limit is not None or any(chosen.values())):
+        raise click.UsageError("this needs --prefix: only --local, --rev and --raw work with a single key")
+    if raw and (is_range or invocation.write_out not in (None, "simple")):
+        raise click.UsageError("--raw writes a single value: omit --prefix and --write-out")
+    consistency: Consistency = "local" if local else "linearizable"
+    if is_range:
+        asked: dict[str, Any] = {"limit": limit or 0, "revision": revision or 0, "consistency": consistency}
+        asked |= _chosen(chosen)
+        with invocation.client() as client:
+            if count_only:
+                span = prefix_range(key_bytes(key)) if prefix else (key_bytes(key), _NO_END)
+                _write_count(invocation, client.range(*span, count_only=True, **asked))
+                return
+            read = client.pages if prefix else partial(_pages_from, client)
+            pages = read(key_bytes(key), keys_only=keys_only, **asked)
+            _write_pages(invocation, pages, limit=limit or 0, keys_only=keys_only)
+        return
+    with invocation.client() as client, Progress("waiting for an answer"):
+        item = client.get(key_bytes(key), revision=revision or 0, consistency=consistency)
+    if item is None:
+        raise KeyNotFound(key)
+    if raw:
+        output.write_lines(item.value)
+    elif invocation.write_out == "json":
+        output.write_json(item_json(item))
+    elif invocation.write_out == "table":
+        _write_items(invocation, [item], keys_only=False)
+    else:
+        output.write_lines(item.value + b"\n")
+
+
+def _pages_from(
+    client: Client, key: bytes, *, limit: int, revision: int, **asked: Any
+) -> Iterator[RangeResult]:
+    """The key and all after it, page by page, as of the first page's revision."""
+    while True:
+        page = client.range(key, _NO_END, limit=limit, revision=revision, **asked)
+        yield page
+        if not page.more or not page.items or "sort_by" in asked or 0 < limit <= len(page.items):
+            return
+        limit = max(0, limit - len(page.items))
+        key, revision = page.items[-1].key + b"\0", page.revision
+
+
+def _write_count(invocation: Invocation, found: RangeResult) -> None:
+    if invocation.write_out == "json":
+        output.write_json({"revision": found.revision, "count": found.count})
+    else:
+        output.write_line(str(found.count).encode())
+
+
+def _chosen(options: dict[str, str | int | None]) -> Selection:
+    """The options for sorting and filtering, with the client's names."""
+    given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+    order = given.pop("order", "ascending")
+    chosen: Any = {name.replace("_rev", "_revision"): value for name, value in given.items()}
+    if order == "descending":
+        chosen["descending"] = True
+    found: Selection = chosen
+    return found
+
+
+def _write_pages(
+    invocation: Invocation, pages: Iterator[RangeResult], *, limit: int, keys_only: bool
+) -> None:
+    """Writes all pages, which share one revision. In the format `simple`, each page is written at once."""
+    first = page = next(pages)
+    count = len(first.items)
+    is_simple = invocation.write_out in (None, "simple")
+    if is_simple:
+        _write_items(invocation, first.items, keys_only=keys_only)
+    kept = first.items
+    for page in pages:
+        count += len(page.items)
+        if is_simple:
+            _write_items(invocation, page.items, keys_only=keys_only)
+        else:
+            kept += page.items
+    if invocation.write_out == "json":
+        items = [item_json(item, keys_only=keys_only) for item in kept]
+        output.write_json(
+            {"revision": first.revision, "count": first.count, "more": page.more, "items": items}
+        )
+    elif invocation.write_out == "table":
+        _write_items(invocation, kept, keys_only=keys_only)
+    if page.more and not 0 < limit <= count:
+        output.flush()
+        raise AnswerCut(count)
+
+
+@click.command("del")
+@click.argument("key")
+@click.option("--prefix", is_flag=True, help="Delete all keys that begin with KEY.")
+@click.option("--recursive", is_flag=True, help="Delete KEY and all keys that begin with KEY/.")
+@click.pass_obj
+def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool) -> None:
+    """Delete KEY, and show how many keys were deleted. Deleting nothing is no failure.
+
+    One revision deletes at most 20000 keys. More are deleted in several revisions, so a reader may see only
+    some of them gone. If the command is interrupted, repeat it.
+    """
+    if recursive:
+        _delete_tree(invocation, key, prefix)
+        return
+    if prefix and not key:
+        # An unset variable in a script would delete the whole store.
+        raise BadKey("bad key: an empty prefix would delete everything: give at least one character")
+    with invocation.client() as client:
+        if prefix:
+            with Progress("deleting keys"):
+                deleted = client.delete_all(key_bytes(key))
+            _write_deleted(invocation, deleted)
+            return
+        result = client.delete(key_bytes(key))
+    if invocation.write_out == "json":
+        output.write_json({"revision": result.revision, "deleted": result.deleted})
+    else:
+        output.write_line(f"deleted {result.deleted}".encode())
+
+
+def _delete_tree(invocation: Invocation, key: str, prefix: bool) -> None:
+    if prefix:
+        raise click.UsageError("use either --prefix or --recursive, not both")
+    if not normal_path(key_bytes(key)):
+        raise BadKey("bad key: the root would delete everything: give a path below it")
+    with invocation.client() as client, Progress("deleting keys"):
+        deleted = client.delete_tree(path_bytes(client, key))
+    _write_deleted(invocation, deleted)
+
+
+def _write_deleted(invocation: Invocation, result: TreeDeleted) -> None:
+    if invocation.write_out == "json":
+        output.write_json(result._asdict())
+    else:
+        output.write_line(f"deleted {result.deleted}".encode())
+
+
+def key_bytes(text: str) -> bytes:
+    """The bytes that the shell passed as the key. Raises BadKey."""
+    key = os.fsencode(text)
+    if len(key) > MAX_KEY_BYTES:
+        raise BadKey(f"bad key: it has {len(key)} bytes, more than {MAX_KEY_BYTES}")
+    return key
+
+
+def path_bytes(client: Client, text: str) -> bytes:
+    """The bytes of a path, which may be written without its first slash. Raises BadKey.
+
+    Refuses a path without that slash if keys also exist under that spelling, because it would be ambiguous.
+    """
+    path = key_bytes(text)
+    name = path.strip(SEPARATOR)
+    if not name or path.startswith(SEPARATOR):
+        return path
+    if client.get(name) is not None or client.range(*below(name), limit=1, keys_only=True).items:
+        import shlex
+
+        shown = shlex.quote(text.rstrip("/"))
+        raise BadKey(
+            f"bad key: there are keys that begin with {shown} without a slash before it. A path begins with "
+            f"one: write /{shown}. For the others, use --prefix {shown}/ with get, del and watch."
+        )
+    return path
+
+
+def item_json(item: KeyValue | Event, *, keys_only: bool = False) -> dict[str, object]:
+    """A key, its value and its revisions, for JSON."""
+    shown: dict[str, object] = {"key": output.json_bytes(item.key)}
+    if not keys_only:
+        shown["value"] = output.json_bytes(item.value)
+    for field in ("create_revision", "mod_revision", "version", "lease"):
+        shown[field] = getattr(item, field)
+    return shown
+
+
+def _write_items(invocation: Invocation, items: list[KeyValue], *, keys_only: bool) -> None:
+    if invocation.write_out == "table":
+        header = ["KEY", "REVISION", "VERSION"] + ([] if keys_only else ["VALUE"])
+        rows = []
+        for item in items:
+            row: list[bytes | str] = [item.key, str(item.mod_revision), str(item.version)]
+            rows.append(row if keys_only else [*row, item.value])
+        output.write_table(header, rows)
+        return
+    for item in items:
+        if keys_only:
+            output.write_line(item.key)
+        else:
+            output.write_line(item.key, item.value)

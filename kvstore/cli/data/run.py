@@ -1,0 +1,152 @@
+"""run: a command that has keys as its environment, and starts again when they change.
+
+Knows the blocking client. So a program follows the store even if it reads its settings only at startup.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from kvstore.cli import output
+from kvstore.cli.data.child import (
+    MOST_VARIABLE_BYTES,
+    ChildCommand,
+    CommandAfterDashes,
+    check_command,
+    leave_on_signals,
+)
+from kvstore.cli.data.kv import path_bytes
+from kvstore.cli.data.variables import chooses_code, variable_names
+from kvstore.cli.exit_codes import BadKey
+from kvstore.cli.options import Invocation
+from kvstore.cli.params import Seconds
+from kvstore.protocol.key_paths import SEPARATOR, normal_path
+
+if TYPE_CHECKING:
+    from kvstore.client import BlockingWatch, Client
+
+_LOOK_SECONDS = 0.2  # how often to check whether the command has ended
+_QUIET_SECONDS = 0.3  # a restart waits this long after the last change: an import makes many changes
+_MOST_CHANGES = 100_000  # after this many changes the command starts again, even if more follow
+
+
+@click.command("run", cls=CommandAfterDashes)
+@click.argument("path")
+@click.option(
+    "--grace",
+    "grace_seconds",
+    type=Seconds(0, 3600),
+    default=10.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long COMMAND may take to end after SIGTERM.",
+)
+@click.option(
+    "--allow",
+    "allowed",
+    multiple=True,
+    metavar="VARIABLE",
+    help="Let a key set this variable, though it decides what code runs. May be repeated.",
+)
+@click.pass_context
+def run(
+    ctx: click.Context, path: str, grace_seconds: float, allowed: tuple[str, ...], command: tuple[str, ...]
+) -> None:
+    """Run COMMAND with the keys below PATH in its environment.
+
+    The key PATH/db/host becomes the variable DB_HOST. When a value changes, COMMAND is ended and starts
+    again. The exit code is that of COMMAND.
+
+    Whoever may write settings must not choose the code that COMMAND runs. So the variables PATH, HOME,
+    LD_PRELOAD, PYTHONPATH, NODE_OPTIONS and the like are left out, with a warning, unless --allow names them.
+
+    Example: assent run /app/config -- ./serve
+    """
+    if not command:
+        raise click.UsageError("give a command after --")
+    check_command(command)
+    leave_on_signals()
+    invocation: Invocation = ctx.obj
+    with invocation.client() as client:
+        root = normal_path(path_bytes(client, path)) + SEPARATOR
+        settings = Settings(client, root, allowed)
+        revision, variables = settings.read()
+        with client.watch(root, prefix=True, start_revision=revision + 1) as changes:
+            while True:
+                environment = {**os.environb, **invocation.child_environment(), **variables}
+                with ChildCommand(command, environment, grace_seconds=grace_seconds) as child:
+                    before = variables
+                    while variables == before:
+                        if _wait_for_change(changes, child):
+                            variables = _read_again(settings, before, command[0])
+                        if (code := child.exit_code()) is not None:
+                            ctx.exit(code)
+                output.say(f"assent: {path} has changed: {command[0]} starts again")
+
+
+def _read_again(settings: Settings, before: dict[bytes, bytes], command: str) -> dict[bytes, bytes]:
+    """Returns the current variables, or `before` if a key cannot be turned into a variable."""
+    try:
+        return settings.read()[1]
+    except BadKey as error:
+        output.say(f"assent: {error}. {command} goes on with what it has")
+        return before
+
+
+def _wait_for_change(changes: BlockingWatch, child: ChildCommand) -> bool:
+    """Returns True when keys have changed and no more changes come, and False when the command has ended."""
+    while child.exit_code() is None:
+        batch = changes.next(timeout_seconds=_LOOK_SECONDS)
+        if batch is not None and batch.events:
+            seen = 0
+            while batch is not None and seen < _MOST_CHANGES:
+                seen += len(batch.events)
+                batch = changes.next(timeout_seconds=_QUIET_SECONDS)
+            return True
+    return False
+
+
+class Settings:
+    """The keys below `root`, as variables. Owned by the command."""
+
+    def __init__(self, client: Client, root: bytes, allowed: Iterable[str]) -> None:
+        self._client = client
+        self._root = root
+        self._allowed = {os.fsencode(name.upper()) for name in allowed}
+        self._left_out: set[bytes] = set()  # at the last reading: their warnings have been shown
+
+    def read(self) -> tuple[int, dict[bytes, bytes]]:
+        """Returns the revision of what was read, and the variables.
+
+        Raises BadKey if a value cannot be put in an environment, or if two keys map to one name.
+        """
+        revision, items = 0, []
+        for page in self._client.pages(self._root):
+            revision = revision or page.revision
+            items += page.items
+        variables, left_out = {}, set()
+        for name, item in zip(variable_names([item.key for item in items], self._root), items):
+            shown = item.key.decode(errors="replace")
+            if chooses_code(name) and name not in self._allowed:
+                left_out.add(name)
+                if name not in self._left_out:
+                    _warn_of(shown, name.decode())
+            elif b"\0" in item.value or len(name) + len(item.value) > MOST_VARIABLE_BYTES:
+                raise BadKey(
+                    f"bad key: the value of {shown} has zero bytes or is too long for an environment"
+                )
+            else:
+                variables[name] = item.value
+        self._left_out = left_out
+        return revision, variables
+
+
+def _warn_of(key: str, name: str) -> None:
+    output.say(
+        f"assent: {key} is left out, because {name} decides what code the command runs. "
+        f"Rename the key, or give --allow {name}"
+    )

@@ -1,0 +1,106 @@
+"""Reads and writes dumps of other stores: those of `consul kv export` and `etcdctl get --prefix -w json`.
+
+A dump is JSON. Its values are in Base64. Its keys are paths, which are stored unchanged below the prefix.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from kvstore.cli.formats.tree import WHOLE_FILE, Item, normal_prefix
+from kvstore.errors import TreeError
+
+if TYPE_CHECKING:
+    from kvstore.client import KeyValue
+
+DUMPS = ("consul", "etcd")
+# What `consul kv export` writes, and what Consul's HTTP API answers.
+_CONSUL = (("key", "flags", "value"), ("Key", "Flags", "Value"))
+# Without keys, etcd writes the header alone.
+_ETCD = frozenset({"header", "kvs", "count", "more"})
+
+
+def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
+    """The store's name, and its keys below the prefix. None if the tree is no such dump. Raises TreeError."""
+    root = normal_prefix(prefix).encode()
+    for names in _CONSUL:
+        if tree and _is_table_of(tree, names):
+            key, _flags, value = names
+            pairs = [(row[key].encode(), _decoded(row[value] or "", row[key])) for row in tree]
+            # A folder is a key that ends with a slash and has no value.
+            pairs = [pair for pair in pairs if pair[1] or not pair[0].endswith(b"/")]
+            return "Consul", _below(root, pairs)
+    if _is_of_etcd(tree):
+        rows = tree.get("kvs") or []
+        _check_whole(rows, tree)
+        pairs = [
+            (_decoded(row["key"], "a key"), _decoded(row.get("value") or "", row["key"])) for row in rows
+        ]
+        return "etcd", _below(root, pairs)
+    return None
+
+
+def _is_of_etcd(tree: Any) -> bool:
+    if not isinstance(tree, dict) or "header" not in tree:
+        return False
+    if "kvs" in tree:
+        return _is_table_of(tree["kvs"], ["key"])
+    return tree.keys() <= _ETCD and isinstance(tree["header"], dict) and "cluster_id" in tree["header"]
+
+
+def _check_whole(rows: list[dict[str, Any]], tree: dict[str, Any]) -> None:
+    """Raises TreeError if etcd was asked for less than all keys and values."""
+    count = tree.get("count")
+    if tree.get("more") or count not in (None, len(rows), str(len(rows))):
+        raise TreeError(WHOLE_FILE, f"it has only {len(rows)} of {count} keys: get them without --limit")
+    if not rows:
+        raise TreeError(WHOLE_FILE, "it is a dump of etcd without any key")
+    if not any("value" in row for row in rows):
+        raise TreeError(
+            WHOLE_FILE,
+            'no key has a value, as after --keys-only. If all are empty, give one of them "value": ""',
+        )
+
+
+def dump_of(items: Sequence[KeyValue], root: bytes, store: str) -> bytes:
+    """Returns a dump with keys relative to `root`. Raises TreeError for a key the format cannot hold."""
+    import json
+
+    rows: list[dict[str, object]] = []
+    for item in items:
+        key, value = item.key.removeprefix(root).removeprefix(b"/"), base64.b64encode(item.value).decode()
+        if not key:
+            raise TreeError(item.key.decode(errors="replace"), f"the root of a dump of {store} has no value")
+        if store == "consul":
+            try:
+                rows.append({"key": key.decode(), "flags": 0, "value": value})
+            except UnicodeDecodeError:
+                raise TreeError(ascii(key), "Consul has no keys that are not UTF-8") from None
+        else:
+            numbers = {name: getattr(item, name) for name in ("create_revision", "mod_revision", "version")}
+            rows.append({"key": base64.b64encode(key).decode(), **numbers, "value": value})
+    if store == "consul":
+        return json.dumps(rows, indent="\t").encode() + b"\n"
+    newest = max(item.mod_revision for item in items)
+    return json.dumps({"header": {"revision": newest}, "kvs": rows, "count": len(rows)}).encode() + b"\n"
+
+
+def _is_table_of(rows: Any, names: Sequence[str]) -> bool:
+    """True for a list of tables that all have these names, with text under the first one."""
+    return isinstance(rows, list) and all(
+        isinstance(row, dict) and row.keys() >= set(names) and isinstance(row[names[0]], str) for row in rows
+    )
+
+
+def _decoded(text: Any, where: Any) -> bytes:
+    try:
+        return base64.b64decode(text, validate=True)
+    except (binascii.Error, ValueError, TypeError):
+        raise TreeError(str(where), f"{text!r} is not Base64") from None
+
+
+def _below(root: bytes, pairs: list[tuple[bytes, bytes]]) -> list[Item]:
+    return [(root + b"/" + key.removeprefix(b"/"), value) for key, value in pairs]

@@ -1,0 +1,323 @@
+"""Reads and writes .env, .properties and INI files: names and values, and in INI one level of tables.
+
+Programs differ in how they read these files. A line that they read in several ways is refused, and the
+message says how to write it. What is written is read back and compared, so that no value changes.
+"""
+
+from __future__ import annotations
+
+import configparser
+import io
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from kvstore.cli.formats.references import REFERENCE, expanded
+from kvstore.cli.formats.text import check_plain, decode
+from kvstore.cli.formats.tree import Tree, encode_value
+from kvstore.errors import TreeError
+
+_OTHERS = "use --format json or yaml"
+# Names do not begin like this, but files of other formats do, and lines that were meant as comments.
+_ODD_BEGINNING = re.compile(r"[\[{}<\"';]|//|-(?:\s|$)")
+
+# A line of a .env file: its value as it is written.
+_ENV_VALUE = re.compile(r"[^=]*=\s*(?P<value>.*)", re.DOTALL)
+_ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_NAME_IN_ENV = re.compile(r"[\w./-]+")  # more lenient: some files use names such as paths
+_VARIABLE = re.compile(r"\$[{(A-Za-z_]|`")
+# In double quotes, \n, \", \\ and \$ are the only escapes that nearly all programs agree on.
+_ODD_ESCAPE = re.compile(r'"(?:[^"\\]|\\.)*?(\\[^nr"\\$`])', re.DOTALL)
+_NEEDS_NO_QUOTES = re.compile(r"[A-Za-z0-9_./:@%,+=-]*")
+
+# A line of a .properties file. Java also takes a space between name and value, as in any text.
+_PROPERTY = re.compile(r"\s*(?:\\.|[^\\\s=:])*[ \t\f]*(?P<sign>[=:]?)[ \t\f]*(?P<value>.*)", re.DOTALL)
+# Java drops a backslash that means nothing, and reads the \t in C:\temp as a tab.
+_LOST_BACKSLASH = re.compile(
+    r"""(?:[^\\]|\\.)*?(?P<lost>\\[^\\tnrfu\s=:#!"'“”„‘’‚]|\b[A-Za-z]:\\[^\\])""", re.DOTALL
+)
+_QUOTED_PROPERTY = re.compile(r"""^((?:[^=\\]|\\.)*=)(["'“”„‘’‚])""", re.DOTALL)
+
+# [section], perhaps with a comment after it
+_SECTION = re.compile(r"\[\s*(?P<header>[^\[\]\s](?:[^\[\]]*[^\[\]\s])?)\s*\]\s*(?:[;#].*)?$")
+# Some programs end the name at the colon, others at the equals sign.
+_TWO_NAMES = re.compile(r"^[^\S\n]*(?P<name>[^\s=:;#\[][^=:\n]*):[^\s=][^=\n]*=", re.MULTILINE)
+_INDENTED = (
+    "a line after it is indented. If that line continues the value, as in tox.ini and setup.cfg, use "
+    "--multiline. If it is a setting of its own, remove its indentation"
+)
+_INI_COMMENT = re.compile(r"\s[;#]|^;|^#(?:\s|$)")
+
+
+def parse(text: str, format_name: str, **options: bool) -> Any:
+    return _PARSERS[format_name](text, **options)
+
+
+def dump(tree: Tree, format_name: str) -> bytes:
+    if not isinstance(tree, dict):
+        raise TreeError("the tree", f"a single value is no {format_name} file; {_OTHERS}")
+    if format_name == "ini":
+        texts: Any = {name: _texts(table, f"{name}/", format_name) for name, table in tree.items()}
+    else:
+        texts = _texts(tree, "", format_name)
+    data = _written(texts, format_name)
+    if not _is_read_as(texts, data, format_name):
+        refused = (
+            path
+            for path, part in _parts(texts)
+            if not _is_read_as(part, _written(part, format_name), format_name)
+        )
+        where = next(refused, "the tree")
+        raise TreeError(where, f"cannot be written as {format_name} and read back; {_OTHERS}")
+    return data
+
+
+def _written(texts: Any, format_name: str) -> bytes:
+    return _WRITERS[format_name](texts).encode("utf-8", "surrogateescape")
+
+
+def _is_read_as(texts: Any, data: bytes, format_name: str) -> bool:
+    options = {"multiline": True} if format_name == "ini" else {}
+    try:
+        return bool(parse(decode(data, format_name), format_name, **options) == texts)
+    except TreeError:
+        return False
+
+
+def _parts(texts: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yields the path of each value, and the content of a file with only that value."""
+    for name, content in texts.items():
+        if isinstance(content, dict):
+            yield from ((f"{name}/{path}", {name: part}) for path, part in _parts(content))
+        else:
+            yield name, {name: content}
+
+
+def _texts(table: Tree, path: str, format_name: str) -> dict[str, str]:
+    """The values as text. Raises TreeError if there is another level below."""
+    if not isinstance(table, dict):
+        raise TreeError(path.strip("/"), f"{format_name} has no values outside a section; {_OTHERS}")
+    for name, value in table.items():
+        if isinstance(value, (dict, list)) and value:  # the texts {} and [] are values like any other
+            raise TreeError(
+                path + name, f"{format_name} has no lists, and no tables at this place; {_OTHERS}"
+            )
+    return {name: encode_value(value) for name, value in table.items()}
+
+
+# ---- .env ----
+
+
+def _parse_env(text: str, *, expand: bool = False) -> dict[str, str]:
+    from dotenv.parser import parse_stream
+
+    table: dict[str, str] = {}
+    for binding in parse_stream(io.StringIO(text)):
+        read = binding.original.string  # with the blank lines before it
+        blank_lines = read[: len(read) - len(read.lstrip())].count("\n")
+        line, written = f"line {binding.original.line + blank_lines}", read.strip("\n")
+        if binding.error:
+            raise TreeError(line, f"{written.strip()!r} is not NAME=VALUE")
+        if binding.key is None:
+            continue
+        if binding.value is None:
+            raise TreeError(line, f"{binding.key} has no value: write {binding.key}= for an empty one")
+        if not _NAME_IN_ENV.fullmatch(binding.key):
+            raise TreeError(line, f"{binding.key!r} is no name: is this another format?")
+        value = binding.value
+        if found := _ENV_VALUE.fullmatch(written):
+            _check_env_value(found["value"], line, expand=expand)
+            if expand and not found["value"].startswith("'"):
+                value = expanded(value, table, line)
+        _add(table, binding.key, value, line)
+    return table
+
+
+def _check_env_value(written: str, line: str, *, expand: bool) -> None:
+    """Refuses what programs and shells read differently."""
+    quote = written[:1]
+    if quote == "'":
+        if re.search(r"\\[\\']", written):
+            raise TreeError(line, r"programs differ about \\ and \' in single quotes: use double quotes")
+        return
+    if not expand and (reference := REFERENCE.search(written)):
+        raise TreeError(
+            line,
+            f"does {reference[0]} stand for another value of the file? Then use --expand. If $ is part of "
+            "the value, put the value in single quotes",
+        )
+    if _VARIABLE.search(REFERENCE.sub("", written)):
+        raise TreeError(line, "is $ or ` part of the value? Then put the value in single quotes")
+    if quote == '"':
+        if odd := _ODD_ESCAPE.match(written):
+            raise TreeError(line, f"programs differ about {odd[1]} in double quotes: use single quotes")
+        return
+    if "#" in written:
+        raise TreeError(
+            line, "is what follows # a comment? Put it on a line of its own, or the value in quotes"
+        )
+    if "\\" in written:
+        raise TreeError(line, "programs differ about \\ without quotes: put the value in single quotes")
+    check_plain(written.strip(), line)
+
+
+def _dump_env(table: dict[str, str]) -> str:
+    for name in table:
+        if not _ENV_NAME.fullmatch(name):
+            raise TreeError(name, f"is not the name of an environment variable; {_OTHERS}")
+    return "".join(f"{name}={_env_value(value)}\n" for name, value in table.items())
+
+
+def _env_value(value: str) -> str:
+    if _NEEDS_NO_QUOTES.fullmatch(value):
+        return value
+    if "'" not in value and "\\" not in value:
+        return f"'{value}'"  # all readers agree on these
+    return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+# ---- Java's properties ----
+
+
+def _parse_properties(text: str) -> dict[str, str]:
+    import javaproperties
+
+    table: dict[str, str] = {}
+    number = 1
+    has_value = True  # whether the previous name had a value
+    try:
+        for element in javaproperties.parse(text):
+            line = f"line {number}"
+            number += element.source.count("\n")
+            if isinstance(element, javaproperties.KeyValue):
+                _check_property(element.source.rstrip("\n"), line, is_below=not has_value)
+                _add(table, element.key, element.value, line)
+                has_value = bool(element.value)
+    except javaproperties.InvalidUEscapeError as error:
+        raise TreeError(f"line {number}", str(error)) from None
+    return table
+
+
+def _check_property(written: str, line: str, *, is_below: bool) -> None:
+    """Refuses lines of other formats, and backslashes that would be lost.
+
+    `is_below` says that the name before this one has no value, like the name of a table in YAML.
+    """
+    found = _PROPERTY.fullmatch(written)
+    assert found is not None, written
+    name_and_value = written.strip()
+    if name_and_value.startswith("["):
+        raise TreeError(line, f"is {name_and_value!r} the name of a section? Then use --format ini")
+    if not found["sign"]:
+        raise TreeError(line, f"{name_and_value!r} is not NAME=VALUE")
+    if is_below and written[0] in " \t":
+        raise TreeError(line, "is it indented as in YAML? Then use --format yaml, or else remove the spaces")
+    value = found["value"]
+    if value != value.rstrip():
+        raise TreeError(line, "the value ends with a space, which Java keeps: remove it")
+    check_plain(value, line)
+    if lost := _LOST_BACKSLASH.match(value):
+        raise TreeError(line, rf"Java reads no backslash in {lost['lost']}: write \\ for each")
+    if len(value) - len(value.rstrip("\\")) & 1:
+        raise TreeError(line, r"the file ends with a \: is something missing?")
+    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
+        raise TreeError(
+            line, rf"are the quotes part of the value? Then write \{value[0]}, or else remove them"
+        )
+
+
+def _dump_properties(table: dict[str, str]) -> str:
+    import javaproperties
+
+    lines = (javaproperties.join_key_value(*pair, ensure_ascii=False) for pair in table.items())
+    # Import asks whether quotes around a value belong to it.
+    return "".join(_QUOTED_PROPERTY.sub(r"\1\\\2", line) + "\n" for line in lines)
+
+
+# ---- INI ----
+
+
+def _parse_ini(text: str, *, multiline: bool = False) -> dict[str, dict[str, str]]:
+    # Other programs support neither a section of defaults nor references between values.
+    parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=multiline)
+    parser.optionxform = str  # type: ignore[assignment,method-assign]  # keeps capitals
+    parser.SECTCRE = _SECTION
+    try:
+        parser.read_string(text)
+    except configparser.MissingSectionHeaderError as error:
+        problem = "a [section] must come first. If there is none, use --format properties"
+        if error.line.lstrip().startswith("["):
+            problem = f"{error.line.strip()!r} is more than a [section]"
+        raise TreeError(f"line {error.lineno}", problem) from None
+    except configparser.ParsingError as error:
+        number = error.errors[0][0]
+        line = text.split("\n")[number - 1]
+        problem = f"{line!r} is neither a [section] nor NAME=VALUE"
+        if line[:1].isspace() and not multiline:
+            problem += ". If it continues a value, use --multiline"
+        raise TreeError(f"line {number}", problem) from None
+    except (configparser.DuplicateSectionError, configparser.DuplicateOptionError) as error:
+        raise TreeError(f"line {error.lineno}", error.message.partition("]: ")[2]) from None
+    tables = {name: dict(parser[name]) for name in parser.sections()}
+    for section, table in tables.items():
+        for name, value in table.items():
+            if "\n" in value and not multiline:
+                raise TreeError(f"[{section}] {name}", _INDENTED)
+    for found in _TWO_NAMES.finditer(text):
+        if not (multiline and found[0][0].isspace()):
+            before = text.count("\n", 0, found.start())
+            raise TreeError(
+                f"line {before + 1}", f"is {found['name']!r} the name? Then write a space after the colon"
+            )
+    for section, table in tables.items():
+        check_plain(section, f"[{section}]")
+        for name, value in table.items():
+            _check_name(name, f"[{section}]")
+            if "\n" not in value:
+                _check_ini_value(f"[{section}] {name}", value)
+    return tables
+
+
+def _check_ini_value(where: str, value: str) -> None:
+    if _INI_COMMENT.search(value):
+        raise TreeError(where, "is what follows ; or # a comment? Put it on a line of its own")
+    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
+        raise TreeError(where, "some programs read the quotes as part of the value: remove them")
+    check_plain(value, where)
+
+
+def _dump_ini(tables: dict[str, dict[str, str]]) -> str:
+    parser = configparser.RawConfigParser(default_section="\0")
+    parser.optionxform = str  # type: ignore[assignment,method-assign]
+    written = io.StringIO()
+    try:
+        parser.read_dict(tables)
+        parser.write(written)
+    except (configparser.Error, ValueError) as error:
+        raise TreeError("the tree", f"{error}; {_OTHERS}") from None
+    return written.getvalue().removesuffix("\n")
+
+
+def _add(table: dict[str, str], name: str, value: str, where: str) -> None:
+    _check_name(name, where)
+    if name in table:
+        raise TreeError(where, f"the name {name!r} occurs twice")
+    table[name] = value
+
+
+def _check_name(name: str, where: str) -> None:
+    if _ODD_BEGINNING.match(name):
+        raise TreeError(where, f"{name!r} is an odd name: is this another format, or a comment without #?")
+    check_plain(name, where)
+
+
+_PARSERS: dict[str, Callable[..., Any]] = {
+    "env": _parse_env,
+    "properties": _parse_properties,
+    "ini": _parse_ini,
+}
+_WRITERS: dict[str, Callable[[Any], str]] = {
+    "env": _dump_env,
+    "properties": _dump_properties,
+    "ini": _dump_ini,
+}

@@ -1,0 +1,151 @@
+"""Reads and writes trees as JSON and TOML text.
+
+Knows no files. The standard library reads TOML but cannot write it, so the writer is here. If a format cannot
+express a value, or a name occurs twice, a TreeError names the place.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Iterable
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
+from math import isfinite
+from typing import Any
+
+from kvstore.cli.formats import text as lookalike_characters
+from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed
+from kvstore.errors import TreeError
+
+# Reading JSON with comments takes a thousand times as long.
+_MOST_CHARACTERS_WITH_COMMENTS = 1 << 20
+
+_BARE_NAME = re.compile(r"[A-Za-z0-9_-]+")
+_TO_ESCAPE = re.compile(r'["\\\x00-\x1f\x7f]')
+
+
+def parse(text: str, format_name: str) -> Tree:
+    """The tree in a file's text; raises TreeError."""
+    try:
+        if format_name == "toml":
+            return tomllib.loads(text, parse_float=_number)
+        tree: Tree = json.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=_number)
+        return tree
+    except tomllib.TOMLDecodeError as error:
+        raise TreeError(WHOLE_FILE, f"not TOML: {error}{lookalike_characters.hint(text, error)}") from None
+    except json.JSONDecodeError as error:
+        if len(text) <= _MOST_CHARACTERS_WITH_COMMENTS:
+            with suppress(ValueError, RecursionError):
+                return _with_comments(text)
+            hint = lookalike_characters.hint(text, error)
+        else:
+            hint = ". Comments are understood in files of up to 1 MiB"
+        raise TreeError(WHOLE_FILE, f"not JSON: {error}{hint}") from None
+    except RecursionError:
+        raise TreeError(WHOLE_FILE, "nested too deeply") from None
+    except ValueError as error:
+        # Python's own limit on the digits of a number.
+        raise TreeError(WHOLE_FILE, str(error)) from None
+
+
+def _with_comments(text: str) -> Tree:
+    """Reads JSON with comments and with commas after the last item, as editors and .NET do."""
+    import json5
+
+    tree: Tree = json5.loads(text, object_pairs_hook=_table, parse_float=_number, parse_constant=_number)
+    return tree
+
+
+def dump(tree: Tree, format_name: str) -> bytes:
+    """The tree as a file; raises TreeError for what the format cannot express."""
+    try:
+        text = _toml(tree) if format_name == "toml" else _json(tree, ensure_ascii=False)
+    except RecursionError:
+        raise TreeError("the tree", "nested too deeply") from None
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        if format_name == "toml":
+            raise TreeError("the tree", "TOML has no way to write bytes that are not UTF-8") from None
+    # In JSON they become escapes, which import turns back into the same bytes.
+    return _json(tree, ensure_ascii=True).encode()
+
+
+def _json(tree: Tree, *, ensure_ascii: bool) -> str:
+    try:
+        return json.dumps(tree, ensure_ascii=ensure_ascii, indent=2, allow_nan=False) + "\n"
+    except ValueError:
+        raise TreeError("the tree", "JSON has no infinite numbers and no NaN") from None
+
+
+def _number(text: str) -> float | str:
+    """Keeps the text of a number that a float would change: `inf` in TOML, 1e400, or one with 20 digits."""
+    number = float(text)
+    try:
+        is_exact = isfinite(number) and Decimal(text) == Decimal(repr(number))
+    except InvalidOperation:  # a huge exponent
+        is_exact = False
+    return number if is_exact else Typed(text.replace("_", ""), "number")
+
+
+def _table(given: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+    pairs = list(given)
+    table = dict(pairs)
+    if len(table) != len(pairs):
+        names = [name for name, _value in pairs]
+        twice = next(name for name in names if names.count(name) > 1)
+        raise TreeError(WHOLE_FILE, f"the name {twice!r} occurs twice in one table")
+    return table
+
+
+# ---- writing TOML ----
+
+
+def _toml(tree: Tree) -> str:
+    if not isinstance(tree, dict):
+        raise TreeError("the tree", "the root of a TOML file must be a table; use --format json")
+    lines: list[str] = []
+    pending: list[tuple[list[str], dict[str, Any]]] = [([], tree)]
+    while pending:
+        path, table = pending.pop()
+        tables = {name: value for name, value in table.items() if isinstance(value, dict)}
+        plain = {name: value for name, value in table.items() if name not in tables}
+        # A table needs a header if it has values of its own, or no table below it whose header implies it.
+        if path and (plain or not tables):
+            lines += ["", f"[{'.'.join(path)}]"]
+        for name, value in plain.items():
+            lines.append(f"{_name(name)} = {_value(value, [*path, _name(name)])}")
+        pending += [([*path, _name(name)], child) for name, child in reversed(tables.items())]
+    return "\n".join(lines).lstrip("\n") + "\n"
+
+
+def _name(name: str) -> str:
+    return name if _BARE_NAME.fullmatch(name) else _string(name)
+
+
+def _value(value: Any, path: list[str]) -> str:
+    if isinstance(value, str):
+        return _string(value)
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, float):
+        return repr(value)  # which is also how TOML writes inf and nan
+    if isinstance(value, int):
+        return str(value)
+    if isinstance(value, list):
+        return "[" + ", ".join(_value(item, path) for item in value) + "]"
+    if isinstance(value, dict):
+        inside = ", ".join(f"{_name(name)} = {_value(child, path)}" for name, child in value.items())
+        return "{" + inside + "}"
+    raise TreeError(".".join(path), "TOML has no null; use --format json")
+
+
+def _string(text: str) -> str:
+    return '"' + _TO_ESCAPE.sub(_escape, text) + '"'
+
+
+def _escape(found: re.Match[str]) -> str:
+    character = found[0]
+    return "\\" + character if character in '"\\' else f"\\u{ord(character):04x}"

@@ -1,0 +1,249 @@
+"""etcd: serve clients of etcd, in front of any Assent cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from kvstore.cli.options import Invocation
+from kvstore.cli.params import parse_address
+
+if TYPE_CHECKING:
+    from kvstore.client import AsyncClient, ClusterMismatch
+    from kvstore.etcd.front import Front
+    from kvstore.etcd.server.server import Server
+    from kvstore.etcd.server.tls import Certificate
+    from kvstore.protocol.endpoints import Endpoint
+
+log = logging.getLogger("assent.etcd")
+
+DEFAULT_ADDRESS = "127.0.0.1:2379"
+MOST_PROCESSES = 64
+_DANGER = (
+    "could read and write all keys. Give --tls-client-ca, so that clients need a certificate, or --insecure "
+    "where the network itself keeps everyone else out."
+)
+_DANGER_OF_LOGINS = (
+    "could read the passwords of clients on the way. Give --tls-cert and --tls-key, or --insecure where the "
+    "network itself keeps everyone else out."
+)
+_SILENCE_SECONDS = 2.0  # a warning is logged if no node answers for this long
+_FAREWELL_SECONDS = 0.2  # for watches to send their end, before their streams are closed
+_LOG_LEVELS = ["debug", "info", "warning", "error"]
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@click.command("etcd")
+@click.option(
+    "--listen",
+    default=DEFAULT_ADDRESS,
+    show_default=True,
+    metavar="HOST:PORT",
+    callback=parse_address,
+    help="Where clients of etcd connect.",
+)
+@click.option(
+    "--processes",
+    type=click.IntRange(1, MOST_PROCESSES),
+    default=1,
+    metavar="N",
+    help="How many processes share the port.  [default: 1]",
+)
+@click.option("--tls-cert", type=_FILE, help="Encrypt, with the certificate in this file.")
+@click.option("--tls-key", type=_FILE, help="The key of the certificate.")
+@click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate signed by this CA.")
+@click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
+@click.option(
+    "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
+)
+@click.option(
+    "--log-level",
+    type=click.Choice(_LOG_LEVELS),
+    default="info",
+    help="The lowest level to log.",
+)
+@click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
+@click.pass_context
+def etcd(
+    ctx: click.Context,
+    listen: Endpoint,
+    processes: int,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    tls_client_ca: Path | None,
+    insecure: bool,
+    log_format: str,
+    log_level: str,
+    beside: str | None,
+) -> None:
+    """Serve clients of etcd 3: etcdctl, Kubernetes, Patroni and others.
+
+    They read and write the keys of the cluster at --endpoints. This program stores nothing, so any number of
+    them can serve one cluster.
+
+    Renewed certificates are used for new connections within seconds. If the new files cannot be used, the
+    former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
+    other calls two seconds.
+    """
+    from kvstore.cli.serve.startup import ending_signals, open_port
+    from kvstore.etcd.counters import CallCounters
+    from kvstore.etcd.front import Front
+    from kvstore.etcd.server.server import MOST_CONNECTIONS, Server
+    from kvstore.etcd.server.workers import Processes
+    from kvstore.etcd.services.table import BY_PATH
+    from kvstore.process.logs import configure
+    from kvstore.process.open_files import connections_of_front
+
+    invocation: Invocation = ctx.obj
+    needs_login = _needs_login(invocation)
+    may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
+    configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
+    certificate = _certificate(tls_cert, tls_key, tls_client_ca)
+    most_connections = connections_of_front(MOST_CONNECTIONS)
+    ending = ending_signals()
+    lifeline = 0 if beside else None  # the node holds the other end of this pipe
+    danger = _DANGER_OF_LOGINS if needs_login else _DANGER
+    listeners = open_port(listen, "" if may_be_open else danger, lifeline, processes)
+
+    scheme = "http" if certificate is None else "https"
+    url = "" if listen.is_wildcard else f"{scheme}://{listen.host}:{listen.port}"
+    traffic = CallCounters(processes, BY_PATH)
+
+    def serve(number: int, lifeline: int | None) -> None:
+        traffic.take_row(number)
+        asyncio.run(_serve(invocation, make_server, listeners[number], lifeline, ending))
+
+    def make_server(client: AsyncClient, listener: socket.socket) -> Server:
+        front = Front(client, beside or "", url, needs_login=needs_login, traffic=traffic)
+        return Server(front, listener, certificate, most_connections)
+
+    if processes == 1:
+        serve(0, lifeline)
+    else:
+        Processes(processes, serve, lifeline, ending).run()
+
+
+def _needs_login(invocation: Invocation) -> bool | None:
+    """Returns whether clients must log in, or None without keys. With root's key they must, or the cluster
+    would be open to everybody. With another user's key, everybody is served with that user's rights."""
+    from kvstore.key_files import ROOT
+
+    return None if invocation.keys is None else invocation.keys.name == ROOT
+
+
+def _certificate(file: Path | None, key: Path | None, client_authority: Path | None) -> Certificate | None:
+    if file is None and key is None and client_authority is None:
+        return None
+    if file is None or key is None:
+        raise click.UsageError("TLS needs both --tls-cert and --tls-key.")
+    from kvstore.etcd.server.tls import Certificate
+
+    return Certificate(file, key, client_authority)
+
+
+async def _serve(
+    invocation: Invocation,
+    make_server: Callable[[AsyncClient, socket.socket], Server],
+    listener: socket.socket,
+    lifeline: int | None,
+    ending_signals: Collection[signal.Signals],
+) -> None:
+    """Serves until one of these signals comes, or until `lifeline` can be read."""
+    stopping = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in ending_signals:
+        loop.add_signal_handler(number, stopping.set)
+    if lifeline is not None:
+        loop.add_reader(lifeline, stopping.set)
+    ending = asyncio.create_task(stopping.wait())
+    while not stopping.is_set():  # once for each cluster: a restore makes another one
+        async with invocation.async_client() as client:
+            server = make_server(client, listener.dup())  # the port stays open between two clusters
+            serving = asyncio.create_task(_serve_cluster(invocation, server))
+            await asyncio.wait([serving, ending], return_when=asyncio.FIRST_COMPLETED)
+            if stopping.is_set():
+                listener.close()
+                serving.cancel()
+            await server.stop()
+            await server.front.close()
+            if not stopping.is_set():
+                serving.result()
+    log.info("stopped")
+
+
+async def _serve_cluster(invocation: Invocation, server: Server) -> None:
+    """Returns when a restored cluster has taken the place of the front's.
+
+    Raises ClusterMismatch for a cluster that is behind the former one: clients would miss its changes, and
+    notice nothing.
+    """
+    from kvstore.etcd.contact import BEAT_SECONDS
+
+    front = server.front
+    await _start(front, server, invocation.endpoints)
+    revision = 0
+    while not revision:
+        await asyncio.sleep(BEAT_SECONDS)
+        mismatch = front.contact.other_cluster()
+        revision = front.contact.raised_to if mismatch is None else await _revision_of(invocation, mismatch)
+    front.retire(revision)
+    await asyncio.sleep(_FAREWELL_SECONDS)
+    if mismatch is not None and revision < front.revision:
+        log.error(
+            "event=cluster_replaced revision=%d is below %d, which clients have seen: restart them, and then "
+            "this front",
+            *(revision, front.revision),
+        )
+        raise mismatch
+    log.warning(
+        "event=cluster_replaced revision=%d watches end as compacted, and clients connect again", revision
+    )
+
+
+async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
+    """Returns the revision of the other cluster, or 0 while it does not serve."""
+    from kvstore.client import AssentError
+    from kvstore.etcd.contact import revision_call
+
+    with suppress(AssentError):
+        async with invocation.async_client() as client:
+            revision: int = (await client._ask(revision_call(), None)).revision
+            if client._engine.core.links.cluster_id == other.found_cluster_id:
+                return revision
+    return 0
+
+
+async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> None:
+    """Listens at once: a probe must not mistake an outage of the cluster for a failure of this program.
+
+    A front beside a node listens only once that node has answered. While the node loads its store, clients
+    are better off at another address that they know.
+    """
+    from kvstore.process.memory import collect_and_freeze, use_large_pages
+
+    async def listen() -> None:
+        await server.start()
+        log.info("started pid=%d listen=%s try=%r", os.getpid(), server.address, server.example)
+
+    if not front.is_beside_node:
+        await listen()
+    starting = asyncio.create_task(front.start())
+    await asyncio.wait([starting], timeout=_SILENCE_SECONDS)
+    if not starting.done():
+        log.warning("event=no_answer endpoints=%s waits for a node", ",".join(endpoints))
+        await starting
+        log.info("event=answered node=%s", front.node)
+    starting.result()
+    if front.is_beside_node:
+        await listen()
+    collect_and_freeze()
+    use_large_pages()

@@ -1,0 +1,139 @@
+"""Turns the file of an import into keys and values, and tells of everything that may surprise its owner.
+
+Knows files and their formats, but not the store. Nothing is stored unless the whole file can be.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from textwrap import shorten
+from typing import NamedTuple, TypeGuard
+
+import click
+
+from kvstore.cli import output
+from kvstore.cli.formats import registry
+from kvstore.cli.formats.dumps import items_of_dump
+from kvstore.cli.formats.text import decode
+from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, normal_prefix
+from kvstore.cli.formats.types import notes_on_types
+from kvstore.cli.options import read_standard_input
+from kvstore.cli.progress import Progress
+from kvstore.errors import TreeError
+from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
+
+
+class Reading(NamedTuple):
+    """The options of `import` that say how a file is read."""
+
+    format_name: str | None
+    slashes: str | None
+    replace: bool
+    keep_types: bool
+    of_format: Mapping[str, object]  # those of file_formats.FORMAT_OF_OPTION that were given
+
+
+def items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
+    """Raises TreeError, or a usage error if an option is missing or does not fit the file."""
+    items = _items_of(file, prefix, reading)
+    _check(items)
+    return items
+
+
+def _format_of(file: str, reading: Reading) -> str:
+    format_name = reading.format_name or registry.format_of(file)
+    if format_name is None:
+        endings = ", .".join(registry.FORMATS)
+        raise click.UsageError(f"--format is needed, because the name {file!r} ends in none of .{endings}")
+    for option in reading.of_format:
+        if (its_format := registry.FORMAT_OF_OPTION[option]) != format_name:
+            raise click.UsageError(f"--{option} is for the format {its_format}, not for {format_name}")
+    return format_name
+
+
+def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
+    format_name, slashes, replace = _format_of(file, reading), reading.slashes, reading.replace
+    data, file = _read(file), "standard input" if file == "-" else file
+    text = decode(data, file)
+    if not text.strip() and (replace or format_name != "toml"):
+        raise TreeError(file, "it is empty")  # typical of the output of a failed program
+    try:
+        with Progress("reading the file"):
+            tree = registry.parse(text, format_name, **reading.of_format)
+        # JSON and YAML write an empty table as {}. In other formats it means a file with only comments.
+        if tree == {} and format_name not in ("json", "yaml") and (replace or format_name != "toml"):
+            raise TreeError(WHOLE_FILE, "it has nothing but comments")
+        dump = items_of_dump(tree, prefix) if format_name in ("json", "yaml") else None
+    except TreeError as error:
+        where = file if error.where == WHOLE_FILE else f"{file}: {error.where}"
+        raise TreeError(where, error.reason) from None
+    if dump is not None:
+        store, items = dump
+        output.say(f"{file} is a dump of {store}: its keys and values are stored below {prefix}")
+        return items
+    if slashes is None and _may_be_paths(tree):
+        example = next(iter(tree))
+        raise click.UsageError(
+            f"every name in {file} has a slash, such as {example!r}. With --slashes path they are paths, and "
+            "with --slashes name each is one name."
+        )
+    items = flatten(tree, prefix, slashes_separate=slashes == "path", keep_types=reading.keep_types)
+    for note in notes_on_types(
+        leaves(tree, prefix, slashes_separate=slashes == "path"),
+        has_types=format_name in registry.TYPED_FORMATS,
+        keep_types=reading.keep_types,
+    ):
+        output.say(note)
+    if not tree or not isinstance(tree, (dict, list)):
+        _tell_of_single_value(tree, items, file, replace)
+    elif slashes is None:
+        _tell_of_slashes(items, normal_prefix(prefix).encode())
+    return items
+
+
+def _tell_of_single_value(tree: Tree, items: list[Item], file: str, replace: bool) -> None:
+    """Reports that the file is a single value. Perhaps a program found nothing and wrote that, as jq does."""
+    for key, value in items:
+        written = shorten(value.decode(errors="replace"), 60, placeholder="…")
+        if replace and tree != {}:
+            raise TreeError(file, f"it is the single value {written!r}: store it with `assent put`")
+        output.say(f"{file} is the single value {written!r}, stored as {key.decode(errors='replace')}")
+
+
+def _tell_of_slashes(items: list[Item], root: bytes) -> None:
+    example = next((key for key, _value in items if b"~1" in key[len(root) :]), None)
+    if example is not None:
+        written = example.decode(errors="replace")
+        output.say(f"a slash in a name is stored as ~1: {written}. Is it a path? Use --slashes path")
+
+
+def _may_be_paths(tree: Tree) -> TypeGuard[dict[str, Tree]]:
+    """True for a table of single values whose names all have slashes: some tools dump a store like this."""
+    return (
+        isinstance(tree, dict)
+        and bool(tree)
+        and all("/" in name and not isinstance(value, (dict, list)) for name, value in tree.items())
+    )
+
+
+def _read(file: str) -> bytes:
+    try:
+        return read_standard_input() if file == "-" else Path(file).read_bytes()
+    except OSError as error:
+        raise TreeError(file, error.strerror or str(error)) from None
+
+
+def _check(items: list[Item]) -> None:
+    """Runs before the first put, so that an import which must fail stores nothing."""
+    known: set[bytes] = set()
+    for key, value in items:
+        where = ascii(key.decode("utf-8", "replace"))
+        if len(key) > MAX_KEY_BYTES:
+            raise TreeError(where, f"a key of {len(key)} bytes, more than {MAX_KEY_BYTES}")
+        if len(key) + len(value) > MAX_PUT_BYTES:
+            size_bytes = len(key) + len(value)
+            raise TreeError(where, f"key and value have {size_bytes} bytes, more than {MAX_PUT_BYTES}")
+        if key in known:
+            raise TreeError(where, "two names in the file stand for this key")
+        known.add(key)
