@@ -28,7 +28,7 @@ from statistics import median
 from bench.harness import Row, data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import etcd_version, find_etcd
-from bench.process_cluster import ClusterFailed
+from tests.harness.process_cluster import ClusterFailed
 from tests.lab.hosts import Lab
 from tests.lab.switch import Settings
 

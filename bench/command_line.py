@@ -26,7 +26,7 @@ from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, keep_bytecode, row, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ROOT, ProcessCluster
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 CALLS = 20
 MAX_MS = 100.0

@@ -25,8 +25,8 @@ from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.peers.etcd_load import etcd_load, etcd_mixed_load
 from bench.peers.zookeeper_cluster import ZooKeeperCluster, ZooKeeperFailed, ends_of_logs, zookeeper_version
 from bench.peers.zookeeper_load import zookeeper_load
-from bench.process_cluster import ProcessCluster
 from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
+from tests.harness.process_cluster import ProcessCluster
 
 VALUE_BYTES = 256
 LOAD_SECONDS = 120.0

@@ -27,10 +27,10 @@ from typing import IO
 from bench.connection_storm_clients import Served
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from bench.watchers import percentile
 from kvstore.client import Client
 from kvstore.key_files import ClientKeys
+from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 CLIENTS = 5000
 PROCESSES = 4  # of clients

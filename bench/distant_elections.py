@@ -25,7 +25,7 @@ from statistics import median
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ClusterFailed
+from tests.harness.process_cluster import ClusterFailed
 from tests.lab.hosts import Lab
 from tests.lab.switch import Settings
 

@@ -15,13 +15,13 @@ from pathlib import Path
 import zmq
 
 from bench.connection_storm import SteadyPuts
-from bench.encrypted_cluster import KeyedCluster
 from bench.harness import LATEST, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.idle_connections import raise_descriptor_limit
 from bench.machine_description import machine
-from bench.process_cluster import ClusterFailed
 from kvstore.client import Client
 from kvstore.client.engine.credentials import encrypt
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ClusterFailed
 
 WATCHERS = 1000
 TIMES = 5  # that all watchers connect

@@ -9,8 +9,8 @@ import time
 from collections.abc import Iterator
 
 from bench.peers.etcd_cluster import put_once
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0

@@ -22,8 +22,8 @@ from statistics import median
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, etcd_version, find_etcd, put_once
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 KILLS = 20
 MEDIAN_LIMIT_MS = 350.0

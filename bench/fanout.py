@@ -27,9 +27,9 @@ from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
 from bench.watcher_processes import Heard
 from bench.watchers import PROCESSES, VALUE_BYTES, WATCHERS, Child, cpu_seconds, crowd, percentile
+from tests.harness.process_cluster import ProcessCluster
 
 CHANGES = 5000
 IN_FLIGHT = 256

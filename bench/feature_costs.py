@@ -31,18 +31,18 @@ from statistics import fmean, median
 from typing import Literal, NamedTuple
 
 from bench import watch_latency
-from bench.encrypted_cluster import KeyedCluster
 from bench.etcd_front_process import front_of
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from bench.metrics_scrape import PERIOD_SECONDS, ObservedCluster
 from bench.mixed_load import mixed_load
 from bench.peers.etcd_load import etcd_load
-from bench.process_cluster import ClusterFailed, ProcessCluster
 from bench.watchers import cpu_seconds
 from kvstore.client import Client
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ClusterFailed, ProcessCluster
 
 ROUNDS = 3
 LAPS = 4  # of each work in a round

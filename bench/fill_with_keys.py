@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.harness import say
-from bench.process_cluster import ClusterFailed, ProcessCluster
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from raft.disk.data_directory import LOG_NAME
 from raft.disk.snapshot_files import DRAFT_NAME
 from raft.replication.early_snapshots import LOW_LOAD_SECONDS
+from tests.harness.process_cluster import ClusterFailed, ProcessCluster
 
 FILL_CONNECTIONS = 4
 FILL_IN_FLIGHT = 256

@@ -44,9 +44,9 @@ from bench.harness import (
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, call, encoded, etcd_version, find_etcd
 from bench.peers.etcd_load import lengthen_log
-from bench.process_cluster import ProcessCluster
 from bench.restart import SERVE_SECONDS, seconds_until_it_serves
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 VALUE_BYTES = 100

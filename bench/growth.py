@@ -26,7 +26,7 @@ from bench.fill_with_keys import fill, puts, wait_until_quiet
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.idle_connections import NotHeld, idle_connections, most_connections, raise_descriptor_limit
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
+from tests.harness.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 NODES = 5

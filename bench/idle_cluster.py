@@ -18,7 +18,7 @@ from pathlib import Path
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ClusterFailed, ProcessCluster
+from tests.harness.process_cluster import ClusterFailed, ProcessCluster
 
 SECONDS = 20.0
 SETTLE_SECONDS = 3.0  # a node has more to do just after its start

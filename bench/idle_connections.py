@@ -17,8 +17,8 @@ from collections.abc import Iterator, Sequence
 import zmq
 
 from actors.transport import TransportLimits
-from bench.process_cluster import ROOT
 from kvstore import protocol
+from tests.harness.process_cluster import ROOT
 
 DESCRIPTORS_EACH = 2  # that the holder needs: one for the connection, and one that wakes the socket
 _RESERVED_DESCRIPTORS = 512  # for other open files of a node or holder

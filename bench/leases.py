@@ -27,8 +27,8 @@ from pathlib import Path
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ClusterFailed, ProcessCluster
 from kvstore.client import AsyncClient, AsyncLease, LeasesRenewed
+from tests.harness.process_cluster import ClusterFailed, ProcessCluster
 
 LEASES = 10_000
 CLIENTS = 10

@@ -23,9 +23,9 @@ import psutil
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ProcessCluster
 
 SECONDS = 10.0  # of each turn
 TURNS = 5

@@ -17,7 +17,7 @@ from pathlib import Path
 from bench.fill_with_keys import disk_bytes, puts, resident_bytes
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
+from tests.harness.process_cluster import ProcessCluster
 
 PUTS = 5_000_000
 KEYS = 10_000

@@ -33,9 +33,9 @@ from bench.harness import (
     write_rows,
 )
 from bench.machine_description import machine
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import AsyncClient
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 KEYS = 1_000_000
 VALUE_BYTES = 100

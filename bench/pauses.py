@@ -23,7 +23,7 @@ from bench.fill_with_keys import fill, puts
 from bench.gc_timing_node import DIRECTORY
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
+from tests.harness.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 PUTS = 500_000

@@ -25,7 +25,6 @@ import msgpack
 from bench.fill_with_keys import fill, key_of
 from bench.harness import Row, data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.state_machine.state_machine import StoreMachine
@@ -33,6 +32,7 @@ from kvstore.watch.watch_plane import WatchPlane
 from raft.core.entries import EntryKind
 from raft.disk.data_directory import DataDirectory, read_founding
 from raft.storage import snapshot_content
+from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 KEYS = 1_000_000
 VALUE_BYTES = 100

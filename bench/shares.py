@@ -19,8 +19,8 @@ import psutil
 from bench.compare_with_peers import WORKLOADS, Workload
 from bench.harness import data_directory, end_orderly
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
 from kvstore.loadgen.generator import LoadSettings, run_load
+from tests.harness.process_cluster import ProcessCluster
 
 PYTHON, LIBZMQ = "Python", "libzmq"
 LOAD_SECONDS = 120.0

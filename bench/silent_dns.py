@@ -26,9 +26,9 @@ from statistics import median
 
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from kvstore.client import AsyncClient
 from kvstore.errors import AssentError
+from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 ROUNDS = 3
 SECONDS = 15.0  # longer than a look-up takes to give up

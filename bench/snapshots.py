@@ -27,10 +27,10 @@ from bench.fill_with_keys import fill, resident_bytes
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from bench.open_loop import OpenLoop, Timeline
-from bench.process_cluster import ProcessCluster
 from kvstore.loadgen.generator import percentile_ms
 from raft.disk.data_directory import LOG_NAME
 from raft.disk.snapshot_files import DRAFT_NAME
+from tests.harness.process_cluster import ProcessCluster
 
 KEYS = 1_000_000
 VALUE_BYTES = 100

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
+from tests.harness.process_cluster import ProcessCluster
 
 SECONDS = 300.0
 CHUNK_OPERATIONS = 100_000  # of one load. The terms are checked between two loads

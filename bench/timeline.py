@@ -25,10 +25,10 @@ from typing import TypeAlias
 from bench.compare_with_peers import VALUE_BYTES
 from bench.harness import data_directory, end_orderly
 from bench.machine_description import machine
-from bench.process_cluster import ProcessCluster
 from bench.timeline_node import ANSWERS, DIRECTORY, PUBLISHES, SYNCED, TOLD, WOKE, WRITES
 from bench.watch_latency import arrivals, watched
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 Notes: TypeAlias = Sequence[tuple[float, str]]
 """(seconds, what), in order of time."""

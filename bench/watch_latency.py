@@ -26,13 +26,13 @@ from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
 from bench.peers.etcd_grpc_client import PUT, WATCH, GrpcConnection
 from bench.peers.etcd_load import KEY, put_request, watch_request
-from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.workloads import Connection, OpenSessions, Puts
 from kvstore.protocol import prefix_range
 from kvstore.protocol.watch import stream_topic
+from tests.harness.process_cluster import ProcessCluster
 
 ROUNDS, PUTS, VALUE_BYTES = 5, 1000, 256
 PAUSE_SECONDS = 0.005  # between two puts

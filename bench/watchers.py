@@ -30,8 +30,8 @@ from typing import Self
 from bench.fill_with_keys import puts, resident_bytes
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
-from bench.process_cluster import ROOT, ClusterFailed, ProcessCluster
 from bench.watcher_processes import Heard
+from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 WATCHERS = 1000
 PROCESSES = 4  # of watchers

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from tests.kvstore.client_clock import ClientClock
+    from tests.harness.client_clock import ClientClock
 
 # A shell ignores SIGINT for what a script runs in the background, and that is inherited.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -32,7 +32,7 @@ def sighup() -> Iterator[None]:
 @pytest.fixture
 def client_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[ClientClock]:
     """Keeps a stall of the machine from using up the deadline of a call."""
-    from tests.kvstore.client_clock import ClientClock  # here, because most tests need no client
+    from tests.harness.client_clock import ClientClock  # here, because most tests need no client
 
     clock = ClientClock(monkeypatch)
     yield clock

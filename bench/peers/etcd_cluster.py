@@ -27,7 +27,7 @@ from typing import Any
 
 import psutil
 
-from bench.ports import free_ports
+from kvstore.testing.ports import free_ports
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from types import TracebackType
 
-from bench.ports import free_ports
+from kvstore.testing.ports import free_ports
 
 JARS = Path("/usr/share/java")
 START_SECONDS = 60.0

@@ -10,8 +10,8 @@ import pytest
 from bench import fill_with_keys, growth, idle_connections
 from bench.growth import BASE, Shape
 from bench.harness import exit_code
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ProcessCluster
 
 
 def test_each_growth_is_of_one_figure_alone() -> None:

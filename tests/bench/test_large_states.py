@@ -11,8 +11,8 @@ from bench import fill_with_keys, harness, overwrite, restart, snapshots
 from bench.harness import exit_code
 from bench.open_loop import LoadBroken, OpenLoop, Timeline
 from bench.overwrite import Look
-from bench.process_cluster import ProcessCluster
 from bench.snapshots import Run
+from tests.harness.process_cluster import ProcessCluster
 
 
 def test_only_puts_near_a_busy_moment_count_as_disturbed() -> None:

@@ -9,8 +9,8 @@ import pytest
 from bench.mixed_load import mixed_load, puts_among
 from bench.peers.etcd_cluster import EtcdFailed
 from bench.peers.etcd_load import mixed_parts, together
-from bench.process_cluster import ProcessCluster
 from kvstore.loadgen.workloads import Gets
+from tests.harness.process_cluster import ProcessCluster
 
 
 @pytest.mark.parametrize("step", [1, 3, 7, 10, 16])

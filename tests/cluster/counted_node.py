@@ -19,7 +19,7 @@ from pathlib import Path
 
 from actors.system import System
 from kvstore.cli import main
-from tests.kvstore.counted_calls import calls_of
+from tests.harness.counted_calls import calls_of
 
 CALLS, BYTES = "calls", "bytes"
 

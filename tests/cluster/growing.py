@@ -12,11 +12,11 @@ from typing import Self
 
 import zmq
 
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from kvstore.errors import AssentError
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ProcessCluster
 
 
 class GrowingCluster(ProcessCluster):

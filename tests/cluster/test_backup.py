@@ -15,7 +15,6 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
@@ -25,6 +24,7 @@ from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import restore_all
 from tests.cluster.growing import GrowingCluster, Writing
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 
 def command(*words: str) -> list[str]:

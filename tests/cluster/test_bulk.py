@@ -9,10 +9,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client, Operation
 from kvstore.protocol import MAX_DELETE_KEYS
 from tests.cluster.counted_node import BYTES, CALLS, largest_run
+from tests.harness.process_cluster import ProcessCluster
 
 LARGE_VALUES, LARGE_VALUE_BYTES = 80, 1 << 20
 SMALL_VALUES = 25_000  # more than one delete takes

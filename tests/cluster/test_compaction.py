@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 from random import Random
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 INTERVAL = 200
 LARGE_BYTES = 9_000_000

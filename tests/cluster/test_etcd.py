@@ -17,10 +17,10 @@ from pathlib import Path
 import psutil
 
 from bench.peers.etcd_cluster import put_once
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
+from kvstore.testing.ports import free_ports
 from tests.cluster.test_backup import restore, save
+from tests.harness.process_cluster import ProcessCluster
 
 WAIT_SECONDS = 30.0
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from bench.peers.etcd_cluster import EtcdCluster, call, encoded, find_etcd
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import Client
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.etcd.test_server import AUTHORITY, CERTIFICATES, name_of, trusting
 
 WAIT_SECONDS = 30.0

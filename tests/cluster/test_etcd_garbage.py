@@ -13,11 +13,11 @@ from random import Random
 import psutil
 
 from bench.peers.etcd_cluster import call, encoded
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.etcd.proto import codec
 from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
+from kvstore.testing.ports import free_ports
 from tests.cluster.etcd_garbage import KINDS
+from tests.harness.process_cluster import ProcessCluster
 from tests.kvstore.etcd.served_methods import GrpcClient
 
 # `make fuzz SECONDS=600 FIRST=7` throws for ten minutes, and draws other garbage.

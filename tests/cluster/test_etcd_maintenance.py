@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.backup.backup_file import reading
 from kvstore.client import AsyncClient
 from kvstore.etcd.errors import FAILED_PRECONDITION, NOT_FOUND, Refusal
@@ -20,6 +19,7 @@ from kvstore.etcd.proto.admin import AlarmAction, AlarmMember, AlarmType, Snapsh
 from kvstore.etcd.server import metrics
 from kvstore.etcd.services.table import BY_PATH
 from tests.cluster.growing import GrowingCluster
+from tests.harness.process_cluster import ProcessCluster
 
 SECONDS = 60.0
 HEARD_SECONDS = 15.0

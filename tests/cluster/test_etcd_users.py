@@ -13,9 +13,6 @@ from typing import Any
 
 import pytest
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.client import AsyncClient, Client
 from kvstore.etcd.errors import DENIED, Refusal, refusal_of
 from kvstore.etcd.front import Front, member_number
@@ -24,7 +21,10 @@ from kvstore.etcd.passwords import hashed
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ProcessCluster
 
 SECONDS = 60.0
 # What a user without any right may ask for, and what nobody can do here. To change an alarm takes a right.

@@ -15,8 +15,6 @@ from typing import Any, Final
 import pytest
 import zmq
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.ports import free_ports
 from kvstore import protocol, protocol_codes
 from kvstore.client import Client, Compare, Operation, PermissionDenied, Right
 from kvstore.client.engine.credentials import encrypt
@@ -26,8 +24,11 @@ from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, snapshot_requests
 from kvstore.protocol.leases import grant_body
+from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
-from tests.kvstore.test_judging import (
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.kvstore.node.test_keyed_cluster import ADMIN_REQUESTS
+from tests.kvstore.state_machine.test_judging import (
     BOTH,
     EVERYBODY,
     FOREIGN_LEASE,
@@ -38,7 +39,6 @@ from tests.kvstore.test_judging import (
     WRITERS,
     Asker,
 )
-from tests.kvstore.test_keyed_cluster import ADMIN_REQUESTS
 
 WAIT_SECONDS = 30.0
 ADMIN: Final = {"admin"}  # who may also read and write everything

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from kvstore.errors import MaybeApplied, NotApplied, SpaceExceeded
+from kvstore.testing.ports import free_ports
 from tests.cluster.small_disk_node import SEGMENT_BYTES, SUFFIX, used_bytes
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 VALUE = b"x" * 20_000
 # One more segment counts as 32 MiB, and snapshots are small here; so a quota in which a log has some room is:

@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from raft.core.messages import (
@@ -20,6 +19,7 @@ from raft.core.messages import (
 )
 from tests.cluster.forgery import Forger
 from tests.cluster.garbage import Thrower
+from tests.harness.process_cluster import ProcessCluster
 
 # `make garbage` throws for a minute.
 SECONDS = float(os.environ.get("ASSENT_GARBAGE_SECONDS", "6"))

@@ -12,11 +12,11 @@ from tempfile import TemporaryDirectory
 import psutil
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from tests.cluster.garbage import Thrower
 from tests.cluster.growing import GrowingCluster, Load
+from tests.harness.process_cluster import ProcessCluster
 
 TWO = ["--gateway-processes", "2"]
 END_SECONDS = 5.0

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, Membership
 from kvstore.errors import AssentError, ChangeRefused
 from tests.cluster.growing import GrowingCluster, Load, local_read
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WAIT_SECONDS = 20.0
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import psutil
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
+from kvstore.testing.ports import free_ports
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ProcessCluster
 
 WAIT_SECONDS = 40.0
 

@@ -6,10 +6,10 @@ import subprocess
 import sys
 from dataclasses import replace
 
-from bench.process_cluster import ROOT
 from kvstore.client import Client
 from kvstore.key_files import ClusterKeys, new_pair, read_keys, write_client_keys, write_cluster_keys
 from tests.cluster.growing import GrowingCluster
+from tests.harness.process_cluster import ROOT
 
 WAIT_SECONDS = 60.0
 

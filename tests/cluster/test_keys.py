@@ -7,10 +7,8 @@ import sys
 
 import pytest
 
-from bench.encrypted_cluster import KeyedCluster
 from bench.encrypted_watcher_storm import connect_again
 from bench.idle_connections import raise_descriptor_limit
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
 from kvstore.key_files import (
@@ -21,6 +19,8 @@ from kvstore.key_files import (
     write_cluster_keys,
 )
 from tests.cluster.growing import Load
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WAIT_SECONDS = 20.0
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore import errors
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.protocol import MAX_PUT_BYTES
+from tests.harness.process_cluster import ProcessCluster
 
 KEY = b"/large"
 FIRST, SECOND = (os.urandom(MAX_PUT_BYTES - len(KEY)) for _ in range(2))

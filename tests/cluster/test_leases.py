@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 TTL_SECONDS = 4
 # A tenth of a second, and what a machine may take that does other things, too.

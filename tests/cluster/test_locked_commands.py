@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
-from tests.kvstore.started_commands import WAIT_SECONDS, is_running, line_of, started
+from tests.harness.process_cluster import ProcessCluster
+from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
 
 # A command that does not end when it is asked to, and says its process id.
 STUBBORN = "trap '' TERM; echo $$; exec sleep 60"

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import Client, Operation
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 TTL_SECONDS = 2
 WAIT_SECONDS = 30.0

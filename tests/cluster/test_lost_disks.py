@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.backup.restore import restore_node
 from kvstore.client import Client
 from kvstore.errors import AssentError
+from kvstore.testing.ports import free_ports
 from tests.cluster.test_growing import assent
+from tests.harness.process_cluster import ProcessCluster
 
 
 def assert_nobody_writes(cluster: ProcessCluster, names: tuple[str, ...]) -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 SECONDS = 20.0
 PUTS = 200

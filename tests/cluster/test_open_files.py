@@ -10,10 +10,10 @@ import pytest
 import zmq
 
 from bench.idle_connections import raise_descriptor_limit
-from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from tests.cluster.few_files_node import FEW_FILES
+from tests.harness.process_cluster import ProcessCluster
 
 CROWD = 200
 VALUE = b"x" * 10_000

@@ -10,10 +10,10 @@ import threading
 import time
 from pathlib import Path
 
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli.formats.tree import encode_value, flatten
 from kvstore.client import Client, Event
 from tests.cluster.packages import installed_packages, package_tree
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 PREFIX = "/packages/"
 KILL_AFTER_KEYS = 20

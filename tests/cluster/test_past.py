@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore import errors
 from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
 
 KEPT = 100
 ARGUMENTS = [

@@ -7,9 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WAIT_SECONDS = 20.0
 

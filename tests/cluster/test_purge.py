@@ -1,9 +1,9 @@
 """Real processes: deleted values leave every disk, and a damaged snapshot is replaced."""
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from tests.cluster.growing import Writing
 from tests.cluster.test_backup import assent
+from tests.harness.process_cluster import ProcessCluster
 
 SECRET = b"PASTED-PASSWORD"
 

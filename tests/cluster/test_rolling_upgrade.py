@@ -17,11 +17,11 @@ from typing import Any
 
 import pytest
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.process_cluster import ROOT
 from kvstore.client import Client, PermissionDenied
 from tests.cluster import steady_client
 from tests.golden.releases import unpack_program
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ROOT
 
 CLIENTS = "released", "present"
 PATHS = "/load", "/locks", "/alive", "/over"

@@ -10,12 +10,12 @@ from contextlib import contextmanager
 import pytest
 
 from bench.peers.etcd_cluster import find_etcd
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore import recipes
 from kvstore.client import Client, HeldByAnother
+from kvstore.testing.ports import free_ports
 from tests.golden.releases import unpack_program
-from tests.kvstore.fake_server import wait_for
+from tests.harness.process_cluster import ProcessCluster
+from tests.kvstore.client.fake_server import wait_for
 
 WAIT_SECONDS = 60.0
 # Tries to enter what each line names, and says whether it could. It leaves at an empty line.

@@ -19,10 +19,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli.exit_codes import REFUSED
+from kvstore.testing.ports import free_ports
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WAIT_SECONDS = 60.0
 # Like that of a plain `openssl req -x509`, this authority lacks a key usage, which strict checks ask for.

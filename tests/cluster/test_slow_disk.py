@@ -6,11 +6,11 @@ from pathlib import Path
 
 import zmq
 
-from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client
 from tests.cluster.growing import Load
 from tests.cluster.slow_disk_node import DELAYED_SUFFIX, SLOW_SUFFIX
+from tests.harness.process_cluster import ProcessCluster
 
 SYNC_SECONDS = 2.0
 WAIT_SECONDS = 60.0

@@ -8,9 +8,9 @@ from shutil import unpack_archive
 
 import pytest
 
-from bench.process_cluster import ROOT
 from kvstore.client import AsyncClient, ChangeRefused, Membership
 from tests.cluster.growing import GrowingCluster
+from tests.harness.process_cluster import ROOT
 
 [RELEASED] = (ROOT / "tests/golden").glob("program-*.zip")
 WAIT_SECONDS = 60.0

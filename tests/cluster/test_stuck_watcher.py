@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from actors.transport import TransportLimits
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.client import BlockingWatch, Client
 from kvstore.protocol import MAX_PUBLISHED_BYTES
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 MIB = 1 << 20
 KEY = "/watched/by/many"  # each of its prefixes is watched: each put is published as often

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.errors import AssentError
+from tests.harness.process_cluster import ProcessCluster
 
 
 def test_put_get_and_watch_work_on_each_node(tmp_path: Path) -> None:

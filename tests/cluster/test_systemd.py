@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.cli import exit_codes
-from tests.kvstore.pretended_systemd import PretendedSystemd
+from tests.harness.process_cluster import ProcessCluster
+from tests.kvstore.node.pretended_systemd import PretendedSystemd
 
 WAIT_SECONDS = 30.0
 

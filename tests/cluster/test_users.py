@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from bench.encrypted_cluster import KeyedCluster
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, KeyRefused, PermissionDenied
 from kvstore.key_files import write_client_keys
 from tests.cluster.test_keys import WAIT_SECONDS
+from tests.harness.encrypted_cluster import KeyedCluster
 
 
 @pytest.mark.parametrize("gateways", ["0", "1"])

@@ -9,13 +9,13 @@ import sys
 import pytest
 import zmq
 
-from bench.encrypted_cluster import KeyedCluster
-from bench.process_cluster import ROOT
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, PermissionDenied
 from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.protocol import CLUSTER_TOPIC
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ROOT
 
 WAIT_SECONDS = 20.0
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from bench.encrypted_cluster import KeyedCluster
 from kvstore.key_files import write_client_keys
+from tests.harness.encrypted_cluster import KeyedCluster
 from tests.project.tree import ROOT
 
 UNIT = (ROOT / "deploy/systemd/assent-backup.service").read_text(encoding="utf-8")

@@ -8,11 +8,11 @@ from typing import Any
 
 import yaml
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.settings import VARIABLES, NodeSettings, load_settings
 from tests.deploy.test_container import ENVIRONMENT
+from tests.harness.process_cluster import ProcessCluster
 from tests.project.tree import ROOT
 
 TEXT = (ROOT / "deploy/kubernetes/assent.yaml").read_text(encoding="utf-8")

@@ -14,10 +14,10 @@ from contextlib import ExitStack
 import pytest
 import yaml
 
-from bench.process_cluster import ProcessCluster
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.test_readme import COMMAND_SECONDS, environment, shape
-from tests.kvstore.fake_server import FakeCluster
+from tests.harness.process_cluster import ProcessCluster
+from tests.kvstore.client.fake_server import FakeCluster
 
 DOCS = ROOT / "docs"
 

@@ -8,9 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from bench.ports import free_ports
 from kvstore import errors, protocol
 from kvstore.gateway.refusals import CAUSES
+from kvstore.testing.ports import free_ports
 from raft.actor_messages import Reason
 from raft.proposer.commands_in_flight import Abandonment
 from raft.replica import Replica

@@ -9,7 +9,7 @@ import re
 
 from kvstore.protocol.metric_names import BUCKETS, SERIES
 from tests.docs.markdown import ROOT, section
-from tests.kvstore.memory_cluster import MemoryCluster
+from tests.harness.memory_cluster import MemoryCluster
 
 PAGE = ROOT / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| ([\w ]+) \| .+ \|$", re.MULTILINE)

@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from tests.docs.markdown import ROOT, Block, blocks
+from tests.harness.process_cluster import ProcessCluster
 
 README = ROOT / "README.md"
 DOCUMENTED_CLIENTS = {f"n{number}": f"tcp://127.0.0.1:700{number}" for number in (1, 2, 3)}

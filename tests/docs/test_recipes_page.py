@@ -12,7 +12,7 @@ import pytest
 from kvstore import recipes
 from kvstore.errors import NotApplied
 from tests.docs.markdown import ROOT, blocks
-from tests.kvstore.fake_server import FakeCluster
+from tests.kvstore.client.fake_server import FakeCluster
 
 DOCS = ROOT / "docs"
 PAGES = [DOCS / "recipes.md", *sorted((DOCS / "recipes").glob("*.md"))]

@@ -19,7 +19,7 @@ import pytest
 from kvstore.cli import CommandMissing, cli
 from tests.docs.markdown import blocks
 from tests.docs.test_readme import PAGES
-from tests.kvstore.fake_server import FakeCluster
+from tests.kvstore.client.fake_server import FakeCluster
 
 # For words in capitals that the command itself would refuse.
 PLACEHOLDERS = {"REV": "3", "ENDPOINT": "tcp://10.0.0.4:7101"}

@@ -17,13 +17,13 @@ from pathlib import Path
 from random import SystemRandom
 
 from bench.peers.etcd_cluster import EtcdCluster, etcd_version, find_etcd
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
+from kvstore.testing.ports import free_ports
 from tests.etcd.campaign import Campaign, Etcdctl, ServedCluster
 from tests.etcd.dialogue import Watcher, answers, wait_until_served
 from tests.etcd.random_calls import random_calls
 from tests.etcd.runner import ALL, difference, expected_of_assent, expected_of_etcd, record
 from tests.etcd.steps import play
+from tests.harness.process_cluster import ProcessCluster
 
 RECORDED_FROM = "etcd 3.5.1"
 

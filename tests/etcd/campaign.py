@@ -15,11 +15,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT
+from kvstore.testing.ports import free_ports
 from tests.cluster.growing import GrowingCluster
 from tests.etcd.dialogue import ENVIRONMENT, wait_until_served
 from tests.etcd.repeating import Repeating
+from tests.harness.process_cluster import ROOT
 
 WAIT_SECONDS = 60.0
 LEADERS_KILLED = 3

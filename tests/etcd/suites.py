@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
+from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import wait_until_served
 from tests.etcd.repeating import Repeating
+from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kubernetes.api_server import FrontedCluster
 
 SUITES = ("etcd3gw.tests", "tooz.tests.test_coordination")

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.recipes import Queue
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ProcessCluster
 from tests.project.tree import ROOT
 
 PROGRAMS = ("live_settings", "regular_job", "service_registry", "work_queue", "feature_flags")

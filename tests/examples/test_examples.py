@@ -14,10 +14,10 @@ from queue import Empty, Queue
 
 import pytest
 
-from bench.ports import free_ports
 from examples import bank, replicated_log
 from examples.counter import Counter
 from examples.sqlite_storage import SqliteStorage
+from kvstore.testing.ports import free_ports
 from raft.replica import Replica
 from raft.storage import BaseStorage
 from raft.storage_contract import CHECKS, Opener

@@ -30,7 +30,7 @@ from tests.faults.moments import (
     StopHere,
     fail_here,
 )
-from tests.kvstore.memory_cluster import Caller, MemoryCluster
+from tests.harness.memory_cluster import Caller, MemoryCluster
 from tests.raft.disk import PowerLoss
 
 SEGMENT_BYTES = 16 << 10

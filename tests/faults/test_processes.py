@@ -14,15 +14,15 @@ from random import Random
 import psutil
 import pytest
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore.cli import exit_codes
 from kvstore.client import Client
 from kvstore.errors import AssentError
+from kvstore.testing.ports import free_ports
 from raft.storage import REPLACE_THE_MEMBER
 from tests.faults.damage import flip, flip_snapshot_chunk
 from tests.faults.hard_disk import Image, read_image
 from tests.faults.points import ENTRIES, SEGMENT_HEAD_BYTES, records_in
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 SMALL = ("--snapshot-interval-entries", "60", "--trailing-entries", "5")
 PUTS = 100

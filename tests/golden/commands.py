@@ -12,7 +12,7 @@ from kvstore import protocol, protocol_codes
 from kvstore.protocol import leases
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
-from tests.kvstore.machine_log import Log
+from tests.kvstore.state_machine.machine_log import Log
 
 _PUT, _DELETE, _RANGE = protocol_codes.PUT, protocol_codes.DELETE, protocol_codes.RANGE
 

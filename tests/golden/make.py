@@ -37,7 +37,7 @@ from raft.fence_mark import FenceMark
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
 from tests.golden import commands
-from tests.kvstore.machine_log import Log
+from tests.kvstore.state_machine.machine_log import Log
 
 HERE = Path(__file__).parent
 CLUSTER_ID = "0f1e2d3c4b5a6978"  # a store's is of this form

@@ -33,7 +33,7 @@ from raft.disk.fence_mark_file import FileFence
 from raft.disk.file_system import FailStop, OsFiles
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
-from tests.kvstore.machine_log import Log
+from tests.kvstore.state_machine.machine_log import Log
 
 HERE = Path(__file__).parent
 LOGS = sorted(path.stem for path in HERE.glob("log-*.json"))

@@ -8,10 +8,10 @@ from shutil import unpack_archive
 
 import pytest
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client, HeldByAnother, PermissionDenied
 from kvstore.key_files import ClientKeys, read_client_keys
 from kvstore.recipes import Counter, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
+from tests.harness.process_cluster import ProcessCluster
 
 WAIT_SECONDS = 30.0
 

@@ -17,8 +17,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from bench.ports import free_ports
-from bench.process_cluster import ProcessCluster
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ProcessCluster
 
 TOKEN = "a-token-for-tests"
 START_SECONDS = 120.0

@@ -14,8 +14,8 @@ from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import quote
 
-from bench.process_cluster import ROOT
 from kvstore.client import Client
+from tests.harness.process_cluster import ROOT
 from tests.kubernetes.api_server import EVENT_SECONDS, ApiServer, Caller, FrontedCluster, Refused
 
 OBJECTS = 2000

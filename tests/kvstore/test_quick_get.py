@@ -16,10 +16,10 @@ from types import SimpleNamespace
 import msgpack
 import pytest
 
-from bench.ports import free_ports
-from bench.process_cluster import ROOT, ProcessCluster
 from kvstore import protocol, quick_get
 from kvstore.client import Client
+from kvstore.testing.ports import free_ports
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 KEY, VALUE = b"/a", b"x\0\xff\n"
 REQUEST = protocol.encode_request(protocol.READ, 1, 250, [protocol.range_body(KEY, b"", limit=1)])

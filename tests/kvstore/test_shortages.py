@@ -20,10 +20,10 @@ from kvstore.node import key_file_watch
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.protocol.admin import AddMember
 from raft.changes import Verb
+from tests.harness.memory_cluster import MemoryCluster, peer_of
+from tests.kvstore.cli.test_node import ROOT, WAIT_SECONDS
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.etcd.test_server import CERTIFICATES
-from tests.kvstore.fake_server import FakeCluster
-from tests.kvstore.memory_cluster import MemoryCluster, peer_of
-from tests.kvstore.test_cli_node import ROOT, WAIT_SECONDS
 from tests.raft.replicas import HandCluster
 from tests.raft.test_open_files import no_descriptors_left
 

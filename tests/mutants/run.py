@@ -41,7 +41,7 @@ TOPS = (
     "CHANGELOG.md",
 )
 # For the bugs that no check of their own finds: whatever the suite has for the core and the disk.
-WIDE = ("tests/raft", "tests/actors", "tests/kvstore/test_memory_cluster.py")
+WIDE = ("tests/raft", "tests/actors", "tests/kvstore/node/test_memory_cluster.py")
 CONTROL_SECONDS = 1200.0  # for all checks of all bugs, one after the other
 NARROW_SECONDS = 90.0
 WIDE_SECONDS = 300.0

@@ -23,7 +23,7 @@ from kvstore.http.request_protection import Protection
 from kvstore.http.revision_times import RevisionTimes
 from kvstore.http.server import serve
 from kvstore.http.store_as_json import store_routes
-from tests.kvstore.fake_server import FakeCluster
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
 MANY = 450  # keys in one folder: three pages

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 import psutil
 
-from bench.ports import free_ports
+from kvstore.testing.ports import free_ports
 
 T = TypeVar("T")
 

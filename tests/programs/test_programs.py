@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kvstore.fake_server import FakeCluster
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
 HERE = Path(__file__).parent

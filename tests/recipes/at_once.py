@@ -6,7 +6,7 @@ import heapq
 import random
 
 from kvstore.client.locks.queue import Ask
-from tests.kvstore.lock_contenders import Store
+from tests.kvstore.client.lock_contenders import Store
 
 REQUEST_SECONDS = (0.002, 0.004)
 BEGIN = 1_000_000.0  # seconds since 1970

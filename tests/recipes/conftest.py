@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
 from tests.recipes.faces import FACES, WAIT_SECONDS, Face, in_thread
 
 

@@ -9,7 +9,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client import NotHeld
 from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
-from tests.kvstore.fake_server import wait_for
+from tests.kvstore.client.fake_server import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 SIZE = 3

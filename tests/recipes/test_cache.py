@@ -11,8 +11,8 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, ClusterMismatch, Operation
 from kvstore.recipes import Cache, Changed, cache
-from tests.kvstore.fake_server import FakeCluster, wait_for
-from tests.kvstore.test_client_forks import told_by_child
+from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.kvstore.client.test_forks import told_by_child
 from tests.recipes.faces import WAIT_SECONDS
 
 

@@ -8,7 +8,7 @@ from kvstore.client import Operation
 from kvstore.client.locks.queue import Ask
 from kvstore.client.ops.txn import Tree
 from kvstore.recipes import Counter
-from tests.kvstore.lock_contenders import Store
+from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.at_once import carry_out
 from tests.recipes.faces import NoClient
 

@@ -8,9 +8,9 @@ import signal
 import subprocess
 import sys
 
-from bench.process_cluster import ProcessCluster
 from kvstore.client import Client
 from kvstore.recipes import Queue, Semaphore
+from tests.harness.process_cluster import ProcessCluster
 from tests.project.tree import ROOT
 
 WAIT_SECONDS = 30.0

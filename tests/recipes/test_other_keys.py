@@ -20,8 +20,8 @@ from kvstore.recipes import (
     Semaphore,
     WriteLock,
 )
-from tests.kvstore.fake_server import wait_for
-from tests.kvstore.lock_contenders import Contender, Store
+from tests.kvstore.client.fake_server import wait_for
+from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 from tests.recipes.test_turns import go_on
 

@@ -13,8 +13,8 @@ from kvstore.client.locks.queue import Change
 from kvstore.client.ops.txn import Tree
 from kvstore.protocol import leases
 from kvstore.recipes import Partitioner, Share
-from tests.kvstore.fake_server import wait_for
-from tests.kvstore.lock_contenders import Store
+from tests.kvstore.client.fake_server import wait_for
+from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 
 COUNT = 16

@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.client import NotHeld
 from kvstore.recipes import Party
-from tests.kvstore.fake_server import wait_for
+from tests.kvstore.client.fake_server import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 

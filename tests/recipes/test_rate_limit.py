@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import AsyncClient, Client
 from kvstore.client.locks.queue import Ask
 from kvstore.recipes import RateExceeded, RateLimit
-from tests.kvstore.lock_contenders import Store
+from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.at_once import carry_out
 from tests.recipes.faces import NoClient
 

@@ -13,8 +13,8 @@ import pytest
 
 from kvstore.client import AsyncClient, Client, Operation
 from kvstore.recipes import Registry, registry
-from tests.kvstore.fake_server import FakeCluster, Plan, wait_for
-from tests.kvstore.test_client_forks import told_by_child
+from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.kvstore.client.test_forks import told_by_child
 from tests.project.tree import ROOT
 from tests.recipes.faces import WAIT_SECONDS, in_thread
 

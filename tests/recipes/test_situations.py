@@ -28,7 +28,7 @@ from kvstore.recipes import (
     Semaphore,
     WriteLock,
 )
-from tests.kvstore.fake_server import Plan, wait_for
+from tests.kvstore.client.fake_server import Plan, wait_for
 from tests.recipes.faces import WAIT_SECONDS, in_thread
 
 CLIENTS = 4

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore.recipes import DoubleBarrier, Partitioner, Party, Semaphore, SizesDiffer
-from tests.kvstore.fake_server import wait_for
-from tests.kvstore.lock_contenders import Contender, Store
+from tests.kvstore.client.fake_server import wait_for
+from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 
 

@@ -10,7 +10,7 @@ import pytest
 from kvstore.client.locks.queue import Change
 from kvstore.recipes import Barrier, DoubleBarrier, ReadLock, Semaphore, WriteLock
 from kvstore.recipes.queue import _Claim
-from tests.kvstore.lock_contenders import Contender, Store
+from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.recipes.faces import NoClient
 
 CONTENDERS = 60

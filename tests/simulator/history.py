@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-from tests.kvstore.plain_transaction import is_in
+from tests.kvstore.state_machine.plain_transaction import is_in
 from tests.simulator.linearizability import (
     Action,
     Delete,

@@ -21,7 +21,7 @@ from kvstore.protocol_codes import (
     LEASE_REVOKE,
     LEASE_TICK,
 )
-from tests.kvstore.plain_transaction import holds, is_in
+from tests.kvstore.state_machine.plain_transaction import holds, is_in
 
 Record = list[Any]  # [key, value, create_revision, mod_revision, version, lease], as on the wire
 Chosen = tuple[bool, list[list[Any]]]  # whether its compares hold, and the operations of that branch

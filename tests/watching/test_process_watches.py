@@ -15,12 +15,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from bench.process_cluster import ProcessCluster
 from kvstore import protocol
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.client.blocking.watch import BlockingWatch
 from kvstore.errors import Compacted
 from kvstore.protocol.key_paths import below
+from tests.harness.process_cluster import ProcessCluster
 from tests.watching.validators import Recorded, SeenEvent, Truth, complaints_about
 
 PHASE_SECONDS = 0.7  # of writing, at least

@@ -13,7 +13,7 @@ from kvstore.etcd.method import Caller, LongAnswer
 from kvstore.etcd.proto.codec import decode
 from kvstore.etcd.proto.messages import Message
 from kvstore.etcd.services.table import BY_PATH
-from tests.kvstore.fake_server import FakeCluster
+from tests.kvstore.client.fake_server import FakeCluster
 
 WAIT_SECONDS = 10.0
 CLUSTER_ID = 0xC1

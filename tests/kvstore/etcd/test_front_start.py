@@ -14,9 +14,9 @@ from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchReq
 from kvstore.etcd.server.server import Server
 from kvstore.etcd.services.health import HealthCheckRequest
 from kvstore.process.listen import bind
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.etcd.called_front import CalledFront
 from tests.kvstore.etcd.served_methods import until
-from tests.kvstore.fake_server import FakeCluster
 
 
 async def status_of(port: int, path: str) -> int:

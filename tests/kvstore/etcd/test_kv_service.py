@@ -30,9 +30,9 @@ from kvstore.etcd.proto.messages import (
 )
 from kvstore.etcd.services import kv
 from kvstore.state_machine import state_machine
-from tests.kvstore.client_clock import ClientClock
+from tests.harness.client_clock import ClientClock
+from tests.kvstore.client.fake_server import Plan
 from tests.kvstore.etcd.called_front import CLUSTER_ID, CalledFront, with_front
-from tests.kvstore.fake_server import Plan
 
 ALL = b"\0"  # as key and range_end
 COMPACTED = (OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")

@@ -1,0 +1,275 @@
+"""assent doctor: what it finds, by which limits, and that it needs no cluster to say so."""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvstore import errors
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
+from kvstore.client import Alarm, ClusterMismatch, KeyRefused
+from kvstore.gateway.alarm_list import ALARMS, View, causes
+from kvstore.protocol.metric_names import BUCKETS
+from kvstore.testing.ports import free_ports
+from raft import Configuration
+from tests.kvstore.cli.fake_clients import FakeCluster
+from tests.kvstore.cli.test_cli import ENDPOINTS, status_of
+
+MEMBERS = {"n1": "voter", "n2": "voter", "n3": "voter"}
+WELL: dict[str, Any] = {
+    "members": MEMBERS,
+    "commit_index": 20_000,
+    "applied_index": 20_000,
+    "space_free_bytes": 1 << 40,
+    "space_wanted_bytes": 1 << 27,
+    "election_timeout_ms": 400,
+}
+
+
+def histogram(bucket: int, count: int = 100) -> list[float]:
+    """All observations in one bucket."""
+    return [count if number == bucket else 0 for number in range(BUCKETS + 1)] + [1.0]
+
+
+def seen(number: int, metrics: dict[str, Any] | None = None, **changes: Any) -> AskedNode:
+    status = status_of(number, "leader" if number == 1 else "follower")._replace(**{**WELL, **changes})
+    measured = {
+        "wal_sync_seconds": histogram(5),
+        "lost_frames_total": {"peer_unreachable": 9},
+        "process_open_fds": 60,
+        "process_max_fds": 1024,
+    }
+    if number == 1:
+        measured["peer_round_trip_seconds"] = {"n2": histogram(2), "n3": histogram(3)}
+    return AskedNode(ENDPOINTS[number - 1], status.node, status, {**measured, **(metrics or {})})
+
+
+def findings(*nodes: AskedNode, read_error: errors.AssentError | None = None) -> list[CheckResult]:
+    return list(check(SeenCluster(nodes, read_error, has_keys=True)))
+
+
+def troubles(*nodes: AskedNode, read_error: errors.AssentError | None = None) -> list[tuple[str, str]]:
+    """Result and check of all that is not ok. Each says what to do."""
+    found = [each for each in findings(*nodes, read_error=read_error) if each.result != OK]
+    assert all(each.remedy or each.check == "keys" for each in found)
+    return [(each.result, each.check) for each in found]
+
+
+def test_a_cluster_that_is_well_passes_every_check() -> None:
+    found = findings(seen(1), seen(2), seen(3))
+    assert {each.result for each in found} == {OK}
+    assert [each.check for each in found] == [
+        "endpoints", "keys", "versions", "quorum", "lag", "round trips", "disk syncs", "disk space",
+        "open files", "dropped frames", "alarms",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"version": "0.0.9"}, (WARNING, "versions")),
+        ({"applied_index": 9}, (WARNING, "lag")),
+        ({"election_timeout_ms": 900}, (WARNING, "round trips")),
+        ({"space_free_bytes": 1 << 27}, (WARNING, "disk space")),
+        ({"space_free_bytes": 1 << 20, "space": "low"}, (ERROR, "disk space")),
+        ({"metrics": {"process_open_fds": 1000}}, (WARNING, "open files")),
+        ({"metrics": {"wal_sync_seconds": histogram(11)}}, (WARNING, "disk syncs")),
+        ({"metrics": {"lost_frames_total": {"connection_refused": 1}}}, (WARNING, "dropped frames")),
+        ({"alarms": (Alarm("no_leader", "n2", "it knows none", 5),)}, (ERROR, "alarm")),
+    ],
+)
+def test_what_is_wrong_on_one_node_is_found(changes: dict[str, Any], expected: tuple[str, str]) -> None:
+    assert troubles(seen(1), seen(2, **changes), seen(3)) == [expected]
+
+
+def test_round_trips_are_judged_by_the_election_timeout() -> None:
+    """A round trip of 300 ms is in the bucket from 205 to 410 ms. It needs a timeout of 900 ms."""
+    slow = {"peer_round_trip_seconds": {"n2": histogram(12), "n3": histogram(1)}}
+    nodes = [seen(number, slow if number == 1 else None) for number in (1, 2, 3)]
+    assert troubles(*nodes) == [(WARNING, "round trips")]
+    patient = [
+        node._replace(status=node.status._replace(election_timeout_ms=900)) for node in nodes if node.status
+    ]
+    assert troubles(*patient) == []
+
+
+def test_a_lost_member_is_a_warning_and_a_lost_majority_an_error() -> None:
+    silent = [
+        AskedNode(ENDPOINTS[number - 1], f"n{number}", error=errors.Unreachable(())) for number in (2, 3)
+    ]
+    assert troubles(seen(1), seen(2), silent[1]) == [(WARNING, "endpoints"), (WARNING, "quorum")]
+    alone = findings(seen(1), *silent, read_error=errors.NoLeader("no leader is known"))
+    [quorum] = [each for each in alone if each.check == "quorum"]
+    assert quorum.result == ERROR and "n2, n3" in quorum.remedy
+
+
+LEADERLESS: dict[str, Any] = {"leader": None, "role": "pre-candidate"}
+
+
+def only(check_name: str, *nodes: AskedNode, read_error: errors.AssentError | None = None) -> CheckResult:
+    [found] = [each for each in findings(*nodes, read_error=read_error) if each.check == check_name]
+    return found
+
+
+def misses(*names: str) -> tuple[Alarm, ...]:
+    return tuple(Alarm("member_silent", name, f"nothing is heard from {name}", 5) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("changes", "why", "remedy"),
+    [
+        ({"refused_by": {"n1": "another directory"}}, "refused by n1", "member replace n3"),
+        ({"fenced": {"reason": "its state differs"}}, "its state differs", "member replace n3"),
+        ({"member": "waiting", "members": {}, "term": 0, **LEADERLESS}, "a member", "member replace n3"),
+        (LEADERLESS, "does not follow n1", "peer endpoint"),
+        ({"term": 9, **LEADERLESS}, "does not follow n1", "peer endpoint"),
+        ({"term": 3}, "does not follow n1", "peer endpoint"),
+        ({"term": 3, "leader": "n3", "role": "leader"}, "does not follow n1", "peer endpoint"),
+    ],
+)
+def test_a_voter_that_answers_but_takes_no_part_is_named_and_not_counted(
+    changes: dict[str, Any], why: str, remedy: str
+) -> None:
+    nodes = seen(1), seen(2), seen(3, **changes)
+    assert troubles(*nodes) == [(WARNING, "members"), (WARNING, "quorum")]
+    member, quorum = only("members", *nodes), only("quorum", *nodes)
+    assert member.found.startswith("n3 takes no part") and why in member.found and remedy in member.remedy
+    assert "n1 leads, and 2 of 3 voters take part" in quorum.found and "n3" in quorum.remedy
+
+
+def test_a_voter_that_the_leader_does_not_hear_is_not_counted() -> None:
+    nodes = seen(1, {"peer_reachable": {"n2": 1, "n3": 0}}), seen(2), seen(3)
+    assert troubles(*nodes) == [(WARNING, "members"), (WARNING, "quorum")]
+    assert only("members", *nodes).found == "n3 takes no part: the leader n1 does not hear it"
+
+
+def test_a_node_that_is_no_voter_does_not_put_the_quorum_at_risk() -> None:
+    def with_third(members: dict[str, str]) -> list[tuple[str, str]]:
+        return troubles(seen(1, members=members), seen(2, members=members), seen(3, **LEADERLESS))
+
+    two = {"n1": "voter", "n2": "voter"}
+    assert with_third(two) == with_third({**two, "n3": "leaving"}) == []
+    assert with_third({**two, "n3": "learner"}) == [(WARNING, "members")]
+
+
+def test_no_node_is_blamed_for_an_election() -> None:
+    nodes = [seen(number, leader=None, term=number) for number in (1, 2, 3)]
+    assert troubles(*nodes) == [(WARNING, "quorum")]
+    assert "election" in only("quorum", *nodes).remedy
+
+
+def test_a_refused_voter_is_named_while_no_majority_answers() -> None:
+    nodes = seen(2, **LEADERLESS), seen(3, refused_by={"n2": "another directory"}, **LEADERLESS)
+    assert only("members", *nodes, read_error=errors.NoLeader("none")).found.startswith("n3 ")
+
+
+def test_a_node_that_misses_all_others_is_blamed_and_not_the_others() -> None:
+    alarms = (*misses("n1", "n2"), Alarm("no_leader", "n3", "n3 knows no leader", 5))
+    alarm = only("alarm", seen(1), seen(2), seen(3, alarms=alarms, **LEADERLESS))
+    assert alarm.result == ERROR and "n3 knows no leader" in alarm.found
+    assert "network" in alarm.remedy and "address of n3" in alarm.remedy
+
+
+def test_only_a_silent_member_that_does_not_answer_is_to_be_started() -> None:
+    assert "network" in only("alarm", seen(1), seen(2, alarms=misses("n3")), seen(3)).remedy
+    assert "Start it" in only("alarm", seen(1), seen(2, alarms=misses("n3"))).remedy
+
+
+def test_a_node_of_an_earlier_version_is_judged_by_what_it_tells() -> None:
+    old = [
+        AskedNode(ENDPOINTS[number - 1], f"n{number}", status_of(number, "leader")._replace(members=MEMBERS))
+        for number in (1, 2, 3)
+    ]
+    assert troubles(*old) == []
+
+
+def test_other_keys_and_other_clusters_are_named() -> None:
+    refused = AskedNode(ENDPOINTS[1], error=KeyRefused((ENDPOINTS[1],), "it has no key"))
+    stranger = AskedNode(ENDPOINTS[2], error=ClusterMismatch(ENDPOINTS[2], "c1", "c2"))
+    assert troubles(seen(1, members={"n1": "voter"}), refused, stranger) == [
+        (ERROR, "keys"),
+        (ERROR, "endpoints"),
+    ]
+
+
+def test_it_knows_what_to_do_about_every_alarm() -> None:
+    for name in ALARMS:
+        found = findings(seen(1, alarms=(Alarm(name, "n2", "text", 5),)))
+        assert found[-1].check == "alarm" and "later version" not in found[-1].remedy
+        assert "{" not in found[-1].remedy
+    newer = findings(seen(1, alarms=(Alarm("new", "n2", "text", 5),)))
+    assert "later version" in newer[-1].remedy
+
+
+# ---------------------------------------------------------------- the command
+
+
+def run(cluster: FakeCluster | None, *words: str, expect: int) -> Result:
+    environment = {"ASSENT_ENDPOINTS": None, "ASSENT_KEYS": None}
+    result = CliRunner().invoke(cli, [*words, "doctor"], obj=cluster, env=environment, prog_name="assent")
+    assert result.exit_code == expect, f"{result.output} {result.exception!r}"
+    return result
+
+
+@pytest.fixture
+def listener() -> Iterator[str]:
+    """The endpoint of a program that is no node."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"tcp://127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_it_asks_the_nodes_that_others_know_and_says_what_each_check_found(
+    tmp_path: Path,
+) -> None:
+    names = {f"n{number}": f"ipc://{tmp_path}/{number}" for number in (1, 2, 3)}
+    cluster = FakeCluster()
+    for node in (seen(1), seen(2)):
+        assert node.status is not None
+        endpoint = names[node.name]
+        cluster.statuses[endpoint] = node.status._replace(peers=names, client_endpoint=endpoint)
+    shown = run(cluster, "--endpoints", names["n2"], expect=exit_codes.OK).stdout
+    assert shown.startswith("ok       endpoints      n1, n2 answer\n")
+    assert "warning  endpoints      n3 at ipc://" in shown
+    assert "1 leads" in shown
+    told = json.loads(run(cluster, "--endpoints", names["n2"], "-w", "json", expect=0).stdout)["findings"]
+    assert told[0] == {"result": "ok", "check": "endpoints", "found": "n1, n2 answer", "remedy": ""}
+    assert run(cluster, "--endpoints", names["n2"], "-w", "table", expect=0).stdout.startswith("RESULT ")
+
+
+def test_without_a_cluster_it_says_why_nobody_answers(listener: str, tmp_path: Path) -> None:
+    """And ends, though nobody does."""
+    [port] = free_ports(1)
+    endpoints = [f"tcp://127.0.0.1:{port}", listener, f"ipc://{tmp_path}/none"]
+    shown = run(
+        None, "--timeout", "0.6", "--endpoints", ",".join(endpoints), expect=exit_codes.GENERAL
+    ).stdout
+    found = [line for line in shown.splitlines() if line.startswith("error")]
+    assert [line.partition(" does not answer: ")[2] for line in found] == [
+        "nothing listens there",
+        "a program listens there, but it hangs or is no node",
+        "nothing listens there",
+    ]
+
+
+def test_without_a_majority_the_way_to_the_data_is_named() -> None:
+    def remedy(*nodes: AskedNode) -> str:
+        found = findings(*nodes, read_error=errors.NoLeader("no leader is known at the moment"))
+        return next(each.remedy for each in found if each.check == "quorum")
+
+    assert "Start n2, n3." in remedy(seen(1)) and "assent snapshot salvage" in remedy(seen(1))
+    assert "salvage" not in remedy(seen(1), seen(2))
+
+
+@pytest.mark.parametrize(("has_keys", "remedy"), [(False, "assent keys new"), (True, "--etcd-tls-cert")])
+def test_an_open_node_is_told_what_it_lacks(has_keys: bool, remedy: str) -> None:
+    view = View("n1", "voter", Configuration(["n1"]), "n1", is_open=True, has_keys=has_keys)
+    alarms = [Alarm(*key, text, 0) for key, text in causes(view).items()]
+    [found] = [each for each in findings(seen(1, alarms=alarms)) if each.check == "alarm"]
+    assert remedy in found.remedy and ("all data" in found.found) != has_keys

@@ -1,0 +1,390 @@
+"""`assent lock` and `assent elect`: processes, against a cluster of real sockets whose leases end as told."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import struct
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from actors import ManualClock
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.data import lock_guard
+from kvstore.client import Client
+from kvstore.client_lease_clock import LOOK_SECONDS
+from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
+from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.project.tree import ROOT
+
+# Says its process id and that of a child, and neither ends when it is asked to.
+STUBBORN = "trap '' TERM INT; sleep 60 & echo $$ $!; wait"
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with FakeCluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster: FakeCluster) -> Iterator[Client]:
+    with Client(cluster.endpoints) as client:
+        yield client
+
+
+def queued(client: Client, name: str = "/lock/") -> list[bytes]:
+    return [item.key for item in client.prefix(name, sort_by="create").items]
+
+
+def revoke(client: Client, key: bytes) -> None:
+    client.revoke_lease(int(key.rpartition(b"/")[2], 16))
+
+
+def ended(process: subprocess.Popen[str], code: int) -> str:
+    """What it says on standard error."""
+    _, said = process.communicate(timeout=WAIT_SECONDS)
+    assert process.returncode == code, said
+    return said
+
+
+# ---------------------------------------------------------------- with a command
+
+
+def test_a_command_runs_with_the_lock_and_its_exit_code_is_the_result(
+    cluster: FakeCluster, client: Client
+) -> None:
+    """It can guard what it writes, in the cluster that its lock is of."""
+    guarded = '"$0" -m kvstore.cli txn --when "create $ASSENT_LOCK_KEY = $ASSENT_LOCK_TOKEN"'
+    script = f"{guarded} --then 'put /report new' || exit; echo $ASSENT_LOCK_KEY $ASSENT_LOCK_TOKEN; exit 7"
+    words = ("--endpoints", cluster.endpoints[0], "lock", "/lock", "--", "sh", "-c", script, sys.executable)
+    with started(["ipc:///nowhere"], *words) as process:
+        assert line_of(process).startswith("then\trevision ")
+        key, token = line_of(process).split()
+        assert ended(process, 7) == ""
+    report = client.get("/report")
+    assert report is not None and report.value == b"new"
+    assert key.startswith("/lock/") and 0 < int(token) < report.mod_revision
+    assert queued(client) == [] == client.leases().ids
+
+
+def test_of_several_commands_one_runs_at_a_time(cluster: FakeCluster, tmp_path: Path) -> None:
+    script = f"mkdir {tmp_path}/busy && sleep 0.05 && rmdir {tmp_path}/busy"
+    words = ("lock", "/lock", "--", "sh", "-c", script)
+    with (
+        started(cluster.endpoints, *words) as one,
+        started(cluster.endpoints, *words) as two,
+        started(cluster.endpoints, *words) as three,
+    ):
+        for process in (one, two, three):
+            assert ended(process, 0) == ""
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_is_the_commands_and_the_lock_is_free_when_that_has_ended(
+    cluster: FakeCluster, client: Client, number: signal.Signals, sighup: None
+) -> None:
+    with started(cluster.endpoints, "lock", "/lock", "--", "sh", "-c", "echo $$; exec sleep 60") as process:
+        line_of(process)
+        process.send_signal(number)
+        assert ended(process, 128 + number) == ""
+    assert queued(client) == [] == client.leases().ids
+
+
+SIGNALLED = """
+import os, signal, sys, threading, time
+from kvstore.cli import run
+
+def elsewhere():
+    time.sleep(0.1)
+    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
+def spawned(*words, **options):
+    if sys.argv[1] == "early":
+        os.kill(os.getpid(), signal.SIGTERM)
+    else:
+        threading.Thread(target=elsewhere).start()
+    return spawn(*words, **options)
+
+spawn, os.posix_spawnp = os.posix_spawnp, spawned
+sys.exit(run(sys.argv[2:]))
+"""
+
+
+@pytest.mark.parametrize("when", ["early", "by another thread"])
+def test_a_signal_reaches_the_command_though_nobody_waited_for_it(cluster: FakeCluster, when: str) -> None:
+    """It comes right before the command begins, or to a thread whose calls it does not interrupt."""
+    words = ["--endpoints", cluster.endpoints[0], "lock", "/lock", "--ttl", "600", "--", "sleep", "10"]
+    done = subprocess.run([sys.executable, "-c", SIGNALLED, when, *words], cwd=ROOT, timeout=WAIT_SECONDS)
+    assert done.returncode == 128 + signal.SIGTERM
+
+
+def test_a_command_that_goes_on_after_a_signal_keeps_the_lock(cluster: FakeCluster, client: Client) -> None:
+    script = "times=$(seq 600); trap 'echo heard' TERM; echo ready; for each in $times; do sleep 0.05; done"
+    with started(cluster.endpoints, "lock", "/lock", "--", "sh", "-c", script) as process:
+        assert line_of(process) == "ready"
+        for _ in range(2):
+            process.terminate()
+            assert line_of(process) == "heard"
+        assert len(queued(client)) == 1
+
+
+@pytest.mark.parametrize("how", ["revoked", "deleted"])
+def test_a_lock_that_is_taken_away_ends_the_command_and_all_that_it_started(
+    cluster: FakeCluster, client: Client, how: str
+) -> None:
+    with started(cluster.endpoints, "lock", "/lock", "--ttl", "600", "--", "sh", "-c", STUBBORN) as process:
+        running = [int(word) for word in line_of(process).split()]
+        [key] = queued(client)
+        assert all(is_running(each) for each in running)
+        if how == "revoked":
+            revoke(client, key)
+        else:
+            client.delete(key)
+        said = ended(process, exit_codes.LOCK_LOST)
+        assert said.startswith("assent: /lock was lost, and sh was ended")
+        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+
+
+def test_a_command_ends_though_the_cluster_is_away(cluster: FakeCluster) -> None:
+    """Nobody waits for the cluster, whatever the timeout of a request."""
+    words = ("--timeout", "3600", "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN)
+    with started(cluster.endpoints, *words) as process:
+        running = [int(word) for word in line_of(process).split()]
+        cluster.mute("n1")
+        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+        ended(process, exit_codes.LOCK_LOST)
+
+
+def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """From that moment on, another process may hold the lock. The guard runs here, on a clock of the test."""
+    clock, lease_ends_at = ManualClock(100.0), 102.0
+    signals: list[tuple[signal.Signals, float]] = []
+    told, holder = os.pipe()
+
+    def wait_for_input(
+        descriptors: list[int], _writable: object, _failed: object, seconds: float | None
+    ) -> tuple[list[int], list[int], list[int]]:
+        readable = select.select(descriptors, [], [], 0.0)
+        if not readable[0]:
+            # A wait stands still while the machine is suspended, and the lease may end meanwhile.
+            assert seconds is not None and seconds <= LOOK_SECONDS
+            clock.advance(seconds)
+        return readable
+
+    def signal_group(_group: int, number: signal.Signals) -> None:
+        signals.append((number, clock.now()))
+
+    monkeypatch.setattr(lock_guard, "select", SimpleNamespace(select=wait_for_input))
+    monkeypatch.setattr(lock_guard, "time", SimpleNamespace(sleep=clock.advance))
+    monkeypatch.setattr(lock_guard, "lease_now", clock.now)
+    monkeypatch.setattr(lock_guard, "PASSED_ON", ())
+    monkeypatch.setattr(os, "killpg", signal_group)
+    os.write(holder, struct.pack("d", lease_ends_at))
+    lock_guard._stand_guard(told)
+    os.close(told)
+    os.close(holder)
+    assert [number for number, _ in signals] == [signal.SIGTERM, signal.SIGKILL]
+    assert clock.now() < lease_ends_at
+
+
+@pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
+def test_a_command_ends_though_its_holder_is_stopped_or_killed(
+    cluster: FakeCluster, number: signal.Signals
+) -> None:
+    with started(cluster.endpoints, "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN) as process:
+        running = [int(word) for word in line_of(process).split()]
+        process.send_signal(number)
+        wait_for(lambda: not any(is_running(each) for each in running), 10.0)
+        if number == signal.SIGSTOP:
+            process.send_signal(signal.SIGCONT)
+            ended(process, exit_codes.LOCK_LOST)
+
+
+def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None:
+    with started(cluster.endpoints, "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN) as process:
+        running = [int(word) for word in line_of(process).split()]
+        os.kill(os.getpgid(running[0]), signal.SIGKILL)
+        ended(process, exit_codes.LOCK_LOST)
+        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+
+
+LOST_EARLY = """
+import sys, time
+from kvstore.cli import locks, run
+
+def lost(invocation, held):
+    with invocation.client() as client:
+        client.delete(held.key)
+    held.lost.wait()
+    time.sleep(float(sys.argv[1]))
+    return environment(invocation, held)
+
+environment, locks._environment = locks._environment, lost
+sys.exit(run(sys.argv[2:]))
+"""
+
+
+@pytest.mark.parametrize("seconds", ["0", "1"])
+def test_a_command_does_not_begin_once_its_lock_is_lost(cluster: FakeCluster, seconds: str) -> None:
+    """Neither while the guard ends, nor when it has ended."""
+    words = ["--endpoints", cluster.endpoints[0], "lock", "/lock", "--", "echo", "begun"]
+    done = subprocess.run(
+        [sys.executable, "-c", LOST_EARLY, seconds, *words],
+        cwd=ROOT, capture_output=True, text=True, timeout=WAIT_SECONDS,
+    )  # fmt: skip
+    assert (done.returncode, done.stdout) == (exit_codes.LOCK_LOST, ""), done.stderr
+
+
+@pytest.mark.parametrize("is_there", [False, True])
+def test_a_command_that_cannot_be_started_leaves_no_lock(
+    cluster: FakeCluster, client: Client, tmp_path: Path, is_there: bool
+) -> None:
+    program = tmp_path / "program"
+    if is_there:
+        program.write_bytes(b"\0 nothing that runs")
+        program.chmod(0o755)
+    with started(cluster.endpoints, "lock", "/lock", "--", str(program)) as process:
+        assert f"{program} cannot be run: " in ended(process, exit_codes.COMMAND_UNUSABLE)
+    assert queued(client) == [] == client.leases().ids
+
+
+TERMINAL = """
+import os, pty, sys
+sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
+"""
+
+
+@contextmanager
+def at_a_terminal(cluster: FakeCluster, *command: str) -> Iterator[subprocess.Popen[bytes]]:
+    """`assent lock /lock` with a terminal of its own: its standard input is what is typed there."""
+    words = ["-m", "kvstore.cli", "--endpoints", cluster.endpoints[0], "lock", "/lock", "--", *command]
+    process = subprocess.Popen(
+        [sys.executable, "-c", TERMINAL, sys.executable, *words],
+        cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+    )  # fmt: skip
+    ending = threading.Timer(WAIT_SECONDS, process.kill)
+    ending.start()
+    try:
+        yield process
+    finally:
+        ending.cancel()
+        process.kill()  # which takes the terminal away, and that ends what runs there
+        process.communicate()
+
+
+def typed(process: subprocess.Popen[bytes], keys: bytes) -> None:
+    assert process.stdin is not None
+    process.stdin.write(keys)
+    process.stdin.flush()
+
+
+@pytest.mark.parametrize(("keys", "shown", "code"), [(b"a word\n", b"read a word", 3), (b"\x03", b"^C", 130)])
+def test_a_command_can_read_from_the_terminal(
+    cluster: FakeCluster, client: Client, keys: bytes, shown: bytes, code: int
+) -> None:
+    with at_a_terminal(cluster, "sh", "-c", 'echo ready; read -r word; echo "read $word"; exit 3') as process:
+        assert process.stdout is not None
+        assert process.stdout.readline().strip() == b"ready"
+        typed(process, keys)
+        told, _ = process.communicate(timeout=WAIT_SECONDS)
+        assert shown in told and process.returncode == code
+    assert queued(client) == []
+
+
+def test_who_waits_at_a_terminal_is_told_for_whom(cluster: FakeCluster, client: Client) -> None:
+    with client.lock("/lock") as lock, at_a_terminal(cluster, "true") as process:
+        assert process.stdout is not None
+        said = process.stdout.readline().decode().strip()
+        assert said == f"assent: waiting: /lock is held by {lock.key.decode()} (token {lock.token})"
+        typed(process, b"\x03")
+        process.communicate(timeout=WAIT_SECONDS)
+        assert process.returncode == exit_codes.INTERRUPTED
+
+
+# ---------------------------------------------------------------- without
+
+
+def test_without_a_command_it_holds_until_it_is_ended(cluster: FakeCluster, client: Client) -> None:
+    for number in (signal.SIGINT, signal.SIGTERM):
+        with started(cluster.endpoints, "lock", "/lock") as process:
+            key, token = line_of(process).split("\t")
+            [item] = client.prefix("/lock/").items
+            assert (item.key.decode(), item.create_revision) == (key, int(token))
+            process.send_signal(number)
+            assert ended(process, 128 + number) == ""
+        assert queued(client) == [] == client.leases().ids
+
+
+def test_without_a_command_it_ends_when_the_lock_is_lost(cluster: FakeCluster, client: Client) -> None:
+    with started(cluster.endpoints, "-w", "json", "lock", "/lock") as process:
+        shown = json.loads(line_of(process))
+        assert [shown["key"].encode()] == queued(client) and shown["token"] > 0
+        revoke(client, queued(client)[0])
+        assert ended(process, exit_codes.LOCK_LOST).startswith("assent: /lock was lost: ")
+
+
+def test_who_waits_in_vain_hears_who_holds_it(cluster: FakeCluster, client: Client) -> None:
+    with started(cluster.endpoints, "lock", "/lock") as holder:
+        _, token = line_of(holder).split("\t")
+        with started(cluster.endpoints, "lock", "/lock", "--wait", "0.1", "--", "true") as process:
+            said = ended(process, exit_codes.HELD_BY_ANOTHER)
+        assert said.startswith("assent: /lock is held by ")
+        assert said.endswith(f", process {holder.pid} (token {token})\n")
+        assert len(queued(client)) == 1
+
+
+def test_who_is_ended_while_it_waits_leaves_its_place(cluster: FakeCluster, client: Client) -> None:
+    with client.lock("/lock") as lock:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            with started(cluster.endpoints, "lock", "/lock", "--", "echo", "begun") as process:
+                wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
+                process.send_signal(number)
+                assert ended(process, 128 + number) == ""
+            assert queued(client) == [lock.key]
+
+
+# ---------------------------------------------------------------- elections
+
+
+def test_an_election_as_others_see_it(cluster: FakeCluster, client: Client) -> None:
+    with (
+        started(cluster.endpoints, "elect", "--observe", "/chief") as simple,
+        started(cluster.endpoints, "elect", "--observe", "/chief", "-w", "json") as exact,
+    ):
+        for value in ("a", "b c"):
+            with started(cluster.endpoints, "elect", "/chief", value) as leading:
+                key, token = line_of(leading).split("\t")
+                assert line_of(simple) == f"{token}\t{value}"
+                assert json.loads(line_of(exact)) == {"key": key, "token": int(token), "value": value}
+                leading.send_signal(signal.SIGINT)
+                ended(leading, exit_codes.INTERRUPTED)
+        with started(cluster.endpoints, "elect", "/chief", "c", "--", "sh", "-c", "exit 5") as leading:
+            ended(leading, 5)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        (("lock",), "Missing argument 'NAME'"),
+        (("lock", "/lock", "ls"), "unexpected extra argument"),
+        (("lock", "/lock", "--"), "no command after --"),
+        (("lock", "--", "ls"), "Missing argument 'NAME'"),
+        (("elect", "/chief"), "either a VALUE or --observe"),
+        (("elect", "/chief", "--", "ls"), "either a VALUE or --observe"),
+        (("elect", "/chief", "a", "--observe"), "--observe takes only a NAME"),
+    ],
+)
+def test_what_runs_as_a_command_stands_behind_two_dashes(words: tuple[str, ...], said: str) -> None:
+    result = CliRunner().invoke(cli, ["--endpoints", "ipc:///nowhere", *words])
+    assert result.exit_code == exit_codes.USAGE and said in result.stderr, result.output

@@ -1,0 +1,193 @@
+"""snapshot schedule: what is kept, what a failure leaves, and what a monitor and the exit code tell."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvstore.backup.backup_file import BackupRefused, reading
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.admin import snapshot
+from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, Rotation, SnapshotFolder
+from kvstore.errors import Unreachable
+from raft.storage import StorageError, StorageFailed
+from tests.kvstore.cli.test_snapshot import Source
+from tests.kvstore.client.test_snapshot_download import CONTENT, Nodes, cluster_of
+
+BEGIN = datetime(2026, 12, 24, 4, 45, 30, 999, tzinfo=UTC)  # a Thursday
+HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+
+
+def save(file: Path) -> None:
+    cluster_of(Nodes()).save_snapshot(file, overwrite=True)
+
+
+def save_unusable(file: Path) -> None:
+    """An intact file that no node could start from."""
+    cluster_of(Nodes(CONTENT[:-3])).save_snapshot(file, overwrite=True)
+
+
+def saved(folder: Path) -> list[str]:
+    return sorted(path.name.removeprefix("assent-") for path in folder.glob("assent-*"))
+
+
+def test_names_sort_by_time_and_each_file_can_be_restored(tmp_path: Path) -> None:
+    with SnapshotFolder(tmp_path, Rotation(9, 0, 0)) as folder:
+        files = [folder.take(save, BEGIN + number * 10 * HOUR)[0] for number in range(3)]
+    assert files == sorted(tmp_path.glob("assent-*"))
+    assert files[0].name == "assent-20261224T044530Z"
+    for file in files:
+        with reading(file) as reader:
+            assert reader.meta.index == 5
+    assert {path.name for path in tmp_path.iterdir()} == {*(file.name for file in files), LAST_GOOD_NAME}
+
+
+def test_the_newest_and_the_last_of_each_day_and_week_are_kept(tmp_path: Path) -> None:
+    """After two weeks with one each six hours, from Thursday 04:45 on."""
+    with SnapshotFolder(tmp_path, Rotation(2, 3, 2)) as folder:
+        for number in range(4 * 14):
+            folder.take(save, BEGIN + number * 6 * HOUR)
+    assert saved(tmp_path) == [
+        "20270103T224530Z",  # Sunday: the last of its week
+        "20270104T224530Z",
+        "20270105T224530Z",
+        "20270106T164530Z",
+        "20270106T224530Z",
+    ]
+
+
+def test_nothing_is_deleted_before_a_newer_one_was_restored(tmp_path: Path) -> None:
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+        folder.take(save, BEGIN)
+        told = (tmp_path / LAST_GOOD_NAME).read_text()
+        for number in (1, 2):
+            with pytest.raises(StorageError, match="cannot restore it"):
+                folder.take(save_unusable, BEGIN + number * HOUR)
+            assert saved(tmp_path) == ["20261224T044530Z"] and (tmp_path / UNTRIED_NAME).exists()
+        assert (tmp_path / LAST_GOOD_NAME).read_text() == told
+        folder.take(save, BEGIN + 3 * HOUR)
+    assert saved(tmp_path) == ["20261224T074530Z"] and not (tmp_path / UNTRIED_NAME).exists()
+
+
+def test_files_of_others_and_of_a_clock_that_was_wrong_stay(tmp_path: Path) -> None:
+    kept = ["assent-2026", "assent-20261224T4Z", "assent-20261224T044530Z.old", "assent-20991224T044530Z"]
+    for name in kept:
+        (tmp_path / name).write_text("mine")
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+        for number in range(2):
+            folder.take(save, BEGIN + number * DAY)
+    assert {path.name for path in tmp_path.glob("assent-*")} == {*kept, "assent-20261225T044530Z"}
+
+
+def test_a_monitor_reads_when_the_last_good_one_was_taken(tmp_path: Path) -> None:
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+        folder.take(save, BEGIN)
+    *comments, line = (tmp_path / LAST_GOOD_NAME).read_text().splitlines()
+    assert all(comment.startswith("# ") for comment in comments)
+    assert line == f"assent_snapshot_last_good_timestamp_seconds {int(BEGIN.timestamp())}"
+
+
+def test_two_commands_do_not_share_a_folder(tmp_path: Path) -> None:
+    first, second = (SnapshotFolder(tmp_path, Rotation(1, 0, 0)) for _ in range(2))
+    with first, pytest.raises(BackupRefused, match="in use by another"):
+        second.__enter__()
+    with second:
+        pass
+
+
+def test_a_disk_without_room_for_the_trial_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(*_: object, **__: object) -> None:
+        raise OSError(28, "No space left on device", "/tmp/assent-trial-1")
+
+    monkeypatch.setattr("kvstore.cli.admin.snapshot_folder.TemporaryDirectory", full)
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder, pytest.raises(StorageFailed) as failure:
+        folder.take(save, BEGIN)
+    assert "No space left on device: '/tmp/assent-trial-1'" in str(failure.value)
+    assert "Check the free space" in str(failure.value)
+
+
+# ---------------------------------------------------------------- on the command line
+
+
+def run(*words: str, source: Source | None = None) -> Result:
+    return CliRunner().invoke(cli, ["snapshot", "schedule", *words], obj=source or Source())
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[float]]:
+    """How long the command waits after each of six tries. Then it gets a signal. No time passes."""
+    found: list[float] = []
+
+    def sleep(seconds: float) -> None:
+        found.append(seconds)
+        if len(found) == 6:
+            signal.raise_signal(signal.SIGTERM)
+
+    before = signal.getsignal(signal.SIGTERM)
+    monkeypatch.setattr(snapshot, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 5.0))
+    yield found
+    signal.signal(signal.SIGTERM, before)
+
+
+def test_one_snapshot_is_saved_and_told(tmp_path: Path) -> None:
+    result = run(str(tmp_path), "--once")
+    [file] = tmp_path.glob("assent-*")
+    assert result.exit_code == 0 and result.stderr == ""
+    assert result.stdout == f"saved 5 keys at revision 6 to {file}\n"
+
+
+def test_a_failure_of_a_single_one_is_the_exit_code(tmp_path: Path) -> None:
+    source = Source()
+    source.nodes.fault = lambda *_: Unreachable(("tcp://a:1",))
+    result = run(str(tmp_path), "--once", source=source)
+    assert result.exit_code == exit_codes.UNREACHABLE and result.stderr.startswith("assent: ")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_it_goes_on_until_a_signal(tmp_path: Path, pauses: list[float]) -> None:
+    result = run(str(tmp_path), "--every", "30m")
+    assert (result.exit_code, pauses) == (0, [1800.0] * 6)
+    assert result.stdout.count("saved 5 keys") == 6
+
+
+def test_after_a_failure_the_next_try_comes_sooner_and_the_exit_code_tells(
+    tmp_path: Path, pauses: list[float]
+) -> None:
+    source = Source()
+    source.nodes = Nodes(CONTENT[:-3])
+    source.cluster = cluster_of(source.nodes)
+    result = run(str(tmp_path), "--every", "10m", source=source)
+    assert pauses == [60.0, 120.0, 240.0, 480.0, 600.0, 600.0]
+    assert result.exit_code == exit_codes.CORRUPT
+    assert result.stderr.count("cannot restore it") == 6 and "the next try is in 60 s" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--every", "soon"],
+        ["--every", "0m"],
+        ["--every", "-1h"],
+        ["--every", "1w"],
+        ["--every", "1hm"],
+        ["--every", "9" * 5000],
+        ["--keep", "0"],
+        ["--keep-daily", "-1"],
+    ],
+    ids=lambda words: " ".join(words)[:20],
+)
+def test_bad_input_is_wrong_usage(tmp_path: Path, words: list[str]) -> None:
+    result = run(str(tmp_path), *words)
+    assert result.exit_code == exit_codes.USAGE and words[0] in result.stderr
+
+
+def test_a_folder_that_is_not_there_is_not_made(tmp_path: Path) -> None:
+    """The disk for the backups may not be mounted."""
+    result = run(str(tmp_path / "disk"), "--once")
+    assert result.exit_code == exit_codes.USAGE and not (tmp_path / "disk").exists()

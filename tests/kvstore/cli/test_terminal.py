@@ -1,0 +1,119 @@
+"""What users have stored stays text on a terminal, and keeps its bytes in a pipe."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import subprocess
+import sys
+import tty
+import unicodedata
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore.cli import escapes
+from kvstore.client import Client
+from tests.harness.process_cluster import ROOT, ProcessCluster
+
+# A title for the window, a forged row, the one-byte form of ESC [, and text from right to left.
+TRICKS = "\x1b]0;title\x07\n/forged\t\x9b2J\u202e"
+KEY, VALUE = f"/app/{TRICKS.replace('/', '')}", f"ü{TRICKS}"
+WAIT_SECONDS = 60
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with (
+        ProcessCluster(tmp_path_factory.mktemp("terminal"), size=1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
+    ):
+        client.put(KEY, VALUE, lease=client.grant_lease(3600, id=77).id)
+        client.put("/plain", VALUE)
+        client.put(f"/clash/{TRICKS}-", "")
+        client.put(f"/clash/{TRICKS}.", "")
+        client.users.add("web", read=[KEY])
+        with client.election("/chief", ttl_seconds=3600).campaign(VALUE):
+            yield cluster
+
+
+def start(nodes: ProcessCluster, words: list[str], output: int) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-m", "assentd", *words],
+        env={**os.environ, "ASSENT_ENDPOINTS": nodes.endpoints[0]},
+        cwd=ROOT,
+        stdout=output,
+        stderr=output,
+    )
+
+
+def on_terminal(nodes: ProcessCluster, *words: str) -> str:
+    ours, theirs = pty.openpty()
+    tty.setraw(theirs)
+    shown = b""
+    with start(nodes, list(words), theirs), open(ours, "rb", buffering=0) as screen:
+        os.close(theirs)
+        with suppress(OSError):  # how Linux tells the end
+            while more := screen.read(65536):
+                shown += more
+    return shown.decode()
+
+
+def assert_is_text(shown: str) -> None:
+    assert "]0;title" in shown
+    assert not {"\x1b", "\x07", "\x9b", "\u202e"} & set(shown)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "ls /app",
+        "tree /app --values",
+        "get --prefix /app/",
+        "get --prefix /app/ -w table",
+        "watch --prefix /app/ --rev 1 --count 1",
+        "txn --then get\xa0/plain",
+        "lease ttl 77 --keys",
+        "user show web",
+        "run /clash -- true",
+        "elect /chief me --wait 0",
+    ],
+)
+def test_a_name_or_value_among_others_stays_in_its_line(nodes: ProcessCluster, command: str) -> None:
+    shown = on_terminal(nodes, *(word.replace("\xa0", " ") for word in command.split(" ")))
+    assert_is_text(shown)
+    assert "title\\x07\\n" in shown
+
+
+@pytest.mark.parametrize("command", ["get /plain", "get /plain --raw"])
+def test_a_value_by_itself_keeps_its_lines(nodes: ProcessCluster, command: str) -> None:
+    assert on_terminal(nodes, *command.split()).strip() == "ü\\x1b]0;title\\x07\n/forged\t\\u009b2J\\u202e"
+
+
+def test_files_and_json_are_text_on_a_terminal(nodes: ProcessCluster) -> None:
+    assert_is_text(on_terminal(nodes, "export", "/app"))
+    shown = on_terminal(nodes, "get", "/plain", "-w", "json")
+    assert_is_text(shown)
+    assert json.loads(shown)["value"] == VALUE
+
+
+def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:
+    with start(nodes, ["get", "--prefix", "/app/"], subprocess.PIPE) as process:
+        assert process.communicate(timeout=WAIT_SECONDS)[0] == f"{KEY}\t{VALUE}\n".encode()
+
+
+@settings(max_examples=200, deadline=None, derandomize=True)
+@given(st.binary() | st.text().map(str.encode))
+def test_no_bytes_leave_a_control_character(data: bytes) -> None:
+    shown = escapes.in_one_line(data).encode().decode()
+    assert not {unicodedata.category(character) for character in shown} & {"Cc", "Zl", "Zp"}
+
+
+def test_the_scripts_of_the_world_stay_as_they_are() -> None:
+    text = "ключ 鍵 مفتاح می\u200cخواهم 👩\u200d💻 C:\\new"
+    assert escapes.in_one_line(text.encode()) == text
+    assert escapes.in_lines(b"a\r\nb\rc\xff") == "a\r\nb\\rc\\xff"

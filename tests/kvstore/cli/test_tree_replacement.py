@@ -1,0 +1,51 @@
+"""`import --replace`: the keys below a path become those of a file, in as few revisions as fit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from kvstore.cli.transfer.replace import replace_tree
+from kvstore.client import Client
+from tests.harness.process_cluster import ProcessCluster
+
+
+@pytest.fixture(scope="module")
+def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    with (
+        ProcessCluster(tmp_path_factory.mktemp("cluster"), size=1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=30) as client,
+    ):
+        yield client
+
+
+def replace(client: Client, path: str, wanted: dict[bytes, bytes]) -> int:
+    """Returns how many revisions it took."""
+    before = client.put("/marker", "1").revision
+    told: list[None] = []
+    replace_tree(client, path, wanted, lambda: told.append(None))
+    assert {item.key: item.value for item in client.walk(path)} == wanted
+    assert len(told) == len(wanted)
+    return client.put("/marker", "2").revision - before - 1
+
+
+def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> None:
+    client.put("/beside", "1")
+    assert replace(client, "/a", {b"/a/x": b"1", b"/a/y": b"2"}) == 1
+    kept = client.get("/a/x")
+    assert replace(client, "/a", {b"/a/x": b"1", b"/a/y/z": b"3"}) == 1
+    assert client.get("/a/x") == kept
+    assert replace(client, "/a", {b"/a/x": b"1", b"/a/y/z": b"3"}) == 0
+    assert replace(client, "/a", {}) == 1
+    assert client.get("/beside") is not None
+
+
+@pytest.mark.parametrize(("count", "size_bytes", "revisions"), [(8104, 1, 1), (8105, 1, 2), (3, 700_000, 2)])
+def test_one_revision_has_as_much_as_the_protocol_allows(
+    client: Client, count: int, size_bytes: int, revisions: int
+) -> None:
+    path = f"/many/{count}-{size_bytes}"
+    wanted = {f"{path}/{number}".encode(): b"v" * size_bytes for number in range(count)}
+    assert replace(client, path, wanted) == revisions
+    assert replace(client, path, {}) == -(-count // 8104)

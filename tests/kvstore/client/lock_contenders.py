@@ -1,0 +1,99 @@
+"""Contenders for locks and what is like them, step by step on a store: no client, no socket, no time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvstore import protocol
+from kvstore.client.locks.contenders import Read
+from kvstore.client.locks.queue import Ask, Change, Place, PlaceMaker
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
+from kvstore.client.results import decode_history
+from kvstore.errors import RequestFailed, error_of_result
+from kvstore.protocol import leases
+from tests.kvstore.state_machine.machine_log import Log
+
+NAME = b"/locks/report"
+TTL_SECONDS = 10.0
+
+
+class Store(Log):
+    """What clients would ask it for."""
+
+    def commit(self, tree: Tree) -> TxnResult:
+        call: Call = transaction_call(tree)
+        write = call.encode
+        result = self.ask(call.body) if write is None else self.apply(write(0, 0, 0, flags=0))[0]
+        if result[0] != protocol.OK:
+            raise error_of_result(result)
+        found: TxnResult = call.decode(result)
+        return found
+
+    def answer(self, step: Ask | Read) -> Any:
+        if isinstance(step, Ask):
+            return self.commit(step.tree)
+        result = self.ask(step.call.body)
+        if result[0] != protocol.OK:
+            raise error_of_result(result)
+        return step.call.decode(result)
+
+    def has_changed(self, change: Change) -> bool:
+        """What a watch would tell."""
+        span = protocol.prefix_range(change.key) if change.is_prefix else (change.key, b"")
+        start = change.start_revision
+        body = protocol.watch_history_body(*span, start_revision=start, limit_bytes=1 << 20)
+        batches = decode_history(self.ask(body)).batches
+        seen = [batch for batch in batches if change.puts or any(event.is_delete for event in batch.events)]
+        return any(map(change.is_in, seen))
+
+    def revoke(self, lease: int) -> None:
+        assert self.apply(leases.revoke_body(0, 0, 0, lease))[0][0] == protocol.OK
+
+    def keys(self) -> list[bytes]:
+        """Of the queue, in order of their creation."""
+        found = self.ask(protocol.range_body(*protocol.prefix_range(NAME + b"/")))[4]
+        return [item[0] for item in sorted(found, key=lambda item: item[2])]
+
+
+class Contender:
+    """One client's part; what it is told comes from the store. Owned by its test."""
+
+    def __init__(
+        self, store: Store, seconds_left: float = 60.0, name: bytes = NAME, make_place: PlaceMaker = Place
+    ) -> None:
+        [[_, _, self.id, _]] = store.apply(leases.grant_body(0, 0, 0, 10, 0))
+        self.store = store
+        self.seconds = TTL_SECONDS  # that are left of its lease, as it knows
+        self.place = make_place(name, b"", self, 5.0)
+        self.holds = False
+        self.steps = self.place.wait_for_turn(lambda: seconds_left)
+        self.step: Ask | Read | Change | None = next(self.steps)
+
+    def remaining(self) -> float:
+        return self.seconds
+
+    def go_on(self) -> bool:
+        """Its next step; False if it has to wait."""
+        if isinstance(self.step, Ask | Read):
+            try:
+                answer = self.store.answer(self.step)
+            except RequestFailed as error:
+                self.step = self.steps.throw(error)
+            else:
+                self._send(answer)
+            return True
+        if self.step is None or not self.store.has_changed(self.step):
+            return False
+        self._send(True)
+        return True
+
+    def go_as_far_as_it_can(self) -> None:
+        while self.go_on():
+            pass
+
+    def _send(self, answer: Any) -> None:
+        try:
+            self.step = self.steps.send(answer)
+        except StopIteration:
+            self.step, self.holds = None, True

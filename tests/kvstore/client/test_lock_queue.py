@@ -1,0 +1,225 @@
+"""The queue behind locks and elections, step by step on a store: no client, no socket, no time."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from kvstore import protocol
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks import queue as lock_queue
+from kvstore.client.locks.queue import Ask, Change
+from kvstore.errors import EmptyKey, Overloaded, TooLarge
+from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Contender, Store
+
+CONTENDERS = 100
+
+
+def queue(store: Store, count: int) -> list[Contender]:
+    """Contenders one behind the other, each as far as it gets."""
+    contenders = [Contender(store) for _ in range(count)]
+    for contender in contenders:
+        contender.go_as_far_as_it_can()
+    return contenders
+
+
+def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> None:
+    first, second, third = queue(Store(), 3)
+    assert first.holds and first.place.key == NAME + b"/%x" % first.id
+    assert isinstance(second.step, Change) and isinstance(third.step, Change)
+    assert (second.step.key, third.step.key) == (first.place.key, second.place.key)
+    assert not second.step.puts and not second.step.is_prefix
+    assert first.place.token < second.place.token < third.place.token
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
+    rng = random.Random(seed)
+    store = Store()
+    alive = {contender.id: contender for contender in (Contender(store) for _ in range(CONTENDERS))}
+    tokens: list[int] = []
+    woken = 0
+    while alive:
+        moving = [one for one in rng.sample(list(alive.values()), len(alive)) if one.go_on()]
+        woken += len(moving)
+        holders = [one for one in alive.values() if one.holds]
+        assert len(holders) <= 1
+        queued = store.keys()
+        for one in alive.values():
+            if isinstance(one.step, Change) and one.place.key in queued and one.step.key in queued:
+                assert queued.index(one.step.key) == queued.index(one.place.key) - 1
+        dead = rng.sample(sorted(alive), 1) if rng.random() < 0.3 else []  # wherever it is just then
+        for holder in holders:
+            assert queued[0] == holder.place.key
+            tokens.append(holder.place.token)
+            dead.append(holder.id)
+        for lease in set(dead):
+            store.revoke(lease)
+            del alive[lease]
+        assert moving or dead, "nobody gets on"
+    assert len(tokens) > CONTENDERS / 4
+    assert tokens == sorted(set(tokens))
+    assert woken < 6 * CONTENDERS, "an end wakes more than the next one"
+
+
+def test_g13_an_end_between_the_look_and_the_watch_is_seen() -> None:
+    store = Store()
+    first, second = queue(store, 2)
+    late = Contender(store)
+    late.go_on()
+    late.go_on()  # it has looked, and watches from then on
+    store.revoke(second.id)
+    assert isinstance(late.step, Change) and late.step.key == second.place.key
+    late.go_as_far_as_it_can()
+    assert isinstance(late.step, Change) and late.step.key == first.place.key
+
+
+def test_g13_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
+    store = Store()
+    first, second, third = queue(store, 3)
+    for _ in range(2):
+        store.delete(second.place.key)
+        store.put(second.place.key)
+    third.go_as_far_as_it_can()
+    assert isinstance(third.step, Change) and third.step.key == first.place.key
+    store.revoke(first.id)
+    third.go_as_far_as_it_can()
+    assert third.holds
+
+
+def test_who_wakes_without_its_own_key_does_not_hold() -> None:
+    store = Store()
+    first, second = queue(store, 2)
+    store.revoke(second.id)
+    store.revoke(first.id)
+    with pytest.raises(NotHeld, match=f"{second.id:x} is not held"):
+        second.go_as_far_as_it_can()
+
+
+def test_who_has_lost_its_lease_before_it_queues_up_is_told_that_it_holds_nothing() -> None:
+    store = Store()
+    contender = Contender(store)
+    store.revoke(contender.id)
+    with pytest.raises(NotHeld):
+        contender.go_on()
+
+
+def test_a_key_that_was_deleted_and_put_again_is_not_the_old_place() -> None:
+    store = Store()
+    first, second = queue(store, 2)
+    store.delete(second.place.key)
+    store.put(second.place.key)
+    store.revoke(first.id)
+    with pytest.raises(NotHeld):
+        second.go_as_far_as_it_can()
+
+
+def test_the_lowest_key_is_no_lock_once_the_lease_may_be_over() -> None:
+    """Its process was stopped between the answer and the look at it: the key may be gone since."""
+    store = Store()
+    first, second = queue(store, 2)
+    store.revoke(first.id)
+    assert second.go_on()
+    second.seconds = 0.0
+    with pytest.raises(NotHeld):
+        second.go_on()
+
+
+def test_who_stood_still_while_it_waited_asks_nobody_whether_it_has_a_place() -> None:
+    store = Store()
+    first, second = queue(store, 2)
+    store.revoke(first.id)
+    second.seconds = 0.0
+    with pytest.raises(NotHeld):
+        second.go_on()
+
+
+def test_a_put_that_was_done_though_nobody_knew_is_found_again() -> None:
+    store = Store()
+    contender = Contender(store)
+    assert isinstance(contender.step, Ask)
+    lost = store.commit(contender.step.tree)
+    contender.go_as_far_as_it_can()
+    assert contender.holds and contender.place.token == lost.revision
+    assert store.keys() == [contender.place.key]
+
+
+def test_who_has_no_time_left_is_told_once_it_is_sure_that_another_holds() -> None:
+    store = Store()
+    free = Contender(store, seconds_left=0.0)
+    free.go_as_far_as_it_can()
+    assert free.holds
+    with pytest.raises(HeldByAnother, match=r"^/locks/report is held by another$"):
+        Contender(store, seconds_left=0.0).go_as_far_as_it_can()
+
+
+def test_an_answer_is_waited_for_while_the_place_may_last_and_no_longer_than_for_the_others() -> None:
+    store = Store()
+    queue(store, 1)
+    patient, hasty = Contender(store), Contender(store, seconds_left=1.0)
+    assert isinstance(patient.step, Ask) and isinstance(hasty.step, Ask)
+    assert (patient.step.timeout_seconds, hasty.step.timeout_seconds) == (TTL_SECONDS, 5.0)
+    patient.go_as_far_as_it_can()
+    assert isinstance(patient.step, Change) and patient.step.wait_seconds == TTL_SECONDS
+
+
+def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
+    store = Store()
+    [holder] = queue(store, 1)
+    steps = holder.place.keep()
+    watched = next(steps)
+    store.put(b"/other")
+    look = steps.send(False)
+    assert isinstance(watched, Change) and isinstance(look, Ask)
+    again = steps.send(store.commit(look.tree))
+    assert again == watched._replace(start_revision=watched.start_revision + 1)
+    store.revoke(holder.id)
+    look = steps.send(False)
+    assert isinstance(look, Ask)
+    with pytest.raises(NotHeld):
+        steps.send(store.commit(look.tree))
+
+
+def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_lasts() -> None:
+    [holder] = queue(Store(), 1)
+    steps = holder.place.keep()
+    watched = next(steps)
+    for _ in range(3):
+        assert isinstance(steps.send(False), Ask)
+        assert steps.throw(Overloaded("as planned")) == watched
+    holder.seconds = 0.0
+    with pytest.raises(NotHeld):
+        steps.send(False)
+
+
+def test_g12_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
+    store = Store()
+    first, second = queue(store, 2)
+    key, token = first.place.key, first.place.token
+    assert store.commit(lock_queue.proclamation(key, token, "new")).succeeded
+    assert store.get(key) == b"new"
+    store.delete(key)
+    store.put(key, b"another's")
+    assert not store.commit(lock_queue.proclamation(key, token, "late")).succeeded
+    assert store.get(key) == b"another's" and store.get(second.place.key) == b""
+
+
+def test_a_proclamation_leaves_the_lease() -> None:
+    store = Store()
+    [leader] = queue(store, 1)
+    store.commit(lock_queue.proclamation(leader.place.key, leader.place.token, "new"))
+    store.revoke(leader.id)
+    assert store.keys() == []
+
+
+def test_names() -> None:
+    for name in ("/locks/a", b"/locks/a", "/locks/a/", b"/locks/a//"):
+        assert lock_queue.checked_name(name) == b"/locks/a"
+    for name in ("", b"", "/", "//"):
+        with pytest.raises(EmptyKey):
+            lock_queue.checked_name(name)
+    with pytest.raises(TooLarge):
+        lock_queue.checked_name("x" * (protocol.MAX_KEY_BYTES - 16))
+    with pytest.raises(TypeError):
+        lock_queue.checked_name(5)  # type: ignore[arg-type]

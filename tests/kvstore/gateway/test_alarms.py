@@ -1,0 +1,175 @@
+"""Alarms: what is one, when it begins, and that it ends by itself."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import kvstore.node.node
+from kvstore.client.results import Alarm, decode_status
+from kvstore.gateway.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, causes
+from raft import Configuration
+from raft.applier.fingerprint_comparison import CHECK_EVERY
+from tests.harness import memory_cluster
+from tests.harness.memory_cluster import MemoryCluster
+from tests.kvstore.node.test_fenced_node import Bendable, FencedCluster
+
+FIVE = Configuration({"n1", "n2", "n3", "n4", "n5"})
+SILENT = {("member_silent", "n2"): "nothing is heard from n2"}
+
+
+def view(**changes: Any) -> View:
+    """What n1 sees of five nodes that are well, but for these changes."""
+    whole = View("n1", "voter", FIVE, "n1")
+    assert causes(whole) == {}
+    return whole._replace(**changes)
+
+
+def names(**changes: Any) -> list[tuple[str, str]]:
+    if "silent" in changes:
+        changes["silent"] = dict.fromkeys(changes["silent"], 70.0)
+    return sorted(causes(view(**changes)))
+
+
+def listed(alarms: Alarms) -> list[tuple[str, str]]:
+    return [(name, subject) for name, subject, *_ in alarms.listed()]
+
+
+# ---------------------------------------------------------------- what is wrong
+
+
+def test_each_alarm_has_a_cause() -> None:
+    everything = view(
+        leader_id=None,
+        silent={"n2": 5.0, "n3": 5.0},
+        differing=["n4"],
+        refused_by={"n5": "it knows n1 with another data directory"},
+        fenced="a majority of the voters has another state",
+        low_on_space=["n4"],
+        exceeded_quota_bytes=64 << 20,
+        is_open=True,
+    )
+    assert {name for name, _ in causes(everything)} == ALARMS.keys()
+    assert causes(everything._replace(role="removed")) == {}
+
+
+def test_a_failure_that_the_cluster_would_not_survive_is_told_after_the_first_one() -> None:
+    assert names(silent=["n2"]) == [("member_silent", "n2")]
+    assert ("quorum_at_risk", "") in names(silent=["n2", "n3"])
+    assert ("quorum_at_risk", "") not in names(silent=["n2", "n3", "n4"]), "it has stopped already"
+    assert causes(view(configuration=Configuration({"n1"}))) == {}, "nobody can mend that it is small"
+    learner = Configuration({"n1", "n3", "n4"}, {"n2"})
+    assert names(configuration=learner, silent=["n2"]) == [("member_silent", "n2")]
+
+
+def test_nobody_is_told_of_a_silent_voter_whose_place_a_spare_takes() -> None:
+    spares = Configuration(FIVE.voters, {"s1", "s2"})
+    options: dict[str, Any] = {"configuration": spares, "spares": ["s1", "s2"], "spare_after_seconds": 100.0}
+    assert names(**options, silent=["n2", "n3"]) == []
+    assert names(**options, silent=["n2", "n3", "s1"]) != []
+    assert names(**options, silent=["n2", "n3"], leader_id=None) != [("no_leader", "n1")]
+    options["spare_after_seconds"] = 60.0  # it should have done so
+    assert names(**options, silent=["n2"]) == [("member_silent", "n2")]
+
+
+def test_a_node_that_waits_to_be_added_misses_nobody() -> None:
+    assert names(role="waiting", configuration=Configuration(), leader_id=None) == []
+
+
+# ---------------------------------------------------------------- when it is an alarm
+
+
+def test_a_cause_is_an_alarm_once_it_has_lasted_and_until_it_is_gone_for_a_while() -> None:
+    alarms = Alarms(lambda: 1_700_000_000.9)
+    for second in range(60):
+        alarms.judge(SILENT, second)
+        assert alarms.listed() == []
+    alarms.judge(SILENT, 60)
+    assert alarms.listed() == [("member_silent", "n2", "nothing is heard from n2", 1_700_000_000)]
+    alarms.judge({}, 61)
+    alarms.judge(SILENT, 62)
+    for second in range(63, 62 + int(GONE_SECONDS)):
+        alarms.judge({}, second)
+        assert listed(alarms) == [("member_silent", "n2")]
+    alarms.judge({}, 62 + GONE_SECONDS)
+    assert alarms.listed() == []
+
+
+def test_what_comes_and_goes_is_no_alarm() -> None:
+    alarms = Alarms(lambda: 0.0)
+    for second in range(600):
+        alarms.judge(SILENT if second % 50 else {}, second)
+        assert alarms.listed() == []
+
+
+def test_the_time_in_which_the_node_did_not_run_does_not_count() -> None:
+    alarms = Alarms(lambda: 0.0)
+    alarms.judge(SILENT, 1.0)
+    alarms.judge(SILENT, 3600.0)
+    assert alarms.listed() == []
+
+
+# ---------------------------------------------------------------- of whole nodes
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> FencedCluster:
+    monkeypatch.setattr(kvstore.node.node, "StoreMachine", Bendable)
+    monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)  # less than a heartbeat interval
+    made = FencedCluster(seed=3)
+    made.leader()
+    return made
+
+
+def alarms_of(cluster: MemoryCluster, name: str) -> list[tuple[str, str]]:
+    status = decode_status([0, cluster.status(name)])
+    assert all(isinstance(alarm, Alarm) and alarm.text and alarm.since for alarm in status.alarms)
+    return [(alarm.name, alarm.subject) for alarm in status.alarms]
+
+
+def test_the_others_miss_a_member_that_stopped_and_are_content_when_it_is_back(
+    cluster: FencedCluster,
+) -> None:
+    lost = next(name for name in cluster.names if name != cluster.leader())
+    cluster.crash(lost)
+    cluster.run(ALARMS["member_silent"] / 2)
+    for name in cluster.systems:
+        assert alarms_of(cluster, name) == []
+    cluster.run(ALARMS["member_silent"])
+    for name in cluster.systems:
+        assert alarms_of(cluster, name) == [("member_silent", lost), ("quorum_at_risk", "")]
+    cluster.start(lost)
+    cluster.run(GONE_SECONDS + 5.0)
+    for name in cluster.names:
+        assert alarms_of(cluster, name) == []
+
+
+def test_a_node_that_is_left_alone_knows_no_leader(cluster: FencedCluster) -> None:
+    last, *others = cluster.names
+    for name in others:
+        cluster.crash(name)
+    cluster.run(ALARMS["no_leader"] + 5.0)
+    assert alarms_of(cluster, last) == [("no_leader", last)]
+    for name in others:
+        cluster.start(name)
+    cluster.run(GONE_SECONDS + 5.0)
+    assert alarms_of(cluster, last) == []
+
+
+def test_a_fenced_node_says_so_at_once_and_the_others_that_it_differs(cluster: FencedCluster) -> None:
+    bent = next(name for name in cluster.names if name != cluster.leader())
+    cluster.bend(bent)
+    cluster.write(CHECK_EVERY)
+    cluster.run(3.0)
+    assert alarms_of(cluster, bent) == [("fenced", bent)]
+    cluster.run(ALARMS["divergence"])
+    for name in cluster.names:
+        assert alarms_of(cluster, name) == [("fenced", bent) if name == bent else ("divergence", bent)]
+
+
+def test_alarms_that_make_no_sense_are_left_out() -> None:
+    status = MemoryCluster(seed=1, size=1).status("n1")
+    good = ["space_low", "n2", "the disk of n2 is nearly full", 1_700_000_000]
+    for alarms, known in (([good, ["short"], 5, [*good[:3], "late"], [*good, "new"]], 2), (None, 0), (7, 0)):
+        assert decode_status([0, {**status, "alarms": alarms}]).alarms == (Alarm(*good),) * known  # type: ignore[arg-type]

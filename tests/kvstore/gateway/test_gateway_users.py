@@ -1,0 +1,273 @@
+"""The gateway of a node whose clients have keys: each request is judged by the key of its client."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import msgpack
+import pytest
+
+from kvstore import protocol, protocol_codes
+from kvstore.gateway.allowed_public_keys import ANSWER_SECONDS, PAUSE_SECONDS, KeyInDoubt, KnownKeys
+from kvstore.gateway.audit import PERIOD_SECONDS
+from kvstore.gateway.gateway_actor import CLIENT_PORT, GatewayActor
+from kvstore.gateway.lease_renewals import GATHER_SECONDS
+from kvstore.gateway.permission_queries import OPERATION, READS_ALL
+from kvstore.protocol import Refusal, Results, put_body, remembered_body
+from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
+from kvstore.protocol.leases import keepalive_body
+from kvstore.protocol.snapshot_requests import Close, Open, encode_snapshot_request
+from kvstore.protocol.users import mark_of, may_body
+from raft import Configuration
+from raft.actor_messages import (
+    Applied,
+    LocalRead,
+    MembershipChanged,
+    Propose,
+    Read,
+    Refused,
+    RoleChanged,
+    SpaceChanged,
+    TransferLeadership,
+)
+from raft.snapshot_actor_messages import CloseSnapshot, OpenSnapshot
+from tests.kvstore.gateway.test_gateway_workers import ABOUT, NotingGuard, users_answer
+from tests.raft.lone_actor import Surroundings
+
+WEB = 12  # the number of a user's key
+KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")])
+MEMBERS = MembershipChanged(1, Configuration({"a", "b"}).encode(), True, False)
+LEADS, FOLLOWS = RoleChanged("leader", 3, "a"), RoleChanged("follower", 4, "b")
+PUT = put_body(1, 1, 1, b"k", b"v")
+OK = msgpack.packb((protocol_codes.OK, 7))
+DENIED = msgpack.packb((protocol_codes.PERMISSION_DENIED, 'web may not read "/b": it may read /app'))
+
+
+class Node:
+    """A leader's gateway by itself. Its clients are named by the number of their key."""
+
+    def __init__(self, *, known: KnownKeys | None = KNOWN, has_guard: bool = True) -> None:
+        self.guard = NotingGuard()
+        gateway = GatewayActor(vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
+        self.around = Surroundings(gateway)
+        self.around.start()
+        self.around.tell(MEMBERS, LEADS, *([known] if known else []))
+        self.around.happened.clear()
+
+    def ask(self, number: int, kind: int, *bodies: bytes) -> None:
+        connection = number.to_bytes(8, "big") + (5).to_bytes(8, "big") + b"client"
+        frame = protocol.encode_request(kind, 1, 1000, bodies)
+        self.around.actor.receive_frames(CLIENT_PORT, [(connection, frame)])
+        self.around.end_turn()
+
+    def sent(self, kind: type[Any]) -> Any:
+        """The only message of this kind that left since the last call."""
+        [message] = self.around.take(kind)
+        return message
+
+    def answers(self) -> list[Any]:
+        """What clients were answered since the last call: results, or the code of a refusal."""
+        happened = [each for each in self.around.happened if each[0] == CLIENT_PORT]
+        self.around.happened.clear()
+        found: list[Any] = []
+        for _, _, payload in happened:
+            reply = protocol.decode_reply(payload)
+            if isinstance(reply, Refusal):
+                found.append(reply.code)
+            else:
+                assert isinstance(reply, Results)
+                found += protocol.split_results(reply.blob, reply.request_count)
+        return found
+
+
+def test_bodies_of_a_user_are_marked_and_root_s_are_not() -> None:
+    node = Node()
+    node.ask(WEB, protocol.WRITE, PUT, PUT)
+    assert node.sent(Propose).bodies == [mark_of(WEB) + PUT] * 2
+    node.ask(WEB, protocol.READ, b"read")
+    assert node.sent(Read).bodies == [mark_of(WEB) + b"read"]
+    node.ask(WEB, protocol.STALE_READ, b"read")
+    assert node.sent(LocalRead).bodies == [mark_of(WEB) + b"read"]
+    node.ask(0, protocol.WRITE, PUT)
+    assert node.sent(Propose).bodies == [PUT]
+
+
+def test_root_acts_for_a_user_and_a_user_for_nobody_else() -> None:
+    node = Node()
+    node.ask(0, protocol.WRITE, mark_of(99) + PUT)
+    assert node.sent(Propose).bodies == [mark_of(99) + PUT]
+    for forged in (mark_of(0) + PUT, mark_of(99) + PUT, mark_of(WEB) + PUT):
+        node.ask(WEB, protocol.WRITE, forged, PUT)
+        assert node.sent(Propose).bodies == [mark_of(WEB), mark_of(WEB) + PUT]  # without a command
+
+
+def test_without_a_user_no_marked_write_comes_into_the_log() -> None:
+    for node in (Node(known=None), Node(known=None, has_guard=False)):
+        node.ask(0, protocol.WRITE, PUT, mark_of(99) + PUT)
+        assert node.answers() == [protocol_codes.OVERLOADED]
+
+
+def test_a_node_without_keys_takes_connections_as_they_are() -> None:
+    node = Node(has_guard=False)
+    node.ask(WEB, protocol.WRITE, PUT)
+    assert node.sent(Propose).bodies == [PUT]
+
+
+@pytest.mark.parametrize("number", [0, WEB])
+def test_renewals_are_gathered_whoever_they_are_from(number: int) -> None:
+    node = Node()
+    mark = mark_of(number) if number else b""
+    node.ask(number, protocol.WRITE, keepalive_body([1]))
+    assert node.sent(Propose).bodies == [mark + keepalive_body([1])]
+    node.ask(number, protocol.WRITE, keepalive_body([2]))
+    node.ask(0, protocol.WRITE, mark_of(99) + keepalive_body([3]))
+    assert node.around.take(Propose) == []
+    node.around.seconds += GATHER_SECONDS
+    node.around.actor.on_deadline()
+    node.around.end_turn()
+    assert node.sent(Propose).bodies == [mark + keepalive_body([2]), mark_of(99) + keepalive_body([3])]
+
+
+def test_at_low_space_the_result_of_a_session_is_asked_for_its_user() -> None:
+    node = Node()
+    node.around.tell(SpaceChanged(True, 5))
+    node.around.happened.clear()
+    delete = protocol.delete_body(1, 2, 1, b"k")
+    node.ask(WEB, protocol.WRITE, PUT, delete)
+    happened = {
+        type(message): message.bodies
+        for _, message in node.around.happened
+        if isinstance(message, Propose | Read)
+    }
+    refusal = node.around.actor._space_alarm.refusal()  # type: ignore[attr-defined]
+    assert happened == {
+        Propose: [mark_of(WEB) + delete],
+        Read: [mark_of(WEB) + remembered_body(1, 1, refusal)],
+    }
+
+
+def test_an_operator_s_request_begins_once_the_user_is_known_to_have_the_right() -> None:
+    node = Node()
+    for request in (MoveLeader("b"), ListMembers()):
+        node.ask(WEB, protocol.ADMIN, encode_admin(request))
+        question = node.sent(Read)
+        assert question.bodies == [mark_of(WEB) + may_body(OPERATION)]
+        [ticket] = question.tickets
+        node.around.tell(Applied([(ticket, 0, 1, DENIED)]), actor="applier")
+        assert node.answers() == [msgpack.unpackb(DENIED)]
+    node.ask(WEB, protocol.ADMIN, encode_admin(MoveLeader("b")))
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Applied([(ticket, 0, 1, OK)]), actor="applier")
+    assert node.sent(TransferLeadership) == TransferLeadership(ticket, "b")
+    node.ask(0, protocol.ADMIN, encode_admin(MoveLeader("b")))
+    assert node.sent(TransferLeadership).target == "b"
+
+
+def test_a_request_whose_leader_is_gone_before_it_began_goes_to_the_next_one() -> None:
+    node = Node()
+    node.ask(WEB, protocol.ADMIN, encode_admin(AddMember("c", "tcp://127.0.0.1:1", False)))
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(FOLLOWS, Applied([(ticket, 0, 1, OK)]))
+    assert node.answers() == [protocol_codes.NOT_LEADER]
+    node.around.tell(LEADS)
+    node.ask(WEB, protocol.ADMIN, encode_admin(MoveLeader("b")))
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Refused([ticket], "no_leader", None))
+    node.around.tell(Applied([(ticket, 0, 1, OK)]), actor="applier")
+    assert node.answers() == [protocol_codes.NO_LEADER]
+
+
+def test_only_root_forms_a_cluster() -> None:
+    node = Node()
+    node.ask(WEB, protocol.ADMIN, encode_admin(Initialise(bytes(16))))
+    assert [result[0] for result in node.answers()] == [protocol_codes.PERMISSION_DENIED]
+    node.ask(0, protocol.ADMIN, encode_admin(Initialise(bytes(16))))
+    assert [result[0] for result in node.answers()] == [protocol_codes.CHANGE_REFUSED]  # it has one
+
+
+def test_a_snapshot_is_for_users_who_may_read_everything() -> None:
+    node = Node()
+    node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Open(bytes(16))))
+    question = node.sent(Read)
+    assert question.bodies == [mark_of(WEB) + may_body(READS_ALL)]
+    node.around.tell(Applied([(question.tickets[0], 0, 1, OK)]), actor="applier")
+    assert node.sent(OpenSnapshot) == OpenSnapshot(question.tickets[0], bytes(16))
+    node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Close(bytes(16))))
+    question = node.sent(LocalRead)  # also without a leader
+    node.around.tell(Applied([(question.tickets[0], 0, 1, DENIED)]), actor="applier")
+    assert node.around.take(CloseSnapshot) == []
+
+
+def test_the_guard_is_told_which_keys_are_known() -> None:
+    node = Node()
+    assert node.guard.told == [KNOWN]
+
+
+def test_a_key_is_unknown_once_this_node_has_applied_what_was_committed_when_somebody_came() -> None:
+    node = Node()
+    node.around.tell(KeyInDoubt())
+    question = node.sent(Read)
+    assert node.guard.told == [KNOWN]
+    node.around.tell(Applied([(question.tickets[0], 0, 1, users_answer(9))]), actor="applier")
+    assert node.guard.told == [KNOWN, "current"]
+    node.around.tell(KeyInDoubt())  # strangers may come in crowds
+    assert node.around.take(Read) == []
+    node.around.seconds += PAUSE_SECONDS
+    node.around.actor.on_deadline()
+    node.around.end_turn()
+    assert node.sent(Read).tickets != question.tickets
+
+
+def test_a_gateway_asks_again_while_there_is_no_leader_or_news_of_users_are_missing() -> None:
+    """Messages between the processes of a node may be lost."""
+    node = Node()
+    node.around.tell(KeyInDoubt())
+    tickets = []
+    for answer in (None, users_answer(10)):
+        [ticket] = node.sent(Read).tickets
+        tickets.append(ticket)
+        if answer is None:
+            node.around.tell(Refused([ticket], "no_leader", None))
+        else:
+            node.around.tell(Applied([(ticket, 0, 1, answer)]), actor="applier")
+        node.around.seconds += ANSWER_SECONDS
+        node.around.actor.on_deadline()
+        node.around.end_turn()
+    news = KnownKeys(10, [], [])
+    node.around.tell(news)
+    late = Applied([(ticket, 0, 1, users_answer(10)) for ticket in tickets])
+    node.around.tell(late, actor="applier")  # of reads that began too early to count
+    assert node.guard.told == [KNOWN, news]
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Applied([(ticket, 0, 1, users_answer(10))]), actor="applier")
+    assert node.guard.told == [KNOWN, news, "current"]
+
+
+def test_the_audit_log_has_refusals_and_what_operators_did(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "assent.audit")
+    node = Node()
+    node.ask(WEB, protocol.READ, b"read", b"read")
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Applied([(ticket, 0, 2, OK + DENIED)]), actor="applier")
+    node.ask(WEB, protocol.ADMIN, encode_admin(MoveLeader("a")))
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Applied([(ticket, 0, 1, OK)]), actor="applier")
+    node.ask(0, protocol.ADMIN, encode_admin(ListMembers()))
+    refused, operated = [record.getMessage() for record in caplog.records if record.name == "assent.audit"]
+    assert refused == "event=refused count=1 reason='web may not read \"/b\": it may read /app'"
+    assert operated == "event=operated who='web/host-a' request=MoveLeader(target='a') outcome=ok"
+
+
+def test_many_refusals_are_counted_and_few_written(caplog: pytest.LogCaptureFixture) -> None:
+    node = Node()
+    for _ in range(100):
+        node.ask(WEB, protocol.READ, b"read")
+        [ticket] = node.sent(Read).tickets
+        node.around.tell(Applied([(ticket, 0, 1, DENIED)]), actor="applier")
+    assert len(caplog.records) == 10
+    node.around.seconds += PERIOD_SECONDS
+    node.ask(WEB, protocol.READ, b"read")
+    [ticket] = node.sent(Read).tickets
+    node.around.tell(Applied([(ticket, 0, 1, DENIED)]), actor="applier")
+    assert caplog.records[-1].getMessage().endswith("omitted=90")

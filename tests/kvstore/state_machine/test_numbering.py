@@ -1,0 +1,160 @@
+"""A restored store goes on above all that the lost cluster gave out, and serves nobody before that."""
+
+import logging
+
+import pytest
+
+from kvstore import protocol
+from kvstore.node.raise_after_restore import RaiseAfterRestore
+from kvstore.protocol import MAX_RAISED_KEYS, leases
+from kvstore.protocol.frames import Refusal
+from kvstore.state_machine.numbering import raised_revision
+from raft.core.entries import HardState
+from raft.core.membership import Configuration
+from raft.state_machine import restore_all
+from raft.storage import MemoryStorage
+from tests.harness.memory_cluster import MemoryCluster, peer_of
+from tests.kvstore.state_machine.machine_log import Log
+
+NOW = 1_800_000_000_000_000  # microseconds
+SECOND = 1_000_000
+ALL = protocol.range_body(b"\0", b"\0")
+
+
+def copy_of(log):
+    copy = Log()
+    restore_all(copy.machine, log.machine.snapshot())
+    return copy
+
+
+def restored(log):
+    """As `snapshot restore` leaves it, and a node then reads it."""
+    copy = copy_of(log)
+    copy.machine.await_raise()
+    return copy_of(copy)
+
+
+def raised(log, microseconds=NOW):
+    log = restored(log)
+    log.apply(*RaiseAfterRestore(log.machine, lambda: microseconds / 1e6).due_commands(0.0))
+    return log
+
+
+def given_out(log, nonce):
+    """A revision, and the ids of a lease and a session."""
+    [[_, _, lease, _]] = log.apply(leases.grant_body(0, 0, 0, 60))
+    return log.put(b"/k")[1], lease, log.open_session(nonce * 16)
+
+
+def test_nothing_is_served_before_the_raise_and_only_the_first_raise_counts():
+    old = Log()
+    old.put(b"/a")
+    log = restored(old)
+    put, late = protocol.put_body(0, 0, 0, b"/b", b""), leases.raise_restored_body(2 * NOW)
+    assert log.ask(ALL)[0] == protocol.NO_LEADER
+    early, nothing, first, second, later = log.apply(put, None, leases.raise_restored_body(NOW), late, put)
+    assert (early[0], nothing, first) == (protocol.NO_LEADER, None, [protocol.OK, NOW])
+    assert second[0] == protocol.BAD_REQUEST and later[1] == NOW + 1
+    assert [record[:4] for record in log.ask(ALL)[4]] == [[b"/a", b"v", 2, 2], [b"/b", b"", NOW + 1, NOW + 1]]
+
+
+def test_a_store_that_was_never_restored_takes_the_raise_for_garbage_as_earlier_releases_do():
+    log = Log()
+    assert log.apply(leases.raise_restored_body(NOW)) == log.apply(protocol.INTERNAL_BYTE + b"garbage")
+    assert log.machine.revision == 1
+
+
+def test_no_number_comes_twice_however_often_a_file_is_restored():
+    cluster = Log()
+    given_out(cluster, b"a")
+    first_file, highest = copy_of(cluster), 0
+    for turn in range(1, 5):
+        for _ in range(1000):
+            cluster.put(b"/busy")
+        highest = max(given_out(cluster, b"%d" % turn))
+        cluster = raised(cluster if turn == 3 else first_file, NOW + turn * SECOND)
+        assert highest < min(given_out(cluster, b"b" if turn != 3 else b"c")) < 2**53
+
+
+def test_a_store_of_any_size_is_raised_and_its_past_is_compacted():
+    old = Log()
+    old.apply(*(protocol.put_body(0, 0, 0, b"/%d" % number, b"") for number in range(MAX_RAISED_KEYS + 1)))
+    log = raised(old)
+    assert log.machine.revision == NOW and log.machine.status()["keys"] == MAX_RAISED_KEYS + 1
+    for start in (2, old.machine.revision + 1, old.machine.revision + 10**9):
+        answer = log.ask(protocol.watch_history_body(b"/", b"0", start_revision=start))
+        assert (answer[0], answer[2]) == (protocol.COMPACTED, NOW)
+
+
+def test_contenders_that_outlive_the_cluster_keep_their_order_and_get_new_tokens():
+    old = Log()
+    for lease in (0xB, 0xA):
+        old.apply(leases.grant_body(0, 0, 0, 60, lease))
+        old.put(b"/lock/%x" % lease, b"who", lease=lease)
+    old.put(b"/service/host", lease=0xA)
+    log = raised(old)
+    waiter, holder, other = log.ask(ALL)[4]
+    assert NOW < holder[2] < waiter[2] < log.machine.revision
+    assert (holder[:2], holder[5], other) == ([b"/lock/b", b"who"], 0xB, old.ask(ALL)[4][2])
+    assert copy_of(log).machine.digest() == log.machine.digest()
+    assert log.apply(leases.revoke_body(0, 0, 0, 0xA))[0][2] == 2
+
+
+def test_a_snapshot_that_is_being_taken_is_not_disturbed_by_the_raise():
+    old = Log()
+    old.put(b"/a")
+    log = restored(old)
+    before, slices = b"".join(log.machine.snapshot()), log.machine.snapshot()
+    log.apply(leases.raise_restored_body(NOW))
+    log.put(b"/a", b"later")
+    log.delete(b"/a")
+    assert b"".join(slices) == before
+
+
+@pytest.mark.parametrize("clock", [0, NOW - 86_400 * SECOND, 10 * NOW, -SECOND])
+def test_a_wrong_clock_still_raises_and_is_reported(clock, caplog):
+    lost = raised(Log())
+    with caplog.at_level(logging.WARNING):
+        log = raised(lost, clock)
+    assert NOW + 2**32 <= log.machine.revision < 2**53
+    assert "clock is wrong" in caplog.text
+
+
+def test_a_clock_that_is_behind_raises_a_second_restore_above_the_first():
+    assert raised_revision(60 * SECOND, NOW) >= raised_revision(0, NOW) + 60_000
+
+
+def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_told_to_wait():
+    old = Log()
+    old.put(b"/a")
+    content = b"".join(restored(old).machine.snapshot())
+    cluster = MemoryCluster(3)
+    members = Configuration(cluster.names, addresses={name: peer_of(name) for name in cluster.names})
+    for name in cluster.names:
+        cluster.crash(name)
+        cluster.wait_with(name)
+        disk = cluster.disks[name] = MemoryStorage()
+        disk.append(HardState(1, None, 1), None)
+        disk.begin_snapshot(1, 1, members.encode())
+        disk.append_snapshot(content)
+        disk.commit_snapshot(replaces_log=True)
+        cluster.start(name)
+    put = protocol.put_body(0, 0, 0, b"/b", b"")
+    requests = {protocol.WRITE: put, protocol.READ: ALL, protocol.STALE_READ: ALL}
+    callers, revisions, refusals = [cluster.client(name) for name in cluster.names], [], set()
+    for _ in range(400):
+        for caller in callers:
+            for kind, body in requests.items():
+                caller.ask(kind, [body])
+        cluster.run(0.005)
+        for reply in (reply for caller in callers for reply in caller.replies()):
+            if isinstance(reply, Refusal):
+                refusals.add(reply.code)
+            else:
+                [result] = protocol.split_results(reply.blob, 1)
+                assert result[0] == protocol.OK
+                revisions.append(result[1])
+    assert refusals == {protocol.NO_LEADER, protocol.NOT_LEADER}
+    assert revisions and min(revisions) > 10**15
+    cluster.run(0.5)
+    assert len({cluster.status(name)["revision"] for name in cluster.names}) == 1
