@@ -157,8 +157,8 @@ mutants: $(VENV)/.test
 coverage: $(VENV)/.test
 	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
 	  --cov-fail-under=97 tests/raft tests/paper tests/interaction tests/golden \
-	  $(wildcard tests/kvstore/test_*_cluster.py tests/kvstore/cli/test_disk.py tests/kvstore/backup/test_salvage.py) \
-	  tests/kvstore/node/test_members.py tests/kvstore/backup/test_bad_sectors.py tests/kvstore/cli/test_refused_directories.py
+	  tests/kvstore/node/test_*_cluster.py tests/kvstore/node/test_members.py tests/kvstore/backup \
+	  tests/kvstore/cli/test_disk.py tests/kvstore/cli/test_refused_directories.py
 
 # MkDocs reads the pages through links that lie as in the repository, so that what links them works in both.
 docs: $(VENV)/.docs

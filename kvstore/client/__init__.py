@@ -1,10 +1,10 @@
 """The client library: `Client`, which blocks, and `AsyncClient`, for asyncio, with the same methods.
 
 It may know the protocol, ZeroMQ and backup files, but nothing of a node's internals. The one exception is
-`snapshot_download.py`, which knows the snapshot formats in order to check what it receives.
+`ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
 
 `blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
-with `blocking/client.py` for a method, or with `call_routing.py` for what happens to a request.
+with `blocking/client.py` for a method, or with `engine/core.py` for what happens to a request.
 
 AsyncClient, transactions and locks are imported when they are first used, so that a short command starts
 quickly.

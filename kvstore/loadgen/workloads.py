@@ -1,6 +1,6 @@
 """The requests of a load, and the check of their results.
 
-May know: the client protocol; no socket and no clock. `load_generator.py` gives each result to these classes,
+May know: the client protocol; no socket and no clock. `generator.py` gives each result to these classes,
 so that a wrong answer is never counted as a fast one.
 """
 

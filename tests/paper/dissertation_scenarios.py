@@ -152,7 +152,7 @@ DISSERTATION = (
         "5.1",
         "a snapshot is of one moment, though writes go on while it is taken",
         (
-            "kvstore/test_store_snapshots.py"
+            "kvstore/state_machine/test_store_snapshots.py"
             "::test_a_snapshot_is_of_the_moment_it_was_taken_though_writes_go_on",
         ),
     ),
@@ -184,18 +184,18 @@ DISSERTATION = (
         "6.1, 6.2",
         "clients find the cluster and the leader",
         (
-            "kvstore/test_client_links.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
-            "kvstore/test_client_core.py::test_a_redirect_keeps_session_and_sequence_and_costs_no_pause",
-            "kvstore/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
+            "kvstore/client/test_links.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
+            "kvstore/client/test_core.py::test_a_redirect_keeps_session_and_sequence_and_costs_no_pause",
+            "kvstore/node/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
         ),
     ),
     Scenario(
         "6.3",
         "sessions: the first result again, windows, expiry",
         (
-            "kvstore/test_sessions.py::test_g1_a_repeated_sequence_has_the_first_result",
-            "kvstore/test_sessions.py::test_beyond_the_window_the_oldest_is_forgotten",
-            "kvstore/test_sessions.py::test_g4_an_unknown_session_is_expired_never_a_new_one",
+            "kvstore/state_machine/test_sessions.py::test_g1_a_repeated_sequence_has_the_first_result",
+            "kvstore/state_machine/test_sessions.py::test_beyond_the_window_the_oldest_is_forgotten",
+            "kvstore/state_machine/test_sessions.py::test_g4_an_unknown_session_is_expired_never_a_new_one",
         ),
     ),
     Scenario(

@@ -26,7 +26,7 @@ CRASHES = "paper/test_crashes_5_5.py"
 TIMING = "paper/test_timing_5_6.py"
 MEMBERSHIP = "paper/test_membership_6.py"
 CLIENTS = "paper/test_clients_8.py"
-TRANSACTIONS = "kvstore/test_transaction_cluster.py"
+TRANSACTIONS = "kvstore/node/test_transaction_cluster.py"
 SNAPSHOTS = "raft/test_snapshots.py"
 SENDING = "raft/test_snapshot_sending.py"
 PERSISTENCE = "paper/test_dissertation_3_8_persistence.py"
@@ -277,7 +277,7 @@ PAPER = (
         "a server that does not lead names the leader",
         (
             f"{CLIENTS}::test_only_a_leader_takes_proposals_and_the_others_say_who_is",
-            "kvstore/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
+            "kvstore/node/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
         ),
     ),
     Scenario(
@@ -285,7 +285,7 @@ PAPER = (
         "a command that is retried is applied once",
         (
             f"{TRANSACTIONS}::test_g1_a_compare_and_put_is_done_once_though_its_leader_dies",
-            "kvstore/test_client_chaos.py::test_every_write_happens_once_or_is_of_unknown_outcome",
+            "kvstore/client/test_chaos.py::test_every_write_happens_once_or_is_of_unknown_outcome",
         ),
     ),
     Scenario(

@@ -37,9 +37,8 @@ FRONT = (
     "kvstore.protocol_codes",
     "kvstore.protocol.metric_names",
     "kvstore.protocol.transaction_encoding",
-    "kvstore.client.*",
+    "kvstore.client",
     "kvstore.etcd",
-    "kvstore.etcd.proto",
 )
 
 
@@ -54,6 +53,7 @@ class Room(NamedTuple):
 
 
 ACTOR = PURE | {"logging"}
+COMMANDS = Room(("actors", "raft", "raft.*", "kvstore.*"), ANYTHING | {"click"})
 
 # A folder, or a single file of one that has a rule of its own. The rule in words is the folder's docstring.
 TABLE = {
@@ -121,9 +121,12 @@ TABLE = {
         ),
         PURE | {"os", "pathlib", "secrets"},
     ),
-    "kvstore/client": Room(
-        (*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"zmq", "msgpack"}
+    "kvstore/client": Room((*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"msgpack"}),
+    "kvstore/client/ops": Room(
+        (*SERVICE, *MACHINE, "kvstore.client"), PURE | {"msgpack", "os", "pathlib", "random", "time"}
     ),
+    "kvstore/client/engine": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING | {"zmq", "msgpack"}),
+    "kvstore/client/locks": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     # It checks what it has received, and so knows the two formats.
     "kvstore/client/ops/snapshot.py": Room(
         (
@@ -154,10 +157,12 @@ TABLE = {
     ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
-    "kvstore/etcd/proto": Room(("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii"}),
+    "kvstore/etcd/proto": Room(
+        ("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii", "sys"}
+    ),
     "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
-    "kvstore/etcd/services": Room((*FRONT, "kvstore.etcd.services"), ANYTHING),
-    "kvstore/etcd/server": Room((*FRONT, "kvstore.etcd.*", "kvstore.process.listen"), ANYTHING | {"h11"}),
+    "kvstore/etcd/services": Room(FRONT, ANYTHING),
+    "kvstore/etcd/server": Room((*FRONT, "kvstore.process.listen"), ANYTHING | {"h11"}),
     "kvstore/http": Room(
         ("kvstore.protocol_codes", "kvstore.protocol.metric_names", "kvstore.client", "kvstore.http"),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
@@ -181,9 +186,10 @@ TABLE = {
         ),
         ANYTHING | {"msgpack", "psutil"},
     ),
-    "kvstore/cli": Room(
-        ("actors", "raft", "raft.*", "kvstore.*"),
-        ANYTHING | {"click", "yaml", "dotenv", "javaproperties", "json5"},
+    **{f"kvstore/cli{folder}": COMMANDS for folder in ("", "/data", "/admin", "/serve", "/transfer")},
+    "kvstore/cli/formats": Room(
+        ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats"),
+        ANYTHING | {"yaml", "dotenv", "javaproperties", "json5"},
     ),
     "kvstore/testing": Room(
         (

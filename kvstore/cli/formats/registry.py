@@ -1,4 +1,4 @@
-"""The formats of files that import reads and export writes, and how a file's format and encoding are found.
+"""The formats of files that import reads and export writes, and how a file's format is found.
 
 Each format has a module that turns text into a tree and a tree into text. They are imported when they are
 needed. Ambiguous or invalid input raises a TreeError that names the place and the cause.

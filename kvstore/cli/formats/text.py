@@ -1,11 +1,12 @@
-"""Refuses characters that web pages and word processors put in the place of plain ones.
+"""Turns the bytes of a file into text, and refuses characters that only look like plain ones.
 
-No format takes a no-break space for a space, or “ for a quote: they would become part of a name or value.
-Text in plain quotes may have them. Pure.
+Web pages and word processors put those in. No format takes a no-break space for a space, or “ for a quote:
+they would become part of a name or value. Text in plain quotes may have them. Pure.
 """
 
 from __future__ import annotations
 
+import codecs
 import re
 
 from kvstore.errors import TreeError

@@ -483,7 +483,7 @@ class AsyncClient(AsyncRequester):
 
         See Client.under().
         """
-        from kvstore.client.aio.prefixed_view import AsyncClientOfPart
+        from kvstore.client.aio.namespace import AsyncClientOfPart
 
         return AsyncClientOfPart(self, path)
 

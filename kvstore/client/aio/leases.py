@@ -1,6 +1,6 @@
 """Leases that the client for asyncio keeps alive in the background.
 
-May know: the client and the event loop. Which lease to renew when is decided in `lease_renewal.py`. Renewals
+May know: the client and the event loop. `engine/keepalive.py` decides which lease to renew when. Renewals
 need a timer and no task: asyncio.run() cancels all tasks when it ends, and a body that is still cleaning up
 then relies on its lease.
 """

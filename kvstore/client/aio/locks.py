@@ -1,6 +1,6 @@
 """Locks and elections of the client for asyncio.
 
-May know: the client and the event loop. What happens in which order is decided in `client/lock_steps.py`;
+May know: the client and the event loop. What happens in which order is decided in `client/locks/base.py`;
 this file sends the requests and waits. A held lock has a task that watches its key.
 """
 

@@ -527,7 +527,7 @@ class Client(Requester):
         return. Only PermissionDenied names whole keys, as the rights do. Both clients have one connection, so
         closing one closes both.
         """
-        from kvstore.client.blocking.prefixed_view import ClientOfPart
+        from kvstore.client.blocking.namespace import ClientOfPart
 
         return ClientOfPart(self, path)
 

@@ -1,6 +1,6 @@
 """Leases that the blocking client keeps alive in the background.
 
-May know: the client, threads and the clock. Which lease to renew when is decided in `lease_renewal.py`.
+May know: the client, threads and the clock. Which lease to renew when is decided in `engine/keepalive.py`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Locks and elections of the blocking client.
 
 May know: the client, threads and the clock. What happens in which order is decided in
-`client/lock_steps.py`; this file sends the requests and waits. A held lock has a thread that watches its key.
+`client/locks/base.py`; this file sends the requests and waits. A thread watches a held lock's key.
 """
 
 from __future__ import annotations

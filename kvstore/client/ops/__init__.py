@@ -1,4 +1,4 @@
 """Builds the requests of both clients, and checks their arguments. Begin with `call.py`.
 
-It has no socket, clock or thread.
+It has no socket and no thread.
 """

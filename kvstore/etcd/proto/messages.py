@@ -1,7 +1,7 @@
 """The messages of etcd's API 3.5 about keys, watches, leases and locks: names and kinds of their fields.
 
-The names are etcd's own, whatever their case, since JSON shows them. `protobuf_fields.py` says what a field
-is. Messages about the cluster itself are in `admin_messages.py`.
+The names are etcd's own, whatever their case, since JSON shows them. `fields.py` says what a field
+is. Messages about the cluster itself are in `admin.py`.
 """
 
 from __future__ import annotations

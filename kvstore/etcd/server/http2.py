@@ -1,6 +1,6 @@
 """One client that speaks HTTP/2: its connection, and the calls that are under way on it.
 
-gRPC calls go to the methods of `method_table.py`, other requests to the JSON gateway. All answers from one
+gRPC calls go to the methods of `services/table.py`, other requests to the JSON gateway. All answers from one
 iteration of the event loop are sent in one write.
 """
 

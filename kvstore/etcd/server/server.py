@@ -1,7 +1,7 @@
 """Listens for clients of etcd. One port takes gRPC and JSON, told apart by the first bytes, as etcd does.
 
-Owns the sockets and their connections. The protocols are handled by `http2_connection_handler.py` and
-`http1_connection_handler.py`.
+Owns the sockets and their connections. The protocols are handled by `http2.py` and
+`http1.py`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The services Lock and Election. Both are queues of keys, which Assent's own library and etcdctl share.
 
 A contender is known by its lease, so a client that asks again finds its place in the queue. The rules of the
-queue are in `client/lock_queue.py`.
+queue are in `client/locks/queue.py`.
 """
 
 from __future__ import annotations

@@ -480,7 +480,8 @@ def test_a_reader_that_goes_away_is_no_error(writes: str, unbuffered: str) -> No
     ],
 )
 def test_standard_files_may_be_closed_or_full(words: str, code: int, said: str) -> None:
-    program = "import sys; from kvstore.cli import cli, main\nfrom tests.kvstore.cli.fake_clients import FakeCluster\n"
+    program = "import sys; from kvstore.cli import cli, main\n"
+    program += "from tests.kvstore.cli.fake_clients import FakeCluster\n"
     program += (
         "cluster = FakeCluster(); cluster.put(b'/a', b'1'); cli.context_settings['obj'] = cluster; main()"
     )

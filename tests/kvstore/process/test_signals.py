@@ -1,4 +1,4 @@
-"""Whether SIGHUP stops a program. test_cli_node.py sends signals to real nodes."""
+"""Whether SIGHUP stops a program. cli/test_node.py sends signals to real nodes."""
 
 from __future__ import annotations
 

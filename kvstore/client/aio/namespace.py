@@ -1,6 +1,6 @@
 """What `AsyncClient.under()` returns: a client of a part of the store.
 
-May know: the client of the whole store. Keys are translated in `client/prefixed_view.py`.
+May know: the client of the whole store. Keys are translated in `client/ops/namespace.py`.
 """
 
 from __future__ import annotations
