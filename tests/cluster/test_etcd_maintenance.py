@@ -291,6 +291,7 @@ def test_a_node_that_waits_is_added_by_its_url_and_one_that_does_not_run_yet_by_
 def test_a_backup_without_a_majority_is_refused_with_the_way_that_works(tmp_path: Path) -> None:
     async def scenario(front: Front) -> None:
         pair.kill("n2")
+        pair.wait_for("n1 to miss its leader", lambda: (pair.status("n1") or {}).get("leader", "") is None)
         method = BY_PATH["/etcdserverpb.Maintenance/Snapshot"]
         with pytest.raises(Refusal, match="snapshot salvage"):
             await front.converse(method, _nothing(), None, Caller())

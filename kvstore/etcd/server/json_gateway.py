@@ -10,7 +10,7 @@ import asyncio
 import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ from kvstore.etcd.server.grpc import timeout_seconds
 Headers = list[tuple[str, str]]
 
 MOST_REQUEST_BYTES: Final = 3 << 20  # in Base64, the largest request of gRPC is a third longer
+DISCARD_SECONDS: Final = 2.0  # for the rest of a request that is too large
 _JSON: Final = ("Content-Type", "application/json")
 _TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 _VERSIONS: Final = {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}
@@ -200,10 +201,23 @@ class _Messages:
 
     async def only(self) -> Any:
         """Returns the message of a unary call. An empty body is a message with no fields set."""
-        while await self._read_on(is_whole=False):
-            pass
+        try:
+            while await self._read_on(is_whole=False):
+                pass
+        except Refusal:
+            if len(self._body) > MOST_REQUEST_BYTES:
+                await self._discard_rest()
+            raise
         text = self._body.decode("utf-8", "replace")
         return from_json(self._kind, first_value(text)[0] if text.strip() else {})
+
+    async def _discard_rest(self) -> None:
+        """Over HTTP/2, curl shows no response that comes while it is still sending."""
+        self._body = b""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DISCARD_SECONDS):
+                while await self._exchange.receive(0):
+                    pass
 
     async def each(self) -> AsyncGenerator[Any]:
         """Yields the messages of a stream. A malformed one is refused with the code UNKNOWN, as in etcd."""

@@ -158,8 +158,8 @@ async def snapshot(
     with TemporaryFile() as file:
         try:
             saved = await front.client_of(caller).cluster.save_snapshot(file)
-        except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded) as error:
-            raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # it names what works instead
+        except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded, assent.SnapshotBroken) as error:
+            raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # the text says what to do
         file.write(bytes(-saved.file_bytes % BLOCK_BYTES))
         left_bytes = file.tell()
         file.seek(0)

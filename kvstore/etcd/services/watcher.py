@@ -45,7 +45,7 @@ class Outlet:
     def __init__(self, front: Front, send: Send, caller: Caller) -> None:
         self.front = front
         self.caller = caller
-        self.write = send  # only for whoever holds `turn`
+        self.write = send  # not while another one holds `turn`
         # Held over all fragments of a response: clients have one buffer, and drop what comes between.
         self.turn = asyncio.Lock()
         self.limit: float = float("inf")  # watches hold back later revisions, until `released` is set
@@ -202,10 +202,14 @@ class Watcher:
         if outlet.caller.user:
             await self._front.logins.learn_up_to(batch.revision)
             await self.judge()
-        async with outlet.turn:
-            if self._cancel_reason is None:
-                for response in self._responses(batch):
+        header = self._front.encoded_header(batch.revision)
+        events = self._front.event_writer.events(batch)
+        if self._request.fragment or outlet.turn.locked():
+            async with outlet.turn:
+                for response in self._responses(header, events) if self._cancel_reason is None else ():
                     await outlet.write(response)
+        elif self._cancel_reason is None:  # one message needs no lock, and this is the hot path
+            await outlet.write(events_response(header, self.number, events, is_cut=False))
         self._told_at = monotonic()
 
     async def _with_previous(self, batch: WatchBatch) -> WatchBatch:
@@ -224,9 +228,7 @@ class Watcher:
             await asyncio.gather(*map(complete, lacking[first : first + PREVIOUS_AT_ONCE]))
         return WatchBatch(batch.revision, events)
 
-    def _responses(self, batch: WatchBatch) -> Iterator[bytes]:
-        header = self._front.encoded_header(batch.revision)
-        events = self._front.event_writer.events(batch)
+    def _responses(self, header: bytes, events: list[bytes]) -> Iterator[bytes]:
         if self._request.fragment:
             first, size_bytes = 0, 0
             for position, event in enumerate(events):
@@ -240,8 +242,8 @@ class Watcher:
     # -- progress ----------------------------------------------------------------------------------------
 
     def _reach(self, revision: int) -> None:
-        if self._cancel_reason is None:  # otherwise events were dropped
-            self.revision = max(self.revision, revision)
+        if revision > self.revision and self._cancel_reason is None:  # a cancelled watch drops events
+            self.revision = revision
         self._has_moved.set()
 
     def is_behind(self, revision: int) -> bool:

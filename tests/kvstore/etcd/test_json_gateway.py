@@ -237,6 +237,17 @@ def test_the_gateway_also_speaks_http2():
     with_served(scenario)
 
 
+def test_a_body_that_is_too_large_is_taken_to_its_end_before_it_is_refused(monkeypatch):
+    monkeypatch.setattr("kvstore.etcd.json_gateway.DISCARD_SECONDS", 60.0)
+
+    async def scenario(served: Served) -> None:
+        client = await served.connect()
+        answer = await client.call("/v3/echo", b" " * (12 << 20), content_type="application/json")
+        assert answer.headers[":status"] == "429" and b"received more than" in answer.data
+
+    with_served(scenario)
+
+
 @pytest.mark.parametrize("path", ["/v3/echo", "/v3/queue"])  # the answer of the second may take days
 def test_half_a_body_is_refused_over_both_versions_of_http(path, monkeypatch):
     monkeypatch.setattr("kvstore.etcd.server.json_gateway.SILENCE_SECONDS", 0.1)
