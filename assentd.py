@@ -1,4 +1,4 @@
-"""The console script `assent`. It is quick for `get KEY`, and says which package is in the way of its own.
+"""The console script `assent`. If the command fails because another package is in the way, it says which.
 
 Other distributions have packages called `actors`, `raft` or `kvstore`, too. One that is installed later
 replaces Assent's files, and a module of that name earlier on the path hides them. So nothing of Assent is
@@ -19,10 +19,6 @@ PACKAGES = ("actors", "raft", "kvstore")
 
 def main() -> None:
     try:
-        from kvstore import quick_get
-
-        if quick_get.run(sys.argv[1:]):
-            return
         from kvstore.cli import main as run
 
         run()

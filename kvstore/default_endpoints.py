@@ -1,15 +1,9 @@
-"""Where programs and the command line find the cluster and their keys, by default.
-
-Imports little, because the quickest command imports it.
-"""
+"""Where programs and the command line find the cluster and their keys, by default."""
 
 from __future__ import annotations
 
 import os
-
-TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
 
 VARIABLE = "ASSENT_ENDPOINTS"  # ignored if it is empty
 KEYS_VARIABLE = "ASSENT_KEYS"  # names a key file; ignored if it is empty

@@ -205,7 +205,6 @@ TABLE = {
     # All else that it needs is imported when a test asks for it.
     "kvstore/testing/plugin.py": Room(("kvstore.client", "kvstore.testing"), PURE | {"asyncio", "pytest"}),
     "kvstore": Room(("kvstore.protocol",)),
-    "kvstore/quick_get.py": Room(("kvstore.default_endpoints",), PURE | {"os", "socket", "time", "msgpack"}),
     "kvstore/client_lease_clock.py": Room((), PURE | {"sys", "time"}),
     "kvstore/default_endpoints.py": Room((), PURE | {"os"}),
     "kvstore/key_files.py": Room(
