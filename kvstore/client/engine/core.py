@@ -32,7 +32,6 @@ from kvstore.client.engine.links import (
 )
 from kvstore.client.engine.pending import PendingCalls
 from kvstore.client.engine.session import Session
-from kvstore.client.engine.side_links import SideLinks
 from kvstore.client.errors import KeyRefused, RevisionWentBack
 from kvstore.client.ops.call import (
     ALONE_IN_FRAME,
@@ -68,7 +67,6 @@ class ClientCore:
         if not isinstance(max_outstanding, int | float) or max_outstanding < 1:
             raise ValueError(wrong("max_outstanding", max_outstanding, "a whole number from 1 on"))
         self.links = Links(endpoints, wire, rng)
-        self._side_links = SideLinks(self.links)
         self.counters = self.links.counters
         self.state = State.SUSPENDED
         self.state_changes: deque[State] = deque(maxlen=64)  # taken by the owner, for its listeners
@@ -183,10 +181,8 @@ class ClientCore:
         for link in self.links.all:
             if link.state is LinkState.READY:
                 for call in link.take_waiting():
-                    if call.done:
-                        continue
-                    chosen = self._side_links.choose(link, now) if call.kind == protocol.SNAPSHOT else link
-                    self._send(chosen, call.kind, [call], now)
+                    if not call.done:
+                        self._send(link, call.kind, [call], now)
         self._has_pinned = any(link.waiting for link in self.links.all)
 
     def _route(self, kind: int, now: float) -> Link | None:
@@ -549,9 +545,8 @@ class ClientCore:
     def _check(self, now: float) -> None:
         """Looks for links that are connected but useless: half open, to a stopped node, or to a former
         leader."""
-        self._side_links.close_if_idle(now)
-        needs_check = bool(self._side_links.all)
-        for link in self.links.all + self._side_links.all:
+        needs_check = False
+        for link in self.links.all:
             if link.pending or (link.state is LinkState.OPENING and link.connected_at is not None):
                 self._judge(link, now)
                 needs_check = True
@@ -613,7 +608,7 @@ class ClientCore:
     def close(self) -> None:
         """Ends all calls and connections for good."""
         self._is_closed = True
-        for link in self.links.all + self._side_links.all:
+        for link in self.links.all:
             self._reclaim(link)
             for call in link.take_waiting():
                 self._finish(call, error=errors.ClientClosed())

@@ -124,7 +124,6 @@ class Link:
         "has_trees",
         "heard_at",
         "is_member",
-        "is_side",
         "key_refusal",
         "leader_term",
         "node",
@@ -140,9 +139,8 @@ class Link:
         "watch_endpoint",
     )
 
-    def __init__(self, endpoint: str, *, is_side: bool = False) -> None:
+    def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
-        self.is_side = is_side  # see side_links.py
         self.state = LinkState.CLOSED
         self.connection = 0  # 0 if and only if CLOSED
         self.connected_at: float | None = None  # None unless connected
@@ -408,10 +406,6 @@ class Links:
     def on_status(self, link: Link, status: NodeStatus, now: float) -> bool:
         """Takes a node's answer to a probe. Returns False if it is of another cluster: then its link must be
         closed."""
-        if link.is_side:
-            link.state = LinkState.READY
-            link.node = status.node if status.cluster_id == self.cluster_id else None
-            return True
         link.is_member = status.member not in ("waiting", "removed") and status.fenced is None
         if not link.is_member:
             self.set_aside(link, status)
@@ -691,7 +685,7 @@ class Links:
         others_answer = any(
             other is not link and now - other.heard_at < SILENT_SECONDS for other in self.ready()
         )
-        is_worse = others_answer and link.has_served and now >= link.busy_until and not link.is_side
+        is_worse = others_answer and link.has_served and now >= link.busy_until
         greeting_seconds = 0.0 if link.has_served else link.greeting_seconds
         crowd_seconds = self.extra_wait.for_node(greeting_seconds, first_call.deadline, now)
         if silent_seconds > silence_factor * (SILENT_SECONDS if is_worse else DEAD_SECONDS) + crowd_seconds:

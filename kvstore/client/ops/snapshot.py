@@ -5,14 +5,11 @@ generator yields each step, and is sent its outcome or thrown the error. It pass
 order, after verifying the checksum. The blocking or the asyncio client drives the generator.
 
 A distant node takes long to answer, so several slices are asked for at a time: as many as the link can carry.
-The first ones are read while the node still writes the rest. They wait in memory, because a file begins with
-the size and checksum of the whole.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -62,11 +59,6 @@ ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there 
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
-MOST_EARLY: Final = 256  # slices that are read before the snapshot is complete, 64 MiB
-# If the first early slice comes within QUICK_SECONDS, QUICK_AHEAD slices are asked for at once. A slow
-# link may have passed that first one as a burst, so the number is small enough to arrive in time at 5 Mbit/s.
-QUICK_SECONDS: Final = 0.25
-QUICK_AHEAD: Final = 8
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 # A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
 WITHOUT_MAJORITY: Final = (
@@ -159,17 +151,16 @@ def save_steps(
     tell = on_progress if on_progress is not None else _tell_nobody
     nonce = secrets.token_bytes(NONCE_BYTES)
     try:
-        opened, slices = yield from _open(endpoints, Open(nonce), timeout_seconds, now, tell, MOST_EARLY)
+        endpoint, opened = yield from _open(endpoints, Open(nonce), timeout_seconds, now, tell)
     except (NoLeader, NotLeader, DeadlineExceeded) as error:
         raise type(error)(f"{error}. {WITHOUT_MAJORITY}") from error
-    endpoint, read_bytes = slices.endpoint, 0
+    slices, read_bytes = _Slices(endpoint, nonce, opened.size_bytes, timeout_seconds, now), 0
     try:
         header = _header_of(opened)
         sink(header.encode())
         file_bytes = len(header.encode())
         contents: Contents | None = None
         checksum = 0
-        slices.complete(opened)
         for number in range(-(-opened.size_bytes // SLICE_BYTES)):
             data = yield from slices.take()
             contents = contents or _contents(endpoint, data)
@@ -206,7 +197,7 @@ def take_steps(
     request."""
     nonce = secrets.token_bytes(NONCE_BYTES)
     request = Purge(nonce) if purge else Open(nonce)
-    opened, _ = yield from _open((endpoint,), request, timeout_seconds, now, _tell_nobody, most_early=0)
+    _, opened = yield from _open((endpoint,), request, timeout_seconds, now, _tell_nobody)
     yield from _close(endpoint, nonce)
     return TakenSnapshot(opened.cluster_id, opened.node, opened.log_index, opened.term, opened.size_bytes)
 
@@ -217,9 +208,8 @@ def _open(
     timeout_seconds: float,
     now: Callable[[], float],
     tell: Progress,
-    most_early: int,
-) -> Steps[tuple[Opened, _Slices]]:
-    """Returns a complete snapshot and its reader. If a node fails before that, another one is asked."""
+) -> Steps[tuple[str, Opened]]:
+    """Returns a node's endpoint and its complete snapshot. If a node fails before that, another is asked."""
     broken: SnapshotBroken | None = None
     while endpoints:
         try:
@@ -228,9 +218,8 @@ def _open(
             if broken is None:
                 raise
             raise broken from error  # the error of a node that answered says more
-        slices = _Slices(endpoint, request.nonce, timeout_seconds, now, most_early)
         try:
-            return (yield from _outwait(slices, answer, request, timeout_seconds, now, tell)), slices
+            return endpoint, (yield from _outwait(endpoint, answer, request, timeout_seconds, now, tell))
         except AssentError as error:
             broken = SnapshotBroken(endpoint, 0, 0, error)
         yield from _close(endpoint, request.nonce)
@@ -240,14 +229,14 @@ def _open(
 
 
 def _outwait(
-    slices: _Slices,
+    endpoint: str,
     answer: Opened | Pending,
     request: Open | Purge,
     timeout_seconds: float,
     now: Callable[[], float],
     tell: Progress,
 ) -> Steps[Opened]:
-    """Waits while a node takes its snapshot, as long as that makes progress, and reads what is written.
+    """Waits while a node takes its snapshot, as long as that makes progress.
 
     A node that is cut off from the leader never reaches the index that the snapshot needs, and would answer
     "pending" forever.
@@ -260,9 +249,7 @@ def _outwait(
             reason = f"for {timeout_seconds:g} s it got no further than {written_bytes} bytes"
             raise DeadlineExceeded(reason)
         tell(written_bytes, 0)
-        asked = yield Ask(slices.endpoint, snapshot_call(request), timeout_seconds)
-        yield from slices.read_early(written_bytes)
-        answer = yield Answer(asked)
+        answer = yield from _ask(endpoint, request, timeout_seconds)
     return answer
 
 
@@ -304,61 +291,21 @@ class _Slices:
     """
 
     def __init__(
-        self, endpoint: str, nonce: bytes, timeout_seconds: float, now: Callable[[], float], most_early: int
+        self, endpoint: str, nonce: bytes, size_bytes: int, timeout_seconds: float, now: Callable[[], float]
     ) -> None:
-        self.endpoint = endpoint
+        self._endpoint = endpoint
         self._nonce = nonce
         self._timeout_seconds = timeout_seconds
         self._now = now
-        self._most_early = most_early
-        self._early: deque[bytes] = deque()  # read, and not returned yet
-        self._is_read_due = False  # see take()
-        self._size_bytes = 0  # that can be read
+        self._size_bytes = size_bytes
         self._offset = 0  # of the next slice to read
         self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Answer needs
         self._ahead = 1.0  # how many are asked for at a time, rounded down
         self._growth = 2.0  # by how many that number may grow in a round trip
         self._quickest_seconds = float("inf")  # of an answer
 
-    def read_early(self, written_bytes: int) -> Steps[None]:
-        """Reads from a snapshot that is not complete, for about one round trip.
-
-        The node may refuse: it writes an older snapshot first, has given this one up, or is of version 0.1.
-        """
-        self._size_bytes = min(written_bytes // SLICE_BYTES, self._most_early) * SLICE_BYTES
-        try:
-            for _ in range(min(int(self._ahead), (self._size_bytes - self._offset) // SLICE_BYTES)):
-                self._early.append((yield from self._read_next()))
-        except AssentError:
-            self._begin_again()
-        if len(self._early) == 1 and self._quickest_seconds < QUICK_SECONDS:
-            # The link is fast, and a node that gives early slices lets many requests wait.
-            self._ahead, self._growth = max(self._ahead, QUICK_AHEAD), QUICK_AHEAD / 2
-
-    def complete(self, opened: Opened) -> None:
-        """The snapshot is complete. The node may have given up the one whose slices were read early."""
-        if self._early and _contents(self.endpoint, self._early[0]).applied_index != opened.log_index:
-            self._begin_again()
-        self._size_bytes = opened.size_bytes
-
-    def _begin_again(self) -> None:
-        self._offset = 0
-        self._early.clear()
-        self._asked.clear()
-
     def take(self) -> Steps[bytes]:
-        """Returns the next slice of the complete snapshot."""
-        if not self._early:
-            return (yield from self._read_next())
-        # A slow sink takes long for the early slices. Reading goes on at half the pace meanwhile, or the node
-        # would close the snapshot. An event loop gets its turn in any case.
-        self._is_read_due = not self._is_read_due
-        if self._is_read_due and self._offset < self._size_bytes:
-            self._early.append((yield from self._read_next()))
-        yield Wait(0.0)
-        return self._early.popleft()
-
-    def _read_next(self) -> Steps[bytes]:
+        """Returns the next slice."""
         give_up_at = self._now() + self._timeout_seconds
         while True:
             try:
@@ -382,7 +329,7 @@ class _Slices:
             if offset not in self._asked:
                 asked_at = self._now()
                 asked = yield Ask(
-                    self.endpoint, snapshot_call(Read(self._nonce, offset)), self._timeout_seconds
+                    self._endpoint, snapshot_call(Read(self._nonce, offset)), self._timeout_seconds
                 )
                 self._asked[offset] = asked_at, asked
 
@@ -396,7 +343,7 @@ class _Slices:
             self._ahead = max(self._ahead - 1, 1)
 
     def _checked(self, received: Slice) -> bytes:
-        offset, endpoint = self._offset, self.endpoint
+        offset, endpoint = self._offset, self._endpoint
         due = min(SLICE_BYTES, self._size_bytes - offset)
         if received.offset != offset or len(received.data) != due:
             reason = f"{len(received.data)} bytes of {received.offset} on came for {due} bytes of {offset} on"

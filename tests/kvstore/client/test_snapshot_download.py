@@ -18,7 +18,6 @@ from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
 from kvstore.client.ops.cluster import BlockingCluster
 from kvstore.client.ops.snapshot import (
     MOST_AHEAD,
-    QUICK_AHEAD,
     Ask,
     SavedSnapshot,
     drive,
@@ -343,111 +342,10 @@ def test_fewer_slices_are_asked_for_when_the_link_becomes_slower() -> None:
     assert node.most_on_the_way > 20 and max(asked_late) <= 8
 
 
-class WritingNode(Nodes):
-    """Writes its snapshot while it is asked: some slices more for each Open."""
-
-    def __init__(self, slices: int, step: int) -> None:
-        super().__init__(
-            CONTENT[:SLICE_BYTES] + b"".join(bytes([n % 256]) * SLICE_BYTES for n in range(slices))
-        )
-        self.step_bytes = step * SLICE_BYTES + 5
-        self.written_bytes = 0
-        self.early: list[int] = []  # the offsets that were asked for before the snapshot was complete
-        self.read_draft: Callable[[Read], object] = lambda request: None
-        self.fault = self.while_writing
-
-    def while_writing(self, endpoint: str, request: SnapshotRequest) -> object:
-        if self.written_bytes >= len(self.content):
-            return None
-        if isinstance(request, Read):
-            assert request.offset + SLICE_BYTES <= self.written_bytes
-            self.early.append(request.offset)
-            return self.read_draft(request)
-        self.written_bytes += self.step_bytes
-        return Pending(self.written_bytes) if self.written_bytes < len(self.content) else None
-
-    def saved_content(self, path: Path) -> bytes:
-        with path.open("wb") as file:
-            self.save(file.write)
-        with reading(path) as reader:
-            return reader.read(0, len(self.content))
-
-    def offsets(self) -> list[int]:
-        return [request.offset for _, request in self.asked if isinstance(request, Read)]
-
-
-@pytest.mark.parametrize("step", [0, 1, 3, 50])
-def test_slices_are_read_while_the_node_writes_the_rest_and_each_only_once(tmp_path: Path, step: int) -> None:
-    node = WritingNode(40, step)
-    node.step_bytes += SLICE_BYTES // 2
-    assert node.saved_content(tmp_path / "f") == node.content
-    assert node.offsets() == list(range(0, len(node.content), SLICE_BYTES))
-    assert len(node.early) > 20 or step == 50
-
-
-@pytest.mark.parametrize(("answer_seconds", "is_quick"), [(0.05, True), (0.3, False)])
-def test_many_early_slices_are_asked_for_at_once_only_if_the_first_came_quickly(
-    answer_seconds: float, is_quick: bool
-) -> None:
-    node = WritingNode(60, 20)
-
-    def read_draft(read: Read) -> None:
-        node.seconds += answer_seconds if read.offset == 0 else 0.0
-
-    node.read_draft = read_draft
-    node.save(lambda data: None)
-    assert (len(node.early) > QUICK_AHEAD) is is_quick
-
-
-def test_the_slices_that_wait_in_memory_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvstore.client.ops.snapshot.MOST_EARLY", 7)
-    node = WritingNode(40, 2)
-    assert node.saved_content(tmp_path / "f") == node.content and len(node.early) == 7
-
-
-@pytest.mark.parametrize("first_refused", [0, 5])
-def test_a_node_that_does_not_let_its_draft_be_read_is_waited_for(tmp_path: Path, first_refused: int) -> None:
-    """One of version 0.1 never does. Any other stops when it gives the draft up."""
-    node = WritingNode(40, 2)
-    node.read_draft = lambda read: SnapshotGone("") if read.offset >= first_refused * SLICE_BYTES else None
-    assert node.saved_content(tmp_path / "f") == node.content and node.early
-
-
-def test_a_node_that_first_writes_an_older_snapshot_is_read_early_after_that(tmp_path: Path) -> None:
-    node, refusals = WritingNode(40, 2), [SnapshotGone("")] * 3
-    node.read_draft = lambda read: refusals.pop() if refusals else None
-    assert node.saved_content(tmp_path / "f") == node.content and len(node.early) > 20
-
-
-def test_the_node_and_the_event_loop_are_not_kept_waiting_while_early_slices_are_written(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """With a slow target, the node closed the snapshot as idle."""
-    monkeypatch.setattr("kvstore.client.ops.snapshot.MOST_EARLY", 50)
-    node, asked_before, pauses_before, pauses = WritingNode(200, 2), [], [], []
-    node.wait = pauses.append
-
-    def sink(data: bytes) -> None:
-        asked_before.append(len(node.asked))
-        pauses_before.append(len(pauses))
-
-    node.save(sink)
-    assert len(node.early) == 50 and pauses_before[:51] == list(range(51))
-    assert all(before < after for before, after in zip(asked_before[:50], asked_before[2:]))
-
-
-def test_slices_of_a_snapshot_that_the_node_gave_up_are_not_saved(tmp_path: Path) -> None:
-    """It got a later one from its leader meanwhile."""
-    older = msgpack.packb((3, 4, *[0] * 8)).ljust(SLICE_BYTES, b"!")
-    node = WritingNode(40, 2)
-    node.read_draft = lambda read: Slice(read.offset, crc32(older), older)
-    assert node.saved_content(tmp_path / "f") == node.content and node.early
-
-
 def test_a_snapshot_that_is_only_taken_is_not_read() -> None:
-    node = WritingNode(40, 2)
+    node = Nodes()
     drive(take_steps(A, timeout_seconds=5.0, now=lambda: node.seconds), node.ask, node.wait)
-    assert node.offsets() == []
+    assert node.kinds() == [(A, "Open"), (A, "Close")]
 
 
 DATA = CONTENT[:SLICE_BYTES]
