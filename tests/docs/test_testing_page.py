@@ -21,7 +21,7 @@ def test_every_file_that_is_named_exists() -> None:
     names = set(re.findall(r"`([\w/*]+\.(?:py|txt)|tests/[\w/]+)`", BOTH))
     assert len(names) > 25
     for name in names:
-        assert any(ROOT.glob(name)) or any(ROOT.glob(f"tests/*/{name}")), name
+        assert any(ROOT.glob(name)) or any(ROOT.glob(f"tests/**/{name}")), name
 
 
 def test_every_make_target_that_is_named_exists() -> None:
