@@ -76,4 +76,4 @@ def test_assent_up_names_it_though_only_its_nodes_need_the_package(site: Path) -
 
 def test_any_other_error_is_shown_as_it_is(site: Path) -> None:
     said = said_by(site)
-    assert "ImportError: cannot import name" in said and "Traceback" in said
+    assert "No module named 'kvstore.cli'" in said and "Traceback" in said
