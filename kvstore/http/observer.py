@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 from kvstore.client import AssentError, AsyncClient, NodeStatus
 from kvstore.http.observation_types import SeenNode
-from kvstore.http.problems_and_remedies import leader_of
+from kvstore.http.problems import leader_of
 from kvstore.http.rates import LastMinute, LostLately, Rates
 from kvstore.http.recent_events import Timeline, present_happenings
 from kvstore.http.revision_times import RevisionTimes

@@ -6,7 +6,7 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
     level         "well", "warning", "bad", or "unknown" before the first answer
     headline      the state in words: "All is well", or the title of the first finding
     summary       who leads, how many nodes answer, and how many voters may still fail
-    findings      what is wrong, the worst first: the fields of `Finding`
+    findings      what is wrong, the worst first: the fields of `Problem`
     nodes         one map for each: see `_node_rows`. A number that nobody knows is null
     happenings    leaders, silent nodes and alarms of the last hour: the fields of `Happening`
     rates         began, step (seconds), and lists with one value for each step: writes, reads (a
@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from kvstore.http.observation_types import Happening, Second, SeenNode
-from kvstore.http.problems_and_remedies import CUT, Finding, findings, is_heard, leader_of
+from kvstore.http.problems import CUT, Problem, is_heard, leader_of, problems
 
 MAX_SECONDS: Final = 3600
 YOUNG_SECONDS: Final = 900  # with no more history than this, only the last minutes are shown by default
@@ -55,7 +55,7 @@ def overview(
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
     shown. The default is 5 minutes while the process is young, and an hour after that."""
     recent = sorted(happenings, key=lambda each: each.began_at)[-MAX_HAPPENINGS:]
-    found = findings(nodes, now, recent) if nodes else []
+    found = problems(nodes, now, recent) if nodes else []
     level, headline = (found[0].level, found[0].title) if found else ("well", "All is well")
     if not nodes:
         level, headline = "unknown", "Asking the nodes …"
@@ -94,7 +94,7 @@ def _summary(nodes: Sequence[SeenNode], absent: set[str], now: float) -> str:
     return " ".join(says)
 
 
-def _node_rows(nodes: Sequence[SeenNode], found: Sequence[Finding], now: float) -> list[dict[str, Any]]:
+def _node_rows(nodes: Sequence[SeenNode], found: Sequence[Problem], now: float) -> list[dict[str, Any]]:
     leader = leader_of(nodes, now)
     newest = max((node.status.commit_index for node in nodes if node.status), default=0)
     # The first finding about a node is the worst.

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from kvstore.http.observation_types import Happening, SeenNode
-from kvstore.http.problems_and_remedies import is_heard
+from kvstore.http.problems import is_heard
 
 KEPT_SECONDS: Final = 3600.0
 MOST_ENDED: Final = 500

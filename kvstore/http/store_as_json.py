@@ -38,7 +38,7 @@ from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
-from kvstore.http.problems_and_remedies import is_heard
+from kvstore.http.problems import is_heard
 from kvstore.http.revision_times import RevisionTimes
 from kvstore.protocol_codes import ADMINISTERS, READS, TREE
 

@@ -163,8 +163,15 @@ TABLE = {
     "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
     "kvstore/etcd/services": Room(FRONT, ANYTHING),
     "kvstore/etcd/server": Room((*FRONT, "kvstore.process.listen"), ANYTHING | {"h11"}),
+    "kvstore/health": Room(("kvstore.client", "kvstore.health")),
     "kvstore/http": Room(
-        ("kvstore.protocol_codes", "kvstore.protocol.metric_names", "kvstore.client", "kvstore.http"),
+        (
+            "kvstore.protocol_codes",
+            "kvstore.protocol.metric_names",
+            "kvstore.client",
+            "kvstore.health",
+            "kvstore.http",
+        ),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
     ),
     "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING),

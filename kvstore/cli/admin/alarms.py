@@ -1,16 +1,18 @@
-"""The lines of `status` about nodes that need attention: alarms, and problems that are not alarms yet.
+"""The lines of `status` about nodes that need attention: alarms, and findings that are not alarms yet.
 
-Knows the rows of `status`, and the client's types.
+Knows the client's types.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+
+from kvstore.health.findings import findings
 
 if TYPE_CHECKING:
-    from kvstore.client import Alarm
+    from kvstore.client import Alarm, NodeStatus
 
 Key: TypeAlias = tuple[str, str]  # the name and the subject of an alarm
 
@@ -50,66 +52,13 @@ def _how_long(seconds: float) -> str:
     return f"{max(0, int(seconds))} s"
 
 
-def trouble_lines(rows: Sequence[Mapping[str, Any]]) -> list[str]:
-    """A line for each alarm, and one for each problem in the rows that is not an alarm yet."""
-    fenced = _fenced(rows)
-    details = _refused(rows) | _differences(rows) | fenced | _shortages(rows)
+def trouble_lines(statuses: Collection[NodeStatus]) -> list[str]:
+    """A line for each alarm, and one for each finding that is not an alarm yet."""
+    details = {(each.name, each.subject): each.sentence for each in findings(statuses, {}) if each.sentence}
+    fenced = {subject for name, subject in details if name == "fenced"}
     lines = []
-    for alarm in merged((row["node"], row["alarms"]) for row in rows if row["alarms"]):
-        if alarm.name == "divergence" and ("fenced", alarm.subject) in fenced:
+    for alarm in merged((status.node, status.alarms) for status in statuses):
+        if alarm.name == "divergence" and alarm.subject in fenced:
             continue  # the fenced node's own report has more detail
         lines.append(f"assent: alarm {alarm.sentence(details.pop((alarm.name, alarm.subject), ''))}")
     return lines + [f"assent: {text}" for text in details.values()]
-
-
-def _refused(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
-    return {
-        ("refused", row["node"]): (
-            f"the cluster knows {row['node']} with another data directory. Start it on that one; if that is "
-            f"lost: `assent member replace {row['node']}`"
-        )
-        for row in rows
-        if row["refused_by"]
-    }
-
-
-def _fenced(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
-    return {
-        ("fenced", row["node"]): f"{row['node']} is fenced: {found.get('reason')}, {_values(found)}"
-        for row in rows
-        if (found := row["fenced"])
-    }
-
-
-def _differences(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
-    """Returns a message for each pair of nodes whose states differ while neither is fenced."""
-    fenced = {row["node"] for row in rows if row["fenced"]}
-    return {
-        ("divergence", other): f"{row['node']} has another state than {other}: {_values(found)}"
-        for row in rows
-        for other, found in (row["divergence"] or {}).items()
-        if not fenced & {row["node"], other}
-    }
-
-
-def _shortages(rows: Sequence[Mapping[str, Any]]) -> dict[Key, str]:
-    found = {}
-    for row in rows:
-        if row["quota_exceeded"] and row["role"] == "leader":
-            found["quota_exceeded", ""] = (
-                "the store is above its quota, so puts are refused: "
-                f"{row['store_bytes'] >> 20} MiB of {row['quota_bytes'] >> 20} MiB, "
-                f"says the leader {row['node']}"
-            )
-        if row["space"] == "low":
-            found["space_low", row["node"]] = (
-                f"the disk of {row['node']} is nearly full, so puts are refused: "
-                f"{row['space_free_bytes'] >> 20} MiB free, {row['space_wanted_bytes'] >> 20} MiB wanted"
-            )
-    return found
-
-
-def _values(found: Mapping[str, Any]) -> str:
-    if found.get("own") == found.get("theirs"):
-        return f"index {found.get('index')}"  # the node found its own fault, so there is nothing to compare
-    return f"index {found.get('index')}, own {found.get('own')}, theirs {found.get('theirs')}"

@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli.admin.alarms import ToldAlarm, merged
-from kvstore.http.problems_and_remedies import REMEDIES, remedy_name
+from kvstore.health.findings import Finding, findings, newest_of
+from kvstore.health.remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
@@ -83,8 +84,7 @@ class SeenCluster(NamedTuple):
 
     @property
     def newest(self) -> NodeStatus:
-        """The status that knows the present leader and members best: the leader's own, if it answers."""
-        return max(self.statuses, key=lambda each: (bool(each.leader), each.term, each.role == "leader"))
+        return newest_of(self.statuses)
 
 
 class Absence(NamedTuple):
@@ -163,50 +163,46 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
-    """Returns the members that answer clients but take no part, by name."""
-    newest = cluster.newest
-    leader_hears: Mapping[str, int] = next(
-        (node.metrics.get("peer_reachable", {}) for node in cluster.nodes if node.name == newest.leader), {}
-    )
-    return {
-        status.node: absence
-        for status in cluster.statuses
-        if newest.members.get(status.node) not in (None, "leaving")
-        and (absence := _data_fault(status) or _link_fault(status, newest, leader_hears))
-    }
-
-
-def _data_fault(status: NodeStatus) -> Absence | None:
-    """Finds what is wrong with a member's data directory."""
-    if status.fenced is not None:
-        return Absence(f"it is fenced: {status.fenced.get('reason')}", _advice("fenced", status.node))
-    if status.refused_by:
-        why = f"it is refused by {_listed(status.refused_by)}"
-        return Absence(why, f"If it was replaced just now, wait. {_advice('refused', status.node)}")
-    if status.member == "waiting":
-        remedy = (
-            "If it was added just now, wait. Otherwise start it on its old data directory. If that is lost: "
-            f"`assent member replace {status.node}`"
+    """Returns the members that answer clients but take no part, by name, each with its first cause."""
+    newest, statuses = cluster.newest, {status.node: status for status in cluster.statuses}
+    leader = [node for node in cluster.nodes if node.name == newest.leader]
+    absent: dict[str, Absence] = {}
+    for finding in findings(
+        cluster.statuses, {node.name: node.metrics.get("peer_reachable", {}) for node in leader}
+    ):
+        is_member = finding.subject in statuses and newest.members.get(finding.subject) not in (
+            None,
+            "leaving",
         )
-        return Absence("it does not know that it is a member", remedy)
-    return None
+        if is_member and (absence := _absence(finding, statuses[finding.subject])):
+            absent.setdefault(finding.subject, absence)
+    return absent
 
 
-def _link_fault(status: NodeStatus, newest: NodeStatus, leader_hears: Mapping[str, int]) -> Absence | None:
-    """Finds a cut between a member and the leader, in either direction."""
-    if newest.leader is None:
-        return None
-    if (status.leader, status.term) != (newest.leader, newest.term):
-        why = f"it does not follow {newest.leader}, the leader of term {newest.term}"
-    elif not leader_hears.get(status.node, 1):
-        why = f"the leader {newest.leader} does not hear it"
-    else:
-        return None
-    remedy = (
+def _absence(finding: Finding, status: NodeStatus) -> Absence | None:
+    """Returns None for a finding that does not keep its node from taking part."""
+    node = status.node
+    look_again = (
         "After a start or an election, look again. If this lasts, check the network, and that the address of "
-        f"{status.node} in `assent member list` leads to its peer endpoint, {status.peer_endpoint}."
+        f"{node} in `assent member list` leads to its peer endpoint, {status.peer_endpoint}."
     )
-    return Absence(why, remedy)
+    match finding.name:
+        case "fenced":
+            return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
+        case "refused":
+            why = f"it is refused by {_listed(finding.by)}"
+            return Absence(why, f"If it was replaced just now, wait. {_advice('refused', node)}")
+        case "waiting":
+            remedy = (
+                "If it was added just now, wait. Otherwise start it on its old data directory. If that is "
+                f"lost: `assent member replace {node}`"
+            )
+            return Absence("it does not know that it is a member", remedy)
+        case "other_leader":
+            return Absence(finding.cause, look_again)
+        case "cut_off" if finding.by:
+            return Absence(f"the leader {finding.by[0]} does not hear it", look_again)
+    return None
 
 
 def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:

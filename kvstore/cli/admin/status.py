@@ -52,7 +52,7 @@ def status(ctx: click.Context) -> None:
     """
     invocation: Invocation = ctx.obj
     with invocation.client() as client, Progress("waiting for nodes"):
-        rows = status_rows(client, invocation.timeout_seconds)
+        rows, statuses = _look(client, invocation.timeout_seconds)
     if invocation.write_out == "json":
         output.write_json({"nodes": [row | {"alarms": _as_objects(row["alarms"])} for row in rows]})
     elif invocation.write_out == "simple":
@@ -62,7 +62,7 @@ def status(ctx: click.Context) -> None:
         output.write_table(
             STATUS_HEADER, [[_cell(row[name.lower()]) for name in STATUS_HEADER] for row in rows]
         )
-    for line in (*_strangers(rows), *trouble_lines(rows)):
+    for line in (*_strangers(rows), *trouble_lines(statuses)):
         output.say(line)
     if all(row["role"] == "unreachable" for row in rows):
         output.flush()
@@ -80,6 +80,11 @@ def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
 
 def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
     """The nodes at the given endpoints, and the other nodes that they know."""
+    return _look(client, seconds)[0]
+
+
+def _look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[NodeStatus]]:
+    """Returns a row for each node, and the answers of those that gave one."""
     from kvstore.client import ClusterMismatch
 
     answers = client.status_all(timeout_seconds=seconds)
@@ -115,7 +120,8 @@ def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
         # The default endpoints are a guess. A cluster of one node has only the first of them.
         guessed = LOCAL_CLUSTER.split(",")
         rows = [row for row in rows if row["node"] or row["cluster_id"] or row["endpoint"] not in guessed]
-    return sorted(rows, key=lambda row: (row["node"] is None, row["node"], row["endpoint"]))
+    rows.sort(key=lambda row: (row["node"] is None, row["node"], row["endpoint"]))
+    return rows, sorted(filter(None, answers.values()), key=lambda status: status.node)
 
 
 def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> dict[str, Any]:

@@ -8,9 +8,10 @@ import pytest
 
 from kvstore.client.results import Alarm
 from kvstore.gateway.alarm_list import ALARMS
+from kvstore.health.remedies import REMEDIES
 from kvstore.http.observation_types import Happening, Second, SeenNode
 from kvstore.http.overview_data import MAX_POINTS, overview
-from kvstore.http.problems_and_remedies import REMEDIES, findings
+from kvstore.http.problems import problems
 from tests.page.pretended_clusters import all_well, disk_full, leader_lost, member_down, node, silent
 
 NOW = 1_800_000_000.0
@@ -22,7 +23,7 @@ def shown(seen, **options):
 
 
 def names(nodes):
-    return [(found.name, found.subject) for found in findings(nodes, NOW)]
+    return [(found.name, found.subject) for found in problems(nodes, NOW)]
 
 
 def test_all_is_well():
@@ -56,17 +57,17 @@ def test_nobody_has_to_replace_a_voter_whose_place_a_spare_takes():
     led = [node(name, NOW, members=members, spare_after_seconds=600) for name in ("n1", "n3")]
     down = silent(node("n2", NOW), NOW, 60)
     spare = node("n4", NOW, members=members, member="spare")
-    [found] = findings([*led, down, spare], NOW)
+    [found] = problems([*led, down, spare], NOW)
     assert found.advice == "Start it again. Otherwise a spare takes its place after 10 min: n4."
     assert found.command == ""
-    [found] = findings([*led, down, silent(spare, NOW, 60)], NOW)[:1]
+    [found] = problems([*led, down, silent(spare, NOW, 60)], NOW)[:1]
     assert found.command == "assent member replace n2"
 
 
 def test_nobody_is_told_to_replace_a_node_while_there_is_no_leader_to_do_it():
     left = node("n1", NOW, leader=None)
     lost = [silent(node(name, NOW), NOW, 90) for name in ("n2", "n3")]
-    first, *others = findings([left, *lost], NOW)
+    first, *others = problems([left, *lost], NOW)
     assert first.name == "no_leader"
     advice = [(found.subject, found.advice, found.command) for found in others]
     assert advice == [(name, "Start it again, with the data that it has.", "") for name in ("n2", "n3")]
@@ -130,10 +131,10 @@ def test_a_node_that_the_leader_hears_is_only_out_of_reach():
 def test_a_connection_that_fails_in_one_direction_is_seen():
     nodes = all_well(NOW).nodes
     nodes[0] = nodes[0]._replace(metrics={"peer_reachable": {"n2": 1, "n3": 0}})
-    [found] = findings(nodes, NOW)
+    [found] = problems(nodes, NOW)
     assert (found.name, found.subject, found.title) == ("cut_link", "n3", "n1 cannot hear n3")
     nodes[1] = nodes[1]._replace(metrics={"peer_reachable": {"n1": 1, "n3": 0}})
-    [found] = findings(nodes, NOW)
+    [found] = problems(nodes, NOW)
     assert (found.name, found.title) == ("cut_off", "n3 is cut off from other members")
 
 
@@ -141,7 +142,7 @@ def test_a_leader_that_one_node_cannot_hear_is_not_cut_off():
     alarm = Alarm("member_silent", "n1", "nothing is heard from n1", 5)
     nodes = all_well(NOW).nodes
     nodes[2] = node("n3", NOW, alarms=(alarm,))._replace(metrics={"peer_reachable": {"n1": 0, "n2": 1}})
-    [found] = findings(nodes, NOW)
+    [found] = problems(nodes, NOW)
     assert (found.title, found.since) == ("n3 cannot hear n1", 5)
 
 
@@ -152,7 +153,7 @@ def test_nodes_get_a_moment_to_notice_who_is_back_and_who_leads():
     elected = Happening("leader", "n1", "term 8", NOW - 1)
 
     def cut_off(*happenings):
-        return [found.subject for found in findings(nodes, NOW, happenings)]
+        return [found.subject for found in problems(nodes, NOW, happenings)]
 
     assert cut_off() == ["n1", "n3"]
     assert cut_off(back) == ["n3"]
@@ -163,14 +164,14 @@ def test_nodes_get_a_moment_to_notice_who_is_back_and_who_leads():
 def test_nodes_without_a_cluster_wait_to_be_added_or_for_all():
     free = node("n4", NOW, leader=None, role="waiting", member="waiting", members={})
     assert names([free]) == [("no_cluster", "")]
-    [found] = findings([*all_well(NOW).nodes, free], NOW)
+    [found] = problems([*all_well(NOW).nodes, free], NOW)
     assert found.command == "assent member add n4 tcp://10.0.0.4:7101"
 
 
 @pytest.mark.parametrize("alarms", [(), (Alarm("refused", "n3", "n1 ignores n3", 5),)])
 def test_a_member_that_lost_its_disk_is_to_be_replaced_not_added(alarms):
     lost = node("n3", NOW, leader=None, member="waiting", refused_by={"n1": "another disk"}, alarms=alarms)
-    [found] = findings([node("n1", NOW), node("n2", NOW), lost], NOW)
+    [found] = problems([node("n1", NOW), node("n2", NOW), lost], NOW)
     assert found.command == "assent member replace n3"
 
 
@@ -181,7 +182,7 @@ def test_an_endpoint_that_never_answered_is_named_by_its_address():
 
 def test_an_alarm_that_this_version_does_not_know_is_shown_in_its_own_words():
     nodes = [node("n1", NOW, alarms=(Alarm("too_hot", "n1", "n1 is {hot}", 5),))]
-    [found] = findings(nodes, NOW)
+    [found] = problems(nodes, NOW)
     assert (found.title, found.level) == ("n1 is {hot}", "warning")
 
 

@@ -1,0 +1,123 @@
+"""What an operator should do about each finding and each alarm, the worst first. Knows only their names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    pass
+
+
+class Remedy(NamedTuple):
+    """In the texts, {subject} is the node's name, {peer} its peer endpoint, and {revision} the newest one."""
+
+    level: str  # "bad": the cluster does not serve as it should. "warning": it serves, but needs a person
+    title: str
+    advice: str
+    command: str = ""
+
+
+REMEDIES: Final = {
+    "no_answer": Remedy(
+        "bad",
+        "No node answers",
+        "Start the nodes. If they run, the network or the keys are at fault:",
+        "assent doctor",
+    ),
+    "no_cluster": Remedy(
+        "bad",
+        "The nodes wait for a cluster",
+        "They run, and belong to no cluster yet. To form one of them:",
+        "assent cluster init",
+    ),
+    "no_leader": Remedy(
+        "bad",
+        "No leader: nothing can be written",
+        "A majority of the voters must run and reach each other. An election takes a second or two. If this "
+        "lasts, start the nodes that do not answer, then look for the cause:",
+        "assent doctor",
+    ),
+    "divergence": Remedy(
+        "bad",
+        "{subject} has another state than the others",
+        "Keep its log and its data directory, to find the cause. Let it begin anew: stop it, start it on an "
+        "empty data directory, and then:",
+        "assent member replace {subject}",
+    ),
+    "space_low": Remedy(
+        "bad",
+        "The disk of {subject} is nearly full: puts are refused",
+        "Make room on that disk, or delete keys and then discard their history:",
+        "assent compact {revision} --log",
+    ),
+    "quota_exceeded": Remedy(
+        "bad",
+        "The store is above its quota: puts are refused",
+        "Delete keys, or restart the nodes one by one with a larger --quota-mib.",
+    ),
+    "fenced": Remedy(
+        "warning",
+        "{subject} serves nothing any more",
+        "Its data cannot be trusted. Stop it, start it on an empty data directory, and then:",
+        "assent member replace {subject}",
+    ),
+    "refused": Remedy(
+        "warning",
+        "The others ignore {subject}",
+        "It has another data directory than before. Start it on the old one. If that is lost, let it take "
+        "its own place:",
+        "assent member replace {subject}",
+    ),
+    "member_silent": Remedy(
+        "warning",
+        "{subject} does not answer",
+        "Start it again. If its disk is lost, start it on an empty data directory, and then:",
+        "assent member replace {subject}",
+    ),
+    "unreachable": Remedy(
+        "warning",
+        "{subject} does not answer clients",
+        "The other members hear it. So look at its client endpoint, and at what lies between:",
+        "assent doctor",
+    ),
+    "cut_off": Remedy(
+        "warning",
+        "{subject} is cut off from other members",
+        "It runs. So look at the network between the machines, and at its peer endpoint:",
+        "assent member list",
+    ),
+    "cut_link": Remedy(
+        "warning",
+        "",  # the cause says who cannot hear whom
+        "Both run, and others hear {subject}. So look at the network between these machines:",
+        "assent member list",
+    ),
+    "quorum_at_risk": Remedy(
+        "warning",
+        "One more failure stops the cluster",
+        "Bring the silent nodes back first, before you restart another one.",
+    ),
+    "waiting": Remedy(
+        "warning",
+        "{subject} waits to be added",
+        "It runs, and belongs to no cluster yet:",
+        "assent member add {subject} {peer}",
+    ),
+    "insecure": Remedy(
+        "warning",
+        "Everyone who reaches {subject} can change all data",
+        "Give the nodes keys, or let them listen on this machine alone:",
+        "assent keys new",
+    ),
+    "without_tls": Remedy(
+        "warning",
+        "Clients of etcd send their passwords to {subject} unencrypted",
+        "Start {subject} with --etcd-tls-cert and --etcd-tls-key, and without --insecure. For metrics that "
+        "other machines read, --http-public is enough.",
+    ),
+}
+
+
+def remedy_name(alarm_name: str, text: str) -> str:
+    """Returns the row of REMEDIES for an alarm. `insecure` has two causes."""
+    return "without_tls" if alarm_name == "insecure" and "without TLS" in text else alarm_name
