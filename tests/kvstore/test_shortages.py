@@ -52,7 +52,7 @@ for free in range(7):
 
 REPLACES_A_PROCESS = """
 import errno, os, signal
-from kvstore.etcd import worker_processes
+from kvstore.etcd.server import workers
 
 def fork():
     forks.append(None)
@@ -68,8 +68,8 @@ def work(number, ends):
         os.read(ends, 1)
 
 forks, real_fork, os.fork = [], os.fork, fork
-worker_processes.AGAIN_SECONDS = 0.01
-worker_processes.Processes(2, work, None, {signal.SIGTERM}).run()
+workers.AGAIN_SECONDS = 0.01
+workers.Processes(2, work, None, {signal.SIGTERM}).run()
 """
 
 
