@@ -122,7 +122,7 @@ def demote(ctx: click.Context, name: str, force: bool) -> None:
 def remove(ctx: click.Context, name: str, force: bool) -> None:
     """Remove a member for good.
 
-    Its name can never be used again in this cluster. In a cluster with keys, its machine can still do
+    Its name can never be used again in this cluster. In an encrypted cluster, its machine can still do
     everything until `assent keys rotate` has replaced the cluster's key.
     """
     with ctx.obj.client() as client, Progress("changing members"):

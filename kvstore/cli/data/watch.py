@@ -28,7 +28,7 @@ EVENT_NAMES = ("put", "delete")
 @click.option("--prefix", is_flag=True, help="Watch all keys that begin with KEY.")
 @click.option("--recursive", is_flag=True, help="Watch KEY and all keys that begin with KEY/.")
 @click.option(
-    "--rev", "start_revision", type=POSITIVE, help="Begin with revision N, which may be in the past."
+    "--rev", "start_revision", type=POSITIVE, help="Begin with revision N, which may be an earlier one."
 )
 @click.option("--count", type=POSITIVE, help="End after N changes.")
 @click.option("--previous", is_flag=True, help="Also show the value before each change.")

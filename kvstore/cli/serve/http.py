@@ -1,4 +1,4 @@
-"""http: metrics, health and a page of the cluster, for programs and browsers."""
+"""http: metrics, health and the web UI, for programs and browsers."""
 
 from __future__ import annotations
 
@@ -66,10 +66,10 @@ def http(
     log_level: str,
     beside: str | None,
 ) -> None:
-    """Serve metrics, health and a page of the cluster.
+    """Serve metrics, health and the web UI.
 
     \b
-    /              the page, for a browser
+    /              the web UI, for a browser
     /metrics       what the node at the first endpoint has measured, for
                    Prometheus. assent_up is 0 if it does not answer
     /livez         200 if that node starts, or has answered within 10 s.

@@ -44,8 +44,8 @@ _FLAGS = (
     ("--etcd-tls-cert", "FILE", "Encrypt the connections of etcd's clients with this certificate."),
     ("--etcd-tls-key", "FILE", "The key of the certificate."),
     ("--etcd-tls-client-ca", "FILE", "Serve only clients whose certificate this CA has signed."),
-    ("--http", "HOST:PORT", "Serve metrics, health and a page of the cluster, at this address."),
-    ("--http-hosts", "NAMES", "Further host names under which browsers may reach the page."),
+    ("--http", "HOST:PORT", "Serve metrics, health and the web UI, at this address."),
+    ("--http-hosts", "NAMES", "Further host names under which browsers may reach the web UI."),
     ("--log-format", "text|json", "The format of log lines.  [default: text]"),
     ("--log-level", "LEVEL", "What to log: debug, info, warning or error.  [default: info]"),
 )
@@ -73,7 +73,7 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     "--insecure",
     is_flag=True,
     default=None,
-    help="Allow all addresses that other machines can reach, even without keys or TLS.",
+    help="Allow all addresses that other machines can reach, even without encryption.",
 )
 @click.pass_context
 def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
