@@ -40,7 +40,7 @@ plugins:
           options:
             docstring_style: null
             docstring_section_style: list
-            filters: ["!^_"]
+            filters: ["!^_", "!^lowlevel$"]
             heading_level: 2
             inherited_members: true
             merge_init_into_class: true  # the arguments of a class

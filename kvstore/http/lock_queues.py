@@ -10,7 +10,6 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from kvstore.client import AsyncClient, Compacted, KeyValue, RangeResult
-from kvstore.client.aio.locks import carry_out
 from kvstore.client.locks.contenders import find_all, lock_of
 from kvstore.http.lease_listing import Reading, read_leases
 
@@ -78,7 +77,7 @@ class LockQueues:
 
     async def _contenders(self, name: bytes, reading: Reading, revision: int = 0) -> RangeResult:
         steps = find_all(name, revision=revision, keys_only=revision > 0, **reading)
-        return await carry_out(self._client, steps)
+        return await self._client.lowlevel.run(steps)
 
     async def _held_since(self, name: bytes, token: int, newest: int, reading: Reading) -> tuple[int, bool]:
         """Returns the first revision at which nobody was ahead of the holder, who has the lock at `newest`.

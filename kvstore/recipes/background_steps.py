@@ -9,17 +9,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kvstore.client.engine.watch import Phase
 from kvstore.client.fork import register
-from kvstore.client.locks.queue import FOREVER, FaceStep
 from kvstore.client.logger import log_callback
-from kvstore.recipes.recipe_base import Steps, is_awaited, run
-
-if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
+from kvstore.client.steps import FOREVER, FaceStep, Steps
+from kvstore.recipes.recipe_base import is_awaited
 
 
 class Background:
@@ -47,7 +43,7 @@ class Background:
         if is_awaited(self._client):
             loop, task = asyncio._get_running_loop(), self._task
             if loop is not None and (task is None or task.done() or task.get_loop() is not loop):
-                self._task = loop.create_task(run(self._client, self._make_steps()), name=self._name)
+                self._task = loop.create_task(self._client.lowlevel.run(self._make_steps()), name=self._name)
         elif self._thread is None:
             with self._starting:
                 if self._thread is None:
@@ -61,7 +57,7 @@ class Background:
 
     def _run(self) -> None:
         try:
-            run(self._client, self._make_steps())
+            self._client.lowlevel.run(self._make_steps())
         finally:
             self._thread = None
 
@@ -109,10 +105,10 @@ class Wait(FaceStep):
         self.event = event
         self.seconds = min(seconds, FOREVER)
 
-    def block(self, client: Client) -> None:
+    def block(self) -> None:
         self.event.wait(min(self.seconds, threading.TIMEOUT_MAX))
 
-    async def wait(self, client: AsyncClient) -> None:
+    async def wait(self) -> None:
         try:
             async with asyncio.timeout(self.seconds):
                 await self.event.wait()
@@ -129,10 +125,10 @@ class Next(FaceStep):
         self.watch = watch
         self.seconds = max(0.0, seconds)
 
-    def block(self, client: Client) -> Any:
+    def block(self) -> Any:
         return self.watch.next(self.seconds) or self._nothing()
 
-    async def wait(self, client: AsyncClient) -> Any:
+    async def wait(self) -> Any:
         try:
             async with asyncio.timeout(self.seconds):
                 return await anext(self.watch, None) or self._nothing()
@@ -153,14 +149,14 @@ class CallBack(FaceStep):
         self.function = function
         self.arguments = arguments
 
-    def block(self, client: Client) -> object:
+    def block(self) -> object:
         try:
             return self.function(*self.arguments)
         except (Exception, SystemExit):
             log_callback(self.name)
             return None
 
-    async def wait(self, client: AsyncClient) -> object:
+    async def wait(self) -> object:
         try:
             result = self.function(*self.arguments)
             return await result if isinstance(result, Awaitable) else result

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.client.locks.contenders import contends, find_all
-from kvstore.client.locks.queue import Ask, Change
-from kvstore.client.ops.txn import Operation, Tree
+from kvstore.client.ops.txn import Operation, Tree, transaction_call
+from kvstore.client.steps import Ask, Change, Steps
 from kvstore.recipes.party import Party
-from kvstore.recipes.recipe_base import MOST_HOLDERS, Deadline, Face, Steps, both_faces, choose_holder
+from kvstore.recipes.recipe_base import MOST_HOLDERS, Deadline, Face, both_faces, choose_holder
 
 
 class Barrier(Party[Face]):
@@ -29,7 +29,7 @@ class Barrier(Party[Face]):
         )
         chosen = b""
         while True:
-            seen: Any = yield Ask(Tree((), (latest,)), deadline.answer_seconds())
+            seen: Any = yield Ask(transaction_call(Tree((), (latest,))), deadline.answer_seconds())
             [page], revision = seen.results, seen.revision
             holders = [item for item in page.items if contends(self._name, item)]
             if page.more and not holders:  # other keys hide them

@@ -22,17 +22,17 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
 from kvstore.client.fork import OfOneProcess
-from kvstore.client.locks.queue import Ask
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import AmbiguousPath, check
 from kvstore.client.ops.tree import tree_path
-from kvstore.client.ops.txn import Operation, Tree
+from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.results import Event, KeyValue, WatchBatch
+from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
 from kvstore.recipes.background_steps import Background, Bell, CallBack, Next
-from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, is_awaited, run
+from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, is_awaited
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
 ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
@@ -214,7 +214,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         With `may_be_empty`, an outage of the cluster is no error. The cache begins empty, and reads the keys
         as soon as it can.
         """
-        return run(self._client, self._start(may_be_empty))
+        return self._client.lowlevel.run(self._start(may_be_empty))
 
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
         if self._copy is None or self._end is not None:
@@ -377,7 +377,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     def _ask_revision(self, timeout_seconds: float | None) -> Steps[int]:
         one = Operation.prefix(self._prefix, limit=1, keys_only=True)
-        revision: int = (yield Ask(Tree((), (one,)), timeout_seconds)).revision
+        revision: int = (yield Ask(transaction_call(Tree((), (one,))), timeout_seconds)).revision
         return revision
 
 

@@ -7,16 +7,8 @@ is still as it was read. Otherwise the client tries again, now and then after a 
 from __future__ import annotations
 
 from kvstore.client.arguments import wrong
-from kvstore.recipes.recipe_base import (
-    Face,
-    Recipe,
-    Steps,
-    both_faces,
-    numbers_of,
-    pause_after,
-    read,
-    replace,
-)
+from kvstore.client.steps import Steps
+from kvstore.recipes.recipe_base import Face, Recipe, both_faces, numbers_of, pause_after, read, replace
 
 
 class Counter(Recipe[Face]):

@@ -13,19 +13,20 @@ last member is killed, nobody deletes the key. So waiting clients check again af
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.locks.contenders import contends, find_all
-from kvstore.client.locks.queue import FOREVER, Ask, Change, KeptLease, Place, PlaceMaker
-from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
+from kvstore.client.locks.queue import KeptLease, Place, PlaceMaker
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue
+from kvstore.client.steps import FOREVER, Ask, Change, Steps
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Holding
-from kvstore.recipes.recipe_base import Face, Steps, run
+from kvstore.recipes.recipe_base import Face
 from kvstore.recipes.sizes import check_size, size_of, size_value
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ class DoubleBarrier(Holding[Face]):
         held = self._entered.get(caller)
         super().__exit__(*raised)
         if held is not None and raised[0] is None and caller not in self._entered:
-            run(self._client, self._wait_for_end(held._place.round))
+            self._client.lowlevel.run(self._wait_for_end(held._place.round))
 
     async def __aexit__(self: DoubleBarrier[AsyncClient], *raised: Any) -> None:
         from asyncio import current_task
@@ -83,7 +84,7 @@ class DoubleBarrier(Holding[Face]):
         held = self._entered.get(caller)
         await super().__aexit__(*raised)
         if held is not None and raised[0] is None and caller not in self._entered:
-            await run(self._client, self._wait_for_end(held._place.round))
+            await self._client.lowlevel.run(self._wait_for_end(held._place.round))
 
     def _wait_for_end(self, this_round: int) -> Steps[None]:
         """Waits until all members have left the round, which began at this revision."""
@@ -99,14 +100,18 @@ def _end_round(name: bytes, timeout_seconds: float) -> Steps[KeyValue | None]:
     key, members = name + b"/round", name + b"/members"
     is_over = Compare.create_revision(members + b"/", "=", 0, prefix=True)
     look = Operation.get(key), Operation.prefix(members + b"/", limit=1, keys_only=True)
-    ended: Any = yield Ask(Tree((is_over,), (Operation.delete(key),), look), timeout_seconds)
+    ended: Any = yield Ask(
+        transaction_call(Tree((is_over,), (Operation.delete(key),), look)), timeout_seconds
+    )
     found: KeyValue | None = None if ended.succeeded else ended.results[0]
     if found is None or contends(members, ended.results[1].items[0]):
         return found
     if (yield from find_all(members, timeout_seconds, keys_only=True)).items:
         return found
     # Only other keys are left, and nobody joins while the round's key is there.
-    yield Ask(Tree((Compare.is_unchanged(found),), (Operation.delete(key),)), timeout_seconds)
+    yield Ask(
+        transaction_call(Tree((Compare.is_unchanged(found),), (Operation.delete(key),))), timeout_seconds
+    )
     return None
 
 
@@ -122,7 +127,7 @@ class _Member(Place):
         self._name = name
         self._size = size
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, None]:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         while not (yield from self._join_next(seconds_left)):
             former = yield from _end_round(self._name, self._answer_seconds(seconds_left()))
             if former is not None:
@@ -131,7 +136,7 @@ class _Member(Place):
         while not (yield from self._has_begun(seconds_left)):
             yield self._change_of_round(self.revision, seconds_left)
 
-    def leave(self) -> Generator[Any, Any, None]:
+    def leave(self) -> Steps[None]:
         yield from _end_round(self._name, self._timeout_seconds)
 
     def _change_of_round(self, revision: int, seconds_left: Callable[[], float]) -> Change:
@@ -143,13 +148,13 @@ class _Member(Place):
         key = self._name + b"/round"
         return Change(key, revision + 1, self._answer_seconds(seconds), most_seconds, puts=True)
 
-    def _join_next(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, bool]:
+    def _join_next(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Joins the next round. Returns False while the previous round continues."""
         put = Operation.put(self.key, self._value, lease=self._lease.id)
         is_free = Compare.is_absent(self._name + b"/round")
         tree = Tree((is_free,), (put, Operation.get(self.key)))
         try:
-            joined: TxnResult = yield Ask(tree, self._answer_seconds(seconds_left()))
+            joined: TxnResult = yield Ask(transaction_call(tree), self._answer_seconds(seconds_left()))
         except LeaseNotFound:
             raise NotHeld(self.key) from None
         if joined.succeeded:
@@ -157,19 +162,19 @@ class _Member(Place):
             self.token = own.create_revision
         return joined.succeeded
 
-    def _count_members(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, int]:
+    def _count_members(self, seconds_left: Callable[[], float]) -> Steps[int]:
         """Returns how many members agree on the size. Raises SizesDiffer."""
         members = (yield from find_all(self._rivals, self._answer_seconds(seconds_left()))).items
         check_size(self._name, self._size, members)
         return sum(size_of(member, self._size) == self._size for member in members)
 
-    def _has_begun(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, bool]:
+    def _has_begun(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Checks whether the round has begun, and begins it if there are enough members."""
         key = self._name + b"/round"
         members = Operation.prefix(self._name + b"/members/", count_only=True)
         tree = Tree((), (Operation.get(self.key), Operation.get(key), members))
         while True:
-            seen: Any = yield Ask(tree, self._answer_seconds(seconds_left()))
+            seen: Any = yield Ask(transaction_call(tree), self._answer_seconds(seconds_left()))
             self._check_own(seen)
             _, current, keys = seen.results
             if current is not None:
@@ -180,4 +185,4 @@ class _Member(Place):
             begin = Tree(
                 (Compare.is_absent(key), Compare.is_held(self.key, self.token)), (Operation.put(key, b""),)
             )
-            yield Ask(begin, self._answer_seconds(seconds_left()))
+            yield Ask(transaction_call(begin), self._answer_seconds(seconds_left()))

@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import NotHeld
-from kvstore.client.locks.contenders import Read, find_all
-from kvstore.client.locks.queue import Change, KeptLease
-from kvstore.client.locks.queue import Steps as PlaceSteps
+from kvstore.client.locks.contenders import find_all
+from kvstore.client.locks.queue import KeptLease
 from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import Ask, Change, Steps
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.party import Membership
-from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, Steps, both_faces, commit
+from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, commit
 from kvstore.recipes.sizes import check_size, size_value
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class _Member(Membership):
         self._name = name
         self._count = count
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> PlaceSteps:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         yield from self.join(seconds_left)
         members = yield from find_all(self._rivals, self._answer_seconds(seconds_left()))
         check_size(self._name, self._count, members.items)
@@ -168,7 +168,7 @@ class Share(Held[Face]):
         prefix = self._name + b"/partitions/"
         pager, taken = Pager([key_prefix(prefix)], "linearizable", keys_only=True), {}
         while (call := pager.next_call()) is not None:
-            page: RangeResult = yield Read(call, deadline.answer_seconds())
+            page: RangeResult = yield Ask(call, deadline.answer_seconds())
             pager.took(page)
             for item in page.items:
                 if _NUMBER.fullmatch(item.key, len(prefix)):

@@ -11,17 +11,17 @@ from collections.abc import Callable
 
 from kvstore.client.locks.contenders import find_all
 from kvstore.client.locks.queue import Place, PlaceMaker
-from kvstore.client.locks.queue import Steps as PlaceSteps
 from kvstore.client.ops import kv
 from kvstore.client.results import KeyValue
+from kvstore.client.steps import Steps
 from kvstore.recipes.lease_holding_base import Holding
-from kvstore.recipes.recipe_base import Face, Steps, both_faces
+from kvstore.recipes.recipe_base import Face, both_faces
 
 
 class Membership(Place):
     """A place that nobody has to wait for."""
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> PlaceSteps:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         return self.join(seconds_left)
 
 

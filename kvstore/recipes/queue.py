@@ -16,19 +16,20 @@ least once, and a job may be done twice.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.queue import Ask, Change, KeptLease, Place
+from kvstore.client.locks.queue import KeptLease, Place
 from kvstore.client.ops import kv
-from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import Ask, Change, Steps
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Held, new_lock
-from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, run
+from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, commit
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -158,7 +159,7 @@ class Job(Held[Face]):
         """Raises NotHeld if the claim was lost before the job was deleted."""
         if kind is None and not self._is_over:
             try:
-                run(self._client, self._delete())
+                self._client.lowlevel.run(self._delete())
             except BaseException as error:
                 self._held.__exit__(type(error), error, error.__traceback__)
                 raise
@@ -176,7 +177,7 @@ class Job(Held[Face]):
     async def __aexit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         if kind is None and not self._is_over:
             try:
-                await run(self._client, self._delete())
+                await self._client.lowlevel.run(self._delete())
             except BaseException as error:
                 # Raises NotHeld if the lost claim has cancelled the deletion.
                 await self._held.__aexit__(type(error), error, error.__traceback__)
@@ -197,7 +198,7 @@ class _Claim(Place):
         super().__init__(name + b"/takers", value, lease, timeout_seconds)
         self._jobs = name + b"/jobs/"
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Generator[Any, Any, None]:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Claims the first free job. If there is none, or another worker was faster, the worker first waits
         until it is at the head of the line."""
         if (yield from self._claim_free(seconds_left)):
@@ -216,7 +217,7 @@ class _Claim(Place):
                 puts=True,
             )
 
-    def _claim_free(self, seconds_left: Callable[[], float]) -> Generator[Ask, Any, bool]:
+    def _claim_free(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Claims the first free job. Returns False if there is none, or if another worker was faster."""
         free = yield from self._first_free(seconds_left)
         if free is None:
@@ -233,7 +234,7 @@ class _Claim(Place):
             ),
         )
         try:
-            claimed: TxnResult = yield Ask(tree, self._answer_seconds(seconds_left()))
+            claimed: TxnResult = yield Ask(transaction_call(tree), self._answer_seconds(seconds_left()))
         except LeaseNotFound:
             raise NotHeld(self.key) from None
         if not claimed.succeeded:
@@ -243,12 +244,14 @@ class _Claim(Place):
         self.key, self.token, self.revision, self.job = claim, own.create_revision, claimed.revision, job
         return True
 
-    def _first_free(self, seconds_left: Callable[[], float]) -> Generator[Ask, Any, bytes | None]:
+    def _first_free(self, seconds_left: Callable[[], float]) -> Steps[bytes | None]:
         """Reads the jobs in their order, up to the first one that is not followed by a claim."""
         start, end = kv.key_prefix(self._jobs)
         while True:
             page = Operation.range(start, end, limit=_PAGE_KEYS, keys_only=True)
-            seen: TxnResult = yield Ask(Tree((), (page,)), self._answer_seconds(seconds_left()))
+            seen: TxnResult = yield Ask(
+                transaction_call(Tree((), (page,))), self._answer_seconds(seconds_left())
+            )
             [found] = seen.results
             assert isinstance(found, RangeResult), f"{found} is no range"
             self.revision = seen.revision

@@ -18,21 +18,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.locks.decorator import Function, around
-from kvstore.client.locks.queue import Ask
-from kvstore.client.ops.txn import Compare, Operation, Tree
+from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
+from kvstore.client.steps import Ask, Sleep, Steps
 from kvstore.errors import AssentError, NotApplied
 from kvstore.recipes.recipe_base import (
     Face,
-    Pause,
     Recipe,
-    Steps,
     both_faces,
     is_awaited,
     numbers_of,
     pause_after,
     read,
     replace,
-    run,
 )
 
 if TYPE_CHECKING:
@@ -100,7 +97,7 @@ class RateLimit(Recipe[Face]):
         while True:
             attempts += 1
             times = numbers_of(seen)
-            now = math.ceil(1000 * (yield Pause()))
+            now = math.ceil(1000 * (yield Sleep()))
             turn = self._free_turn(times, now)
             if turn - now > 1000 * wait_seconds:
                 return False
@@ -110,7 +107,7 @@ class RateLimit(Recipe[Face]):
                 break
             yield pause_after(attempts)
         try:
-            yield Pause((turn - now) / 1000)
+            yield Sleep((turn - now) / 1000)
         except GeneratorExit:  # nobody carries out steps any more
             raise
         except BaseException:
@@ -140,10 +137,10 @@ class RateLimit(Recipe[Face]):
     def _give_back(self, turn: int) -> Steps[None]:
         """Removes the time of a turn, so that a later caller gets it."""
         look = Operation.get(self._name)
-        ends_at = (yield Pause()) + _GIVE_BACK_SECONDS
+        ends_at = (yield Sleep()) + _GIVE_BACK_SECONDS
         tree, attempts = Tree((), (look,)), 0
         while (seconds := ends_at - (yield pause_after(attempts))) > 0:
-            result: Any = yield Ask(tree, seconds)
+            result: Any = yield Ask(transaction_call(tree), seconds)
             if attempts and result.succeeded:
                 return
             [seen] = result.results
@@ -156,14 +153,14 @@ class RateLimit(Recipe[Face]):
 
     def __enter__(self: RateLimit[Client]) -> None:
         self._check_block(is_async=False)
-        run(self._client, self._enter())
+        self._client.lowlevel.run(self._enter())
 
     def __exit__(self, *_: object) -> None:
         pass
 
     async def __aenter__(self: RateLimit[AsyncClient]) -> None:
         self._check_block(is_async=True)
-        await run(self._client, self._enter())
+        await self._client.lowlevel.run(self._enter())
 
     async def __aexit__(self, *_: object) -> None:
         pass

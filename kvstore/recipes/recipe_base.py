@@ -1,6 +1,6 @@
 """What all recipes have in common: each is written once, and serves both clients.
 
-May know: the steps and the runners of the client. A method of a recipe is a generator under `@both_faces`. It
+May know: the steps and their runner. A method of a recipe is a generator under `@both_faces`. It
 yields what to ask or to wait for, and is sent the outcome. With a `Client` the method blocks and returns
 the result. With an `AsyncClient` it returns a coroutine. Type checkers know which.
 """
@@ -10,17 +10,16 @@ from __future__ import annotations
 import functools
 import secrets
 import time
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine
 from types import MethodType
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, overload
 
 from kvstore.client.arguments import check_seconds, wrong
-from kvstore.client.blocking.locks import carry_out
-from kvstore.client.locks.queue import FOREVER, Ask, FaceStep
 from kvstore.client.ops import kv
 from kvstore.client.ops.atomic import pause_seconds
-from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue
+from kvstore.client.steps import FOREVER, Ask, FaceStep, Sleep, Steps
 from kvstore.errors import EmptyKey
 
 if TYPE_CHECKING:
@@ -32,9 +31,6 @@ MOST_HOLDERS: Final = 100  # holders that a client reads at a time while it wait
 Face = TypeVar("Face", bound="Client | AsyncClient", covariant=True)
 Result = TypeVar("Result")
 Arguments = ParamSpec("Arguments")
-
-Steps: TypeAlias = Generator[Any, Any, Result]
-"""Yields an Ask, a Change, a Call or a FaceStep, one after the other, and returns the result."""
 
 
 class Recipe(Generic[Face]):
@@ -67,7 +63,7 @@ class both_faces(Generic[Arguments, Result]):  # noqa: N801 - it is used as a de
     def __init__(self, steps: Callable[Concatenate[Any, Arguments], Steps[Result]]) -> None:
         @functools.wraps(steps)
         def method(recipe: Recipe[Any], *arguments: Arguments.args, **options: Arguments.kwargs) -> Any:
-            return run(recipe._client, steps(recipe, *arguments, **options))
+            return recipe._client.lowlevel.run(steps(recipe, *arguments, **options))
 
         self._method = method
 
@@ -91,20 +87,11 @@ def is_awaited(client: object) -> bool:
     return hasattr(client, "__aenter__")
 
 
-def run(client: Any, steps: Steps[Any]) -> Any:
-    """Carries the steps out with a Client, or returns a coroutine that does so with an AsyncClient."""
-    if is_awaited(client):
-        from kvstore.client.aio.locks import carry_out as carry_out_awaited  # loads asyncio
-
-        return carry_out_awaited(client, steps)
-    return carry_out(client, steps)
-
-
 def commit(
     when: tuple[Compare, ...], then: tuple[Operation, ...], otherwise: tuple[Operation, ...] = ()
 ) -> Steps[TxnResult]:
     """Carries out a transaction."""
-    result: TxnResult = yield Ask(Tree(when, then, otherwise), None)
+    result: TxnResult = yield Ask(transaction_call(Tree(when, then, otherwise)), None)
     return result
 
 
@@ -149,34 +136,13 @@ def choose_holder(holders: list[KeyValue], chosen: bytes) -> bytes:
     return secrets.choice(keys) if chosen else keys[0]
 
 
-class Pause(FaceStep):
-    """A step: waits, and then returns the time, in seconds since 1970."""
-
-    __slots__ = ("seconds",)
-
-    def __init__(self, seconds: float = 0.0) -> None:
-        self.seconds = seconds
-
-    def block(self, client: Client) -> float:
-        if self.seconds > 0:
-            time.sleep(self.seconds)
-        return time.time()
-
-    async def wait(self, client: AsyncClient) -> float:
-        import asyncio
-
-        if self.seconds > 0:
-            await asyncio.sleep(self.seconds)
-        return time.time()
-
-
-def pause_after(attempts: int) -> Pause:
+def pause_after(attempts: int) -> Sleep:
     """Returns the pause after this many attempts to replace a value that others change, too.
 
     A failed attempt returns the current value, which is soon outdated. So the next attempt follows at once.
     There is a pause only if that one fails, too.
     """
-    return Pause(0.0 if attempts % 2 else 3 * pause_seconds(attempts))
+    return Sleep(0.0 if attempts % 2 else 3 * pause_seconds(attempts))
 
 
 class Do(FaceStep):
@@ -187,10 +153,10 @@ class Do(FaceStep):
     def __init__(self, method: Callable[[], Any]) -> None:
         self.method = method
 
-    def block(self, client: Client) -> Any:
+    def block(self) -> Any:
         return self.method()
 
-    async def wait(self, client: AsyncClient) -> Any:
+    async def wait(self) -> Any:
         return await self.method()
 
 

@@ -28,15 +28,16 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.fork import OfOneProcess, register
-from kvstore.client.locks.queue import FOREVER, Change, Place, checked_name
+from kvstore.client.locks.queue import Place, checked_name
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import WatchBatch
+from kvstore.client.steps import FOREVER, Change, Steps
 from kvstore.errors import AssentError, ClientClosed, LeaseNotFound
 from kvstore.recipes.background_steps import Background, Bell, CallBack
 from kvstore.recipes.cache import Cache, Changed
-from kvstore.recipes.recipe_base import Do, Face, Recipe, Steps, both_faces, commit, is_awaited, run
+from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, commit, is_awaited
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -216,7 +217,9 @@ class Registration(Recipe[Face], OfOneProcess):
     def _adapt(self) -> Steps[None]:
         """Registers the instance if it is healthy, and otherwise withdraws it."""
         check = self._is_healthy
-        is_healthy = check is None or (yield _Check(check, self._ttl_seconds, self._on_hang))
+        is_healthy = check is None or (
+            yield _Check(check, self._ttl_seconds, lambda: self._client.lowlevel.run(self._on_hang()))
+        )
         if self._is_over:  # deregistered meanwhile
             return
         if not is_healthy:
@@ -375,36 +378,34 @@ class Registration(Recipe[Face], OfOneProcess):
 
 
 class _Check(CallBack):
-    """A step: calls `is_healthy`, and carries out `on_hang` if the call takes longer than `seconds`.
+    """A step: calls `is_healthy`, and calls or awaits `on_hang` if that takes longer than `seconds`.
 
     The lease is renewed apart from the check, so a service that hangs would stay registered otherwise.
     """
 
     __slots__ = ("on_hang", "seconds")
 
-    def __init__(
-        self, is_healthy: Callable[[], object], seconds: float, on_hang: Callable[[], Steps[None]]
-    ) -> None:
+    def __init__(self, is_healthy: Callable[[], object], seconds: float, on_hang: Callable[[], Any]) -> None:
         super().__init__("is_healthy", is_healthy)
         self.seconds = seconds
         self.on_hang = on_hang
 
-    def block(self, client: Client) -> object:
-        timer = threading.Timer(min(self.seconds, FOREVER), lambda: run(client, self.on_hang()))
+    def block(self) -> object:
+        timer = threading.Timer(min(self.seconds, FOREVER), self.on_hang)
         timer.daemon = True
         timer.start()
         try:
-            return super().block(client)
+            return super().block()
         finally:
             timer.cancel()
             timer.join()  # only one thread at a time registers or withdraws the instance
 
-    async def wait(self, client: AsyncClient) -> object:
+    async def wait(self) -> object:
         try:
             async with asyncio.timeout(self.seconds):
-                return await super().wait(client)
+                return await super().wait()
         except TimeoutError:
-            return await run(client, self.on_hang())
+            return await self.on_hang()
 
 
 class _PlaceInLine(Place):

@@ -16,9 +16,10 @@ from functools import partial
 
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import NotHeld
-from kvstore.client.locks.queue import Ask, Change, KeptLease, Place, PlaceMaker, Steps
-from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
+from kvstore.client.locks.queue import KeptLease, Place, PlaceMaker
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue
+from kvstore.client.steps import Ask, Change, Steps
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.recipe_base import Face
 from kvstore.recipes.sizes import SizesDiffer, size_of, size_value
@@ -63,11 +64,12 @@ class _Slot(Place):
         self._most = size + 1
         self._size = size
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         yield from super().wait_for_turn(seconds_left)
         again = Operation.put(self.key, b"", ignore_value=True, ignore_lease=True)
         told: TxnResult = yield Ask(
-            Tree((Compare.is_held(self.key, self.token),), (again,)), self._answer_seconds(seconds_left())
+            transaction_call(Tree((Compare.is_held(self.key, self.token),), (again,))),
+            self._answer_seconds(seconds_left()),
         )
         if not told.succeeded:
             raise NotHeld(self.key)

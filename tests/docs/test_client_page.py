@@ -39,7 +39,8 @@ def told() -> set[str]:
 
 @pytest.mark.parametrize("face", [Client, AsyncClient, Cluster, Users])
 def test_it_names_all_that_a_client_does(face: type) -> None:
-    assert [name for name in dir(face) if not name.startswith("_") and name not in told()] == []
+    public = {name for name in dir(face) if not name.startswith("_")} - {"lowlevel"}  # that is not for users
+    assert public - told() == set()
 
 
 @pytest.mark.parametrize("parts", [Compare, Operation])

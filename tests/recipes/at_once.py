@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import random
 
-from kvstore.client.locks.queue import Ask
+from kvstore.client.steps import Ask
 from tests.kvstore.client.lock_contenders import Store
 
 REQUEST_SECONDS = (0.002, 0.004)
@@ -25,7 +25,7 @@ def carry_out(steps_of_clients, monkeypatch, seconds=float("inf")):
             continue
         if isinstance(step, Ask):
             requests += 1
-            heapq.heappush(due, (now + rng.uniform(*REQUEST_SECONDS), number, store.commit(step.tree)))
+            heapq.heappush(due, (now + rng.uniform(*REQUEST_SECONDS), number, store.answer(step)))
         else:
             heapq.heappush(due, (now + step.seconds, number, now + step.seconds))
     return requests

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client import Operation
-from kvstore.client.locks.queue import Ask
 from kvstore.client.ops.txn import Tree
+from kvstore.client.steps import Ask
 from kvstore.recipes import Counter
 from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.at_once import carry_out
@@ -53,7 +53,7 @@ def test_a_change_in_between_costs_one_more_request():
                 asked.append(step)
                 if len(asked) in (2, 3):  # somebody else was faster, twice
                     store.commit(Tree((), (Operation.put("/n", str(10 * len(asked))),)))
-                answer = store.commit(step.tree)
+                answer = store.answer(step)
             step = steps.send(answer)
     assert (end.value.value, len(asked)) == (31, 4)
 

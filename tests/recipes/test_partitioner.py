@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.client import AsyncClient, Compare, NotHeld, Operation
-from kvstore.client.locks.queue import Change
 from kvstore.client.ops.txn import Tree
+from kvstore.client.steps import Change
 from kvstore.protocol import leases
 from kvstore.recipes import Partitioner, Share
 from tests.kvstore.client.fake_server import wait_for

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from kvstore.client import AsyncClient, Client
-from kvstore.client.locks.queue import Ask
+from kvstore.client.steps import Ask
 from kvstore.recipes import RateExceeded, RateLimit
 from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.at_once import carry_out
@@ -38,7 +38,7 @@ class Caller:
         if self.wakes_at_ms > now_ms:
             return False
         if isinstance(self.step, Ask):
-            answer = self.store.commit(self.step.tree)
+            answer = self.store.answer(self.step)
             self.requests += 1
         elif self.step.seconds and not self.wakes_at_ms:
             self.wakes_at_ms = now_ms + round(1000 * self.step.seconds)

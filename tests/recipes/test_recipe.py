@@ -9,9 +9,10 @@ from copy import deepcopy
 import pytest
 
 from kvstore.client import AsyncClient, Client
+from kvstore.client.steps import FaceStep, Sleep
 from kvstore.errors import EmptyKey, KeyNotFound
 from kvstore.recipes import Cache, Counter, Partitioner, Queue, RateLimit, ReadLock, Registry
-from kvstore.recipes.recipe_base import Pause, Recipe, both_faces
+from kvstore.recipes.recipe_base import Recipe, both_faces
 
 
 class Told(Recipe):
@@ -25,21 +26,21 @@ class Told(Recipe):
         try:
             return (yield what)
         except BaseException as error:
-            self.told = (type(error), (yield Pause()) > 0.0)
+            self.told = (type(error), (yield Sleep()) > 0.0)
             raise
 
 
-class Refused(Pause):
-    def block(self, client):
+class Refused(FaceStep):
+    def block(self):
         raise KeyNotFound(b"/x")
 
-    async def wait(self, client):
+    async def wait(self):
         raise KeyNotFound(b"/x")
 
 
 def test_a_method_returns_what_its_steps_return_and_they_can_clean_up(face):
     recipe = Told(face.client(), "/x")
-    assert face.do(recipe.ask, Pause()) > 0.0
+    assert face.do(recipe.ask, Sleep()) > 0.0
     with pytest.raises(KeyNotFound):
         face.do(recipe.ask, Refused())
     assert recipe.told == (KeyNotFound, True)
@@ -49,7 +50,7 @@ def test_a_cancelled_coroutine_cleans_up(cluster):
     async def main():
         async with AsyncClient(cluster.endpoints) as client:
             recipe = Told(client, "/x")
-            asking = asyncio.create_task(recipe.ask(Pause(1000.0)))
+            asking = asyncio.create_task(recipe.ask(Sleep(1000.0)))
             await asyncio.sleep(0)
             asking.cancel()
             with pytest.raises(asyncio.CancelledError):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvstore.client.locks.queue import Change
+from kvstore.client.steps import Change
 from kvstore.recipes import Barrier, DoubleBarrier, ReadLock, Semaphore, WriteLock
 from kvstore.recipes.queue import _Claim
 from tests.kvstore.client.lock_contenders import Contender, Store
@@ -200,10 +200,10 @@ def test_a_member_that_has_finished_waits_until_its_round_is_over():
     [_, this_round, _] = store.put(b"/rounds/round")
     steps = DoubleBarrier(NoClient(), "/rounds", 2)._wait_for_end(this_round)
     look = next(steps)
-    waits = steps.send(store.commit(look.tree))
+    waits = steps.send(store.answer(look))
     assert isinstance(waits, Change) and not store.has_changed(waits)
     store.revoke(member.id)  # was killed: nobody deletes the key of the round
     look = steps.send(False)
     with pytest.raises(StopIteration):
-        steps.send(store.commit(look.tree))
+        steps.send(store.answer(look))
     assert store.get(b"/rounds/round") is None

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, Self, TypeAlias, TypeVar
 
 from kvstore import errors
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
+from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester, StateListener
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
 from kvstore.client.arguments import check_function
@@ -27,7 +28,7 @@ from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
-from kvstore.client.ops.cluster import Cluster, Steps
+from kvstore.client.ops.cluster import Cluster
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check, checked
@@ -49,6 +50,7 @@ from kvstore.client.results import (
     TreeDeleted,
     WatchBatch,
 )
+from kvstore.client.steps import Steps
 from kvstore.protocol.admin import Membership
 from kvstore.protocol.watch import ClusterEvent
 
@@ -243,7 +245,7 @@ class AsyncClient(AsyncRequester):
         self, prefix: str | bytes, *, timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self._carry_out(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
+        return self.lowlevel.run(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
 
     def compact(
         self, revision: int, *, timeout_seconds: float | None = None
@@ -265,10 +267,10 @@ class AsyncClient(AsyncRequester):
         written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         written.set_result(None)
         while True:
-            attempt: AsyncAttempt = Attempt(self._carry_out, timeout_seconds, written)
+            attempt: AsyncAttempt = Attempt(self.lowlevel.run, timeout_seconds, written)
             try:
                 result = await _begin(function, attempt)
-                if await self._carry_out(attempt._commit(), timeout_seconds):
+                if await self.lowlevel.run(attempt._commit(), timeout_seconds):
                     return result
             except errors.Compacted:
                 if not attempt._is_outdated:
@@ -298,7 +300,7 @@ class AsyncClient(AsyncRequester):
         call = tree.children_call(path, consistency, limit, start_after, revision)
         if bare := self._bare(path):
             steps = checked(check(bare, consistency, revision), call)
-            return self._running_loop().create_task(self._carry_out(steps, timeout_seconds))
+            return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
         return self._ask(call, timeout_seconds)
 
     async def walk(
@@ -313,7 +315,7 @@ class AsyncClient(AsyncRequester):
     ) -> AsyncIterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
-        await self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
+        await self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
         async for page in self._pages_of(pager, timeout_seconds):
             for item in page.items:
                 yield item
@@ -323,7 +325,7 @@ class AsyncClient(AsyncRequester):
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
         deleting = tree.delete_steps(tree.spans_of(tree.tree_path(path)))
-        return self._carry_out(checked(check(self._bare(path)), deleting), timeout_seconds)
+        return self.lowlevel.run(checked(check(self._bare(path)), deleting), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -371,7 +373,7 @@ class AsyncClient(AsyncRequester):
         )
         following = self._follow(watch, timeout_seconds, on_batch, on_end)
         if bare := self._bare(path):
-            following._check = lambda: self._carry_out(check(bare), timeout_seconds)
+            following._check = lambda: self.lowlevel.run(check(bare), timeout_seconds)
         return following
 
     def _follow(
@@ -536,7 +538,7 @@ class AsyncClient(AsyncRequester):
         """The commands for users, their rights and their keys."""
         from kvstore.client.ops.users import Users
 
-        return Users(self._carry_out)
+        return Users(self.lowlevel.run)
 
     @property
     def cluster(self) -> AsyncCluster:
@@ -544,6 +546,11 @@ class AsyncClient(AsyncRequester):
         return AsyncCluster(self)
 
     # -- this client -----------------------------------------------------------------------------------
+
+    @property
+    def lowlevel(self) -> AsyncLowLevel:
+        """For Assent's own recipes and servers. It may change in any release."""
+        return AsyncLowLevel(self)
 
     @property
     def state(self) -> State:
@@ -591,8 +598,8 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
     """`AsyncClient.cluster`."""
 
     def __init__(self, client: AsyncClient) -> None:
-        def carry_out(steps: Steps, timeout_seconds: float | None) -> asyncio.Future[Membership]:
-            return asyncio.ensure_future(client._carry_out(steps, timeout_seconds))
+        def carry_out(steps: Steps[Membership], timeout_seconds: float | None) -> asyncio.Future[Membership]:
+            return asyncio.ensure_future(client.lowlevel.run(steps, timeout_seconds))
 
         super().__init__(client._ask, carry_out)
         self._client = client
@@ -607,7 +614,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
         timeout_seconds: float = 5.0,
     ) -> SavedSnapshot:
         """Writes all keys to a file. The event loop does the writing. See BlockingCluster.save_snapshot()."""
-        from kvstore.client.ops.snapshot import drive_async, save_steps, saving_to
+        from kvstore.client.ops.snapshot import save_steps, saving_to
 
         client = self._client
         endpoints = client._engine.core.links.configured if endpoint is None else (endpoint,)
@@ -619,22 +626,16 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
                 now=time.monotonic,
                 on_progress=on_progress,
             )
-            return await drive_async(steps, lambda one: _quiet(client._ask_node(*one)), asyncio.sleep)
+            return await client.lowlevel.run(steps)
 
     async def take_snapshot(
         self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
     ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
-        from kvstore.client.ops.snapshot import drive_async, take_steps
+        from kvstore.client.ops.snapshot import take_steps
 
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
-        return await drive_async(steps, lambda one: _quiet(self._client._ask_node(*one)), asyncio.sleep)
-
-
-def _quiet(asked: asyncio.Future[Any]) -> asyncio.Future[Any]:
-    """Keeps asyncio from logging an error that nobody looks at."""
-    asked.add_done_callback(lambda done: done.cancelled() or done.exception())
-    return asked
+        return await self._client.lowlevel.run(steps)
 
 
 def _begin(function: Function[Result], attempt: AsyncAttempt) -> Awaitable[Result]:

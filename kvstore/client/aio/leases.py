@@ -22,7 +22,7 @@ from kvstore.client_lease_clock import lease_now, seconds_to_wait
 from kvstore.errors import AssentError, ClientClosed
 
 if TYPE_CHECKING:
-    from kvstore.client.aio.requester import AsyncRequester
+    from kvstore.client.aio.client import AsyncClient
 
 
 class AsyncLease(BaseLease):
@@ -32,7 +32,7 @@ class AsyncLease(BaseLease):
 
     def __init__(
         self,
-        client: AsyncRequester,
+        client: AsyncClient,
         keeper: AsyncLeaseKeeper,
         make_call: Callable[[], Call],
         timeout_seconds: float | None,
@@ -72,7 +72,7 @@ class AsyncLease(BaseLease):
 
     async def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
-        return await self._client._carry_out(self._revoke(), timeout_seconds)
+        return await self._client.lowlevel.run(self._revoke(), timeout_seconds)
 
     async def __aenter__(self) -> Self:
         return await self._grant()
@@ -85,7 +85,7 @@ class AsyncLease(BaseLease):
 class AsyncLeaseKeeper(Keeper):
     """Renews the leases of one client, by a timer of the event loop."""
 
-    def __init__(self, client: AsyncRequester) -> None:
+    def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._renewal = LeaseRenewal()
         self._timer: asyncio.TimerHandle | None = None

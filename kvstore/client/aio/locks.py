@@ -1,31 +1,31 @@
 """Locks and elections of the client for asyncio.
 
 May know: the client and the event loop. What happens in which order is decided in `client/locks/base.py`;
-this file sends the requests and waits. A held lock has a task that watches its key.
+this file adds the tasks. A held lock has a task that watches its key.
 """
 
 from __future__ import annotations
 
 import asyncio
 from asyncio import _get_running_loop
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvstore.client.arguments import check_seconds
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks import queue
-from kvstore.client.locks.base import BaseLock, request_of
+from kvstore.client.locks.base import BaseLock
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
-from kvstore.client.locks.queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
+from kvstore.client.locks.queue import Place
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.errors import AssentError, Compacted, Overloaded
+from kvstore.client.steps import FOREVER
+from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
 
-Result = TypeVar("Result")
 
 PAUSE_SECONDS: Final = 0.05  # until a guard that was cancelled is started again
 
@@ -58,7 +58,7 @@ class AsyncLock(BaseLock):
         try:
             lease = await self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
             try:
-                await carry_out(self._client, self._acquire(lease, lambda: deadline - loop.time()))
+                await self._client.lowlevel.run(self._acquire(lease, lambda: deadline - loop.time()))
             except BaseException:
                 with suppress(AssentError):  # the lease expires anyway
                     await lease.revoke()
@@ -85,7 +85,7 @@ class AsyncLock(BaseLock):
         """Gives the lock to the next client. See Lock.release()."""
         if self._guarding is not None:
             self._guarding.cancel()
-        await carry_out(self._client, self._release())
+        await self._client.lowlevel.run(self._release())
 
     def __call__(self, function: Function) -> Function:
         """Decorates a coroutine function: each call of it holds the lock."""
@@ -127,7 +127,7 @@ class AsyncLock(BaseLock):
 
     def _start_guard(self, place: Place) -> None:
         loop = asyncio.get_running_loop()
-        self._guarding = loop.create_task(carry_out(self._client, self._guard(place)))
+        self._guarding = loop.create_task(self._client.lowlevel.run(self._guard(place)))
         self._guarding.add_done_callback(lambda _: loop.call_later(PAUSE_SECONDS, self._guard_again, place))
 
     def _guard_again(self, place: Place) -> None:
@@ -175,7 +175,7 @@ class AsyncLeadership(AsyncLock):
 
     async def proclaim(self, value: str | bytes) -> None:
         """Replaces the value. Raises NotHeld, and changes nothing, if another client may lead."""
-        await carry_out(self._client, self._proclaim(value))
+        await self._client.lowlevel.run(self._proclaim(value))
 
     async def resign(self) -> None:
         """Lets the next client lead, as release(). Raises NotHeld if the leadership was lost."""
@@ -226,54 +226,8 @@ class AsyncElection:
             if leader is not None and leader != told:
                 told = leader
                 yield leader
-            await wait_for(self._client, queue.change_of_leader(self._name, leader, found.revision))
+            await self._client.lowlevel.wait_for(queue.change_of_leader(self._name, leader, found.revision))
             found = await self._ask(FOREVER)  # an outage of the cluster does not end it
 
     async def _ask(self, timeout_seconds: float | None = None) -> RangeResult:
-        return await carry_out(self._client, find_first(self._name, timeout_seconds))
-
-
-async def carry_out(client: AsyncClient, steps: Generator[Any, Any, Result]) -> Result:
-    """Runs each step that the generator yields, in order. Returns the generator's result.
-
-    Any exception is thrown into the generator, so that it can clean up.
-    """
-    try:
-        step = next(steps)
-        while True:
-            try:
-                if isinstance(step, Change):
-                    outcome: Any = await wait_for(client, step)
-                elif isinstance(step, FaceStep):
-                    outcome = await step.wait(client)
-                else:
-                    outcome = await client._ask(*request_of(step))
-            except BaseException as error:
-                step = steps.throw(error)
-            else:
-                step = steps.send(outcome)
-    except StopIteration as end:
-        result: Result = end.value
-        return result
-
-
-async def wait_for(client: AsyncClient, change: Change) -> bool:
-    try:
-        async with client.watch(
-            change.key,
-            prefix=change.is_prefix,
-            start_revision=change.start_revision,
-            puts=change.puts,
-            timeout_seconds=change.timeout_seconds,
-        ) as watch:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(change.wait_seconds):
-                    async for batch in watch:
-                        if change.is_in(batch):
-                            return True
-            return False
-    except Compacted:
-        return False
-    except Overloaded:  # all nodes have as many watches as they can: the caller looks again after a while
-        await asyncio.sleep(min(AGAIN_SECONDS, change.wait_seconds))
-        return False
+        return await self._client.lowlevel.run(find_first(self._name, timeout_seconds))

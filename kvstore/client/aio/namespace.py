@@ -67,7 +67,7 @@ class AsyncClientOfPart(AsyncClient):
         loop = self._whole._running_loop()
         if self._checking is None or self._checking.get_loop() is not loop:
             steps = check(self._unchecked, consistency)
-            self._checking = loop.create_task(self._whole._carry_out(steps, timeout_seconds))
+            self._checking = loop.create_task(self._whole.lowlevel.run(steps, timeout_seconds))
             self._waiting = []
             self._checking.add_done_callback(self._on_checked)
         return self._checking

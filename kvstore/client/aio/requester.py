@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import _get_running_loop
-from collections.abc import AsyncIterator, Callable, Generator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore import errors
 from kvstore.client.arguments import check_seconds, wrong_seconds
@@ -22,14 +22,13 @@ from kvstore.client.engine.engine import Engine
 from kvstore.client.engine.watches import Watch
 from kvstore.client.fork import leave_to_parent, register
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
 from kvstore.client.results import RangeResult, State
 
 HELD_UP_SECONDS: Final = 0.1  # without a look at the sockets: nobody asked, or the loop was held up
 
 StateListener = Callable[[State], None]
-Result = TypeVar("Result")
 
 
 class AsyncRequester:
@@ -152,31 +151,6 @@ class AsyncRequester:
             page: RangeResult = await self._ask(call, timeout_seconds)
             pager.took(page)
             yield page
-
-    async def _carry_out(
-        self, steps: Generator[Call | Pause, Any, Result], timeout_seconds: float | None
-    ) -> Result:
-        """Makes the calls that a generator yields, sends it their results, and returns what it returns."""
-        try:
-            call = next(steps)
-            while True:
-                if isinstance(call, Pause):
-                    await asyncio.sleep(call.seconds)
-                    call = next(steps)
-                    continue
-                try:
-                    result = await (
-                        self._ask_node(call.endpoint, call, timeout_seconds)
-                        if call.endpoint
-                        else self._ask(call, timeout_seconds)
-                    )
-                except errors.AssentError as error:
-                    call = steps.throw(error)
-                else:
-                    call = steps.send(result)
-        except StopIteration as end:
-            returned: Result = end.value
-            return returned
 
     def _start_watch(self, watch: Watch) -> None:
         self._running_loop()

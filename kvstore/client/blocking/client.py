@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
 from kvstore import errors
 from kvstore.client.arguments import check_function
 from kvstore.client.blocking.leases import Lease, LeaseKeeper
+from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.blocking.requester import Requester, StateListener
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
@@ -257,7 +258,7 @@ class Client(Requester):
 
     def delete_all(self, prefix: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self._carry_out(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
+        return self.lowlevel.run(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float | None = None) -> CompactResult:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
@@ -283,13 +284,13 @@ class Client(Requester):
         seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
         attempts = Attempts(function, seconds)
         while True:
-            attempt: BlockingAttempt = Attempt(self._carry_out, timeout_seconds, None)
+            attempt: BlockingAttempt = Attempt(self.lowlevel.run, timeout_seconds, None)
             try:
                 result = function(attempt)
                 if isinstance(result, Coroutine):
                     result.close()
                     raise TypeError("function: a coroutine function is for AsyncClient.atomically()")
-                if self._carry_out(attempt._commit(), timeout_seconds):
+                if self.lowlevel.run(attempt._commit(), timeout_seconds):
                     return result
             except errors.Compacted:
                 if not attempt._is_outdated:
@@ -318,7 +319,7 @@ class Client(Requester):
         `start_after`.
         """
         call = tree.children_call(path, consistency, limit, start_after, revision)
-        self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
+        self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
         result: ChildrenResult = self._ask(call, timeout_seconds)
         return result
 
@@ -334,7 +335,7 @@ class Client(Requester):
     ) -> Iterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
-        self._carry_out(check(self._bare(path), consistency, revision), timeout_seconds)
+        self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
 
     def delete_tree(self, path: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
@@ -343,8 +344,8 @@ class Client(Requester):
         More than 20 000 keys are deleted in pieces, each in a revision of its own, so others may see a part
         of them gone. After an error, what was deleted stays deleted, and the method can be called again.
         """
-        self._carry_out(check(self._bare(path)), timeout_seconds)
-        return self._carry_out(tree.delete_steps(tree.spans_of(tree.tree_path(path))), timeout_seconds)
+        self.lowlevel.run(check(self._bare(path)), timeout_seconds)
+        return self.lowlevel.run(tree.delete_steps(tree.spans_of(tree.tree_path(path))), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -396,7 +397,7 @@ class Client(Requester):
         watch = TreeWatch(
             path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
         )
-        self._carry_out(check(self._bare(path)), timeout_seconds)
+        self.lowlevel.run(check(self._bare(path)), timeout_seconds)
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
     def _follow(
@@ -585,16 +586,19 @@ class Client(Requester):
         """The commands for users, their rights and their keys."""
         from kvstore.client.ops.users import Users  # most programs need none
 
-        return Users(self._carry_out)
+        return Users(self.lowlevel.run)
 
     @property
     def cluster(self) -> BlockingCluster:
         """The commands for operators: members, the leader and snapshots."""
-        return BlockingCluster(
-            self._ask, self._carry_out, self._begin_at_node, self._engine.core.links.configured
-        )
+        return BlockingCluster(self._ask, self.lowlevel.run, self._engine.core.links.configured)
 
     # -- this client -----------------------------------------------------------------------------------
+
+    @property
+    def lowlevel(self) -> LowLevel:
+        """For Assent's own recipes and servers. It may change in any release."""
+        return LowLevel(self)
 
     @property
     def state(self) -> State:

@@ -19,7 +19,7 @@ from kvstore.client_lease_clock import lease_now, seconds_to_wait
 from kvstore.errors import AssentError, ClientClosed
 
 if TYPE_CHECKING:
-    from kvstore.client.blocking.requester import Requester
+    from kvstore.client.blocking.client import Client
 
 
 class Lease(BaseLease):
@@ -33,7 +33,7 @@ class Lease(BaseLease):
 
     def __init__(
         self,
-        client: Requester,
+        client: Client,
         keeper: LeaseKeeper,
         granted: LeaseGranted,
         asked_at: float,
@@ -46,7 +46,7 @@ class Lease(BaseLease):
 
     def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
-        return self._client._carry_out(self._revoke(), timeout_seconds)
+        return self._client.lowlevel.run(self._revoke(), timeout_seconds)
 
     def __enter__(self) -> Self:
         return self
@@ -59,7 +59,7 @@ class Lease(BaseLease):
 class LeaseKeeper(Keeper):
     """Renews the leases of one client. It has a thread while any lease is held."""
 
-    def __init__(self, client: Requester) -> None:
+    def __init__(self, client: Client) -> None:
         self._client = client
         self._renewal = LeaseRenewal()
         self._changed = threading.Condition()  # guards _renewal

@@ -1,31 +1,30 @@
 """Locks and elections of the blocking client.
 
 May know: the client, threads and the clock. What happens in which order is decided in
-`client/locks/base.py`; this file sends the requests and waits. A thread watches a held lock's key.
+`client/locks/base.py`; this file adds the threads. A thread watches a held lock's key.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
 from kvstore.client.arguments import check_seconds
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks import queue
-from kvstore.client.locks.base import BaseLock, request_of
+from kvstore.client.locks.base import BaseLock
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
-from kvstore.client.locks.queue import AGAIN_SECONDS, FOREVER, Change, FaceStep, Place
+from kvstore.client.locks.queue import Place
 from kvstore.client.results import KeyValue, RangeResult
-from kvstore.errors import AssentError, Compacted, Overloaded
+from kvstore.client.steps import FOREVER
+from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
-
-Result = TypeVar("Result")
 
 
 class Lock(BaseLock):
@@ -60,7 +59,7 @@ class Lock(BaseLock):
         try:
             lease = self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
             try:
-                carry_out(self._client, self._acquire(lease, lambda: deadline - time.monotonic()))
+                self._client.lowlevel.run(self._acquire(lease, lambda: deadline - time.monotonic()))
             except BaseException:
                 with suppress(AssentError):  # it ends by itself
                     lease.revoke()
@@ -77,7 +76,7 @@ class Lock(BaseLock):
 
         If the cluster cannot be reached, the lock is free when its lease ends, within `ttl_seconds`.
         """
-        carry_out(self._client, self._release())
+        self._client.lowlevel.run(self._release())
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function: each call of it holds the lock."""
@@ -110,8 +109,8 @@ class Lock(BaseLock):
 
     def _start_guard(self, place: Place) -> None:
         threading.Thread(
-            target=carry_out,
-            args=(self._client, self._guard(place)),
+            target=self._client.lowlevel.run,
+            args=(self._guard(place),),
             name="assent-client-lock",
             daemon=True,
         ).start()
@@ -125,7 +124,7 @@ class Leadership(Lock):
 
     def proclaim(self, value: str | bytes) -> None:
         """Replaces the value. Raises NotHeld, and changes nothing, if another client may lead."""
-        carry_out(self._client, self._proclaim(value))
+        self._client.lowlevel.run(self._proclaim(value))
 
     def resign(self) -> None:
         """Lets the next client lead, as release(). Raises NotHeld if the leadership was lost."""
@@ -176,53 +175,8 @@ class Election:
             if leader is not None and leader != told:
                 told = leader
                 yield leader
-            wait_for(self._client, queue.change_of_leader(self._name, leader, found.revision))
+            self._client.lowlevel.wait_for(queue.change_of_leader(self._name, leader, found.revision))
             found = self._ask(FOREVER)  # an outage of the cluster does not end it
 
     def _ask(self, timeout_seconds: float | None = None) -> RangeResult:
-        return carry_out(self._client, find_first(self._name, timeout_seconds))
-
-
-def carry_out(client: Client, steps: Generator[Any, Any, Result]) -> Result:
-    """Runs each step that the generator yields, in order. Returns the generator's result.
-
-    Any exception is thrown into the generator, so that it can clean up.
-    """
-    try:
-        step = next(steps)
-        while True:
-            try:
-                if isinstance(step, Change):
-                    outcome: Any = wait_for(client, step)
-                elif isinstance(step, FaceStep):
-                    outcome = step.block(client)
-                else:
-                    outcome = client._ask(*request_of(step))
-            except BaseException as error:
-                step = steps.throw(error)
-            else:
-                step = steps.send(outcome)
-    except StopIteration as end:
-        result: Result = end.value
-        return result
-
-
-def wait_for(client: Client, change: Change) -> bool:
-    try:
-        with client.watch(
-            change.key,
-            prefix=change.is_prefix,
-            start_revision=change.start_revision,
-            puts=change.puts,
-            timeout_seconds=change.timeout_seconds,
-        ) as watch:
-            ends_at = time.monotonic() + change.wait_seconds
-            while (batch := watch.next(max(0.0, ends_at - time.monotonic()))) is not None:
-                if change.is_in(batch):
-                    return True
-            return False
-    except Compacted:
-        return False
-    except Overloaded:  # all nodes have as many watches as they can: the caller looks again after a while
-        time.sleep(min(AGAIN_SECONDS, change.wait_seconds))
-        return False
+        return self._client.lowlevel.run(find_first(self._name, timeout_seconds))

@@ -48,7 +48,7 @@ class ClientOfPart(Client):
         return self._whole._ask(call, timeout_seconds)
 
     def _check_path(self, consistency: Consistency, timeout_seconds: float | None) -> None:
-        self._whole._carry_out(check(self._unchecked, consistency), timeout_seconds)
+        self._whole.lowlevel.run(check(self._unchecked, consistency), timeout_seconds)
         self._unchecked = b""
 
     def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Any:

@@ -21,9 +21,9 @@ import threading
 import time
 from abc import abstractmethod
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from kvstore import errors
 from kvstore.client.arguments import check_seconds, wrong_seconds
@@ -33,7 +33,7 @@ from kvstore.client.engine.engine import Engine
 from kvstore.client.fork import leave_to_parent, register
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
 from kvstore.client.results import RangeResult, State
 
@@ -50,7 +50,6 @@ AT_EXIT: Final = (
 )
 
 StateListener = Callable[[State], None]
-Result = TypeVar("Result")
 
 
 class Requester:
@@ -194,31 +193,6 @@ class Requester:
             page: RangeResult = self._ask(call, timeout_seconds)
             pager.took(page)
             yield page
-
-    def _carry_out(
-        self, steps: Generator[Call | Pause, Any, Result], timeout_seconds: float | None
-    ) -> Result:
-        """Makes the calls that a generator yields, sends it their results, and returns what it returns."""
-        try:
-            call = next(steps)
-            while True:
-                if isinstance(call, Pause):
-                    time.sleep(call.seconds)
-                    call = next(steps)
-                    continue
-                try:
-                    result = (
-                        self._ask_node(call.endpoint, call, timeout_seconds)
-                        if call.endpoint
-                        else self._ask(call, timeout_seconds)
-                    )
-                except errors.AssentError as error:
-                    call = steps.throw(error)
-                else:
-                    call = steps.send(result)
-        except StopIteration as end:
-            returned: Result = end.value
-            return returned
 
     def _begin(self, call: Call, timeout_seconds: float | None) -> tuple[Call, Waiter]:
         """Sends a call, and returns it with a waiter for its answer."""

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Protocol
 
 from kvstore import protocol
 from kvstore.client.arguments import check_function
@@ -21,6 +21,7 @@ from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
+from kvstore.client.steps import Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import ClientClosed, SessionExpired
 
@@ -236,7 +237,7 @@ class BaseLease(OfOneProcess):
         if self._held is not None and not self._is_of_parent:
             self._keeper.release(self._held)
 
-    def _revoke(self) -> Generator[Call, Any, LeaseRevoked]:
+    def _revoke(self) -> Steps[LeaseRevoked]:
         """The steps of revoke(): yields the calls to make, and is sent their results."""
         if self._is_of_parent:
             raise ClientClosed(

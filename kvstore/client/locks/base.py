@@ -2,7 +2,7 @@
 
 May know: the queue, the lease of a place, and the steps that come one after the other; no clock and no event
 loop. A method that has to wait is a generator here. It yields what to ask or to wait for, and is sent the
-outcome. Each of the two clients runs the steps in its own `locks.py`.
+outcome. Each of the two clients has the rest in its own `locks.py`.
 
 A lock object can be acquired again and again. Threads or tasks that share one exclude each other: the one
 that acquired it is its owner until it releases it, even if the lock was lost before.
@@ -20,12 +20,11 @@ from kvstore.client.engine.keepalive import BaseLease, Flag, call_listener
 from kvstore.client.errors import NotHeld
 from kvstore.client.fork import OfOneProcess, register
 from kvstore.client.locks import queue
-from kvstore.client.locks.contenders import Read
-from kvstore.client.locks.queue import Ask, Place, PlaceMaker, Steps
+from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import Compare, TxnResult, transaction_call
+from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, LeaseNotFound
 
 
@@ -140,7 +139,7 @@ class BaseLock(OfOneProcess, ABC):
         self._owner, self._blocks = None, 0
         self._turn.release()
 
-    def _acquire(self, lease: BaseLease, seconds_left: Callable[[], float]) -> Steps:
+    def _acquire(self, lease: BaseLease, seconds_left: Callable[[], float]) -> Steps[None]:
         """The steps of acquire(), once the lease is granted. After an error, the caller revokes the lease."""
         held = lease._held
         assert held is not None, "a lease was granted and is not held"
@@ -160,7 +159,7 @@ class BaseLock(OfOneProcess, ABC):
             self._owner = self._acquiring
             held.is_for_waiting = False
 
-    def _release(self) -> Steps:
+    def _release(self) -> Steps[None]:
         """The steps of release()."""
         with self._ending:
             lease, key = self._lease, self.key or self._name
@@ -181,15 +180,15 @@ class BaseLock(OfOneProcess, ABC):
         if not was_held:
             raise NotHeld(key)
 
-    def _proclaim(self, value: str | bytes) -> Steps:
+    def _proclaim(self, value: str | bytes) -> Steps[None]:
         """The steps of a leader's proclaim()."""
         if not self._is_held:
             raise NotHeld(self.key, self._why_unheld)
-        done: TxnResult = yield Ask(queue.proclamation(self.key, self.token, value), None)
+        done: TxnResult = yield Ask(transaction_call(queue.proclamation(self.key, self.token, value)), None)
         if not done.succeeded:
             raise NotHeld(self.key)
 
-    def _guard(self, place: Place) -> Steps:
+    def _guard(self, place: Place) -> Steps[None]:
         """Watches the key of a held lock. The lock is lost when the key is gone, or when nobody can tell."""
         try:
             yield from place.keep()
@@ -216,10 +215,3 @@ class BaseLock(OfOneProcess, ABC):
         assert self._lease is not None, f"{self.key!r} is held without a lease"
         self._lease.release()
         call_listener(self._on_lost, self._lease.id)
-
-
-def request_of(step: Ask | Read | Call) -> tuple[Call, float | None]:
-    """The call of a step, and its timeout."""
-    if isinstance(step, Read):
-        return step
-    return (step, None) if isinstance(step, Call) else (transaction_call(step.tree), step.timeout_seconds)

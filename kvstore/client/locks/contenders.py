@@ -9,14 +9,14 @@ below the name are of no concern: settings, or the contenders for a longer name.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
-from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, range_call
 from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import Ask, Steps
 from kvstore.errors import Compacted
 from kvstore.protocol.key_paths import AFTER, below
 from kvstore.protocol.leases import queue_of
@@ -25,18 +25,7 @@ READERS: Final = b"/read"
 WRITERS: Final = b"/write"
 PAGE_KEYS: Final = 1000
 
-Result = TypeVar("Result")
 Span: TypeAlias = tuple[bytes, bytes]
-
-
-class Read(NamedTuple):
-    """A step: reads a range. Its RangeResult is sent into the generator, or its error thrown."""
-
-    call: Call
-    timeout_seconds: float | None  # None: that of the client
-
-
-Reads: TypeAlias = Generator[Read, RangeResult, Result]
 
 
 def place_key(name: bytes, lease: int) -> bytes:
@@ -63,12 +52,13 @@ def find_all(
     spans: Sequence[Span] = (),
     keys_only: bool = False,
     consistency: Consistency = "linearizable",
-) -> Reads[RangeResult]:
+) -> Steps[RangeResult]:
     """Returns all contenders as of one revision, the oldest first. `spans` narrow the search.
 
     Raises Compacted only if a `revision` was given.
     """
     found: list[KeyValue] = []
+    page: RangeResult
     at, left = revision, [*(spans or [below(name)])]
     while left:
         start, end = left.pop()
@@ -76,7 +66,7 @@ def find_all(
             (start, end), consistency, limit=PAGE_KEYS, revision=at, keys_only=keys_only, uncounted=True
         )
         try:
-            page = yield Read(call, timeout_seconds)
+            page = yield Ask(call, timeout_seconds)
         except Compacted:
             if revision:
                 raise
@@ -97,9 +87,11 @@ def _following(name: bytes, key: bytes) -> bytes:
     return name + b"/" + child + AFTER if is_foreign_tree else key + b"\0"
 
 
-def find_first(name: bytes, timeout_seconds: float | None = None) -> Reads[RangeResult]:
+def find_first(name: bytes, timeout_seconds: float | None = None) -> Steps[RangeResult]:
     """Returns a result whose only item is the oldest contender: the holder or leader. It may have none."""
-    oldest = yield Read(range_call(below(name), "linearizable", limit=1, sort_by="create"), timeout_seconds)
+    oldest: RangeResult = yield Ask(
+        range_call(below(name), "linearizable", limit=1, sort_by="create"), timeout_seconds
+    )
     if all(contends(name, item) for item in oldest.items):
         return oldest
     found = yield from find_all(name, timeout_seconds)

@@ -13,72 +13,23 @@ wakes looks again, also for its own key, which it may have lost meanwhile.
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from contextlib import suppress
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.contenders import Read, Span, contends, find_all
+from kvstore.client.locks.contenders import Span, contends, find_all
 from kvstore.client.locks.contenders import lock_of as lock_of
 from kvstore.client.locks.contenders import place_key as place_key
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call
-from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult
-from kvstore.client.results import KeyValue, RangeResult, WatchBatch
+from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
+from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import FOREVER, Ask, Change, Steps
 from kvstore.errors import Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
 from kvstore.protocol.key_paths import below
 
-if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
-
-FOREVER: Final = 1e9  # seconds; not every event loop takes infinity
-AGAIN_SECONDS: Final = 1.0  # pause before the next attempt, if no node has room for a watch
 _LONGEST_LEASE: Final = b"f" * 16
-
-
-class Ask(NamedTuple):
-    """A step: commit a transaction. Its TxnResult is sent into the generator, or its error thrown."""
-
-    tree: Tree
-    timeout_seconds: float | None  # None: that of the client
-
-
-class Change(NamedTuple):
-    """A step: wait for a change of the key, or of the prefix, from `start_revision` on.
-
-    True is sent into the generator if a change came in time. False can also mean that the watch cannot tell,
-    so the contender has to look again.
-    """
-
-    key: bytes
-    start_revision: int
-    timeout_seconds: float = FOREVER  # for the watch to begin
-    wait_seconds: float = FOREVER
-    is_prefix: bool = False
-    puts: bool = False  # False: only deletes count
-    lease: int = 0  # puts that leave the key with this lease do not count
-
-    def is_in(self, batch: WatchBatch) -> bool:
-        return not self.lease or any(event.is_delete or event.lease != self.lease for event in batch.events)
-
-
-class FaceStep(ABC):
-    """A step that the blocking and the asyncio client run differently. Its result is sent into the
-    generator."""
-
-    __slots__ = ()
-
-    @abstractmethod
-    def block(self, client: Client) -> Any: ...
-
-    @abstractmethod
-    async def wait(self, client: AsyncClient) -> Any: ...
-
-
-Steps: TypeAlias = Generator[Ask | Read | Change | Call, Any, None]
 
 
 class KeptLease(Protocol):
@@ -121,7 +72,7 @@ class Place:
         self._timeout_seconds = timeout_seconds  # of the client
         self.revision = 0  # at which it was last seen
 
-    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps:
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Joins the queue, and ends when no other contender is before this one.
 
         Raises HeldByAnother when no seconds are left, and NotHeld if the place was lost.
@@ -139,10 +90,12 @@ class Place:
             most_seconds = min(seconds, self._lease.remaining())
             yield ahead._replace(timeout_seconds=self._answer_seconds(seconds), wait_seconds=most_seconds)
 
-    def join(self, seconds_left: Callable[[], float]) -> Steps:
+    def join(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Puts the contender's key, which takes the last place. Raises NotHeld if the lease has ended."""
         try:
-            claimed: TxnResult = yield Ask(self._claim(), self._answer_seconds(seconds_left()))
+            claimed: TxnResult = yield Ask(
+                transaction_call(self._claim()), self._answer_seconds(seconds_left())
+            )
         except LeaseNotFound:
             raise NotHeld(self.key) from None
         own = claimed.results[-1]
@@ -150,7 +103,7 @@ class Place:
         self.token, self.revision = own.create_revision, claimed.revision
         self.former = None if claimed.succeeded else own
 
-    def keep(self) -> Steps:
+    def keep(self) -> Steps[None]:
         """Watches the key of the holder. Ends when the key is gone, or raises NotHeld.
 
         A key that somebody has put with another lease, or with none, is as good as gone: it contends no more.
@@ -160,9 +113,9 @@ class Place:
             if (yield Change(self.key, self.revision + 1, seconds, puts=True, lease=self._lease.id)):
                 return
             with suppress(Overloaded):  # that says nothing about the lock
-                self._check_own((yield Ask(self._look(()), self._answer_seconds(FOREVER))))
+                self._check_own((yield Ask(transaction_call(self._look(())), self._answer_seconds(FOREVER))))
 
-    def leave(self) -> Steps:
+    def leave(self) -> Steps[None]:
         """The cleanup steps after the holder has released its key."""
         yield from ()
 
@@ -202,7 +155,7 @@ class Place:
         )
         return Tree((), (Operation.get(self.key), *last_before))
 
-    def _those_before(self, seconds_left: float) -> Generator[Ask | Read, Any, list[KeyValue]]:
+    def _those_before(self, seconds_left: float) -> Steps[list[KeyValue]]:
         """Returns the contenders right before this one as of `revision`, the latest first. Raises NotHeld if
         its own key is gone.
 
@@ -210,9 +163,11 @@ class Place:
         """
         while True:
             try:
-                seen = yield Ask(self._look(self._spans()), self._answer_seconds(seconds_left))
+                seen = yield Ask(
+                    transaction_call(self._look(self._spans())), self._answer_seconds(seconds_left)
+                )
             except TooLarge:  # the values of other keys
-                seen = yield Ask(self._look(()), self._answer_seconds(seconds_left))
+                seen = yield Ask(transaction_call(self._look(())), self._answer_seconds(seconds_left))
             self._check_own(seen)
             pages: list[RangeResult] = seen.results[1:]
             if not pages or any(map(self._hides_contenders, pages)):
@@ -228,7 +183,7 @@ class Place:
     def _hides_contenders(self, page: RangeResult) -> bool:
         return page.more and sum(contends(self._rivals, item) for item in page.items) < self._most
 
-    def _find_all(self, seconds_left: float) -> Generator[Read, Any, RangeResult]:
+    def _find_all(self, seconds_left: float) -> Steps[RangeResult]:
         return find_all(
             self._rivals,
             self._answer_seconds(seconds_left),

@@ -10,7 +10,7 @@ and an exception that it raises has a true reason. A function that only read nee
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from time import monotonic
 from typing import Any, Final, Generic, TypeVar
 
@@ -18,11 +18,11 @@ from kvstore import protocol
 from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.errors import Contended
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import AnyLease
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import Steps
 from kvstore.errors import Compacted, TooManyOperations
 from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 
@@ -44,7 +44,7 @@ class Attempt(Generic[Found, Listed, Written]):
 
     def __init__(
         self,
-        carry_out: Callable[[Generator[Call, Any, Any], float | None], Any],
+        carry_out: Callable[[Steps[Any], float | None], Any],
         timeout_seconds: float | None,
         written: Written,
     ) -> None:
@@ -102,7 +102,7 @@ class Attempt(Generic[Found, Listed, Written]):
         if self._is_over:
             raise RuntimeError("the function has ended, and its reads and writes with it")
 
-    def _get(self, span: Span) -> Generator[Call, Any, KeyValue | None]:
+    def _get(self, span: Span) -> Steps[KeyValue | None]:
         key, _ = span
         if key in self._writes:
             self._check_open()
@@ -114,7 +114,7 @@ class Attempt(Generic[Found, Listed, Written]):
         self._compares[Compare.is_unchanged(items[0])] = None
         return items[0]
 
-    def _range(self, span: Span, limit: int) -> Generator[Call, Any, list[KeyValue]]:
+    def _range(self, span: Span, limit: int) -> Steps[list[KeyValue]]:
         kv.check_limit(limit)
         key, end = span
         own = {name: item for name, (_, item) in self._writes.items() if _is_within(name, span)}
@@ -129,7 +129,7 @@ class Attempt(Generic[Found, Listed, Written]):
         shown = [item for _, item in sorted(merged.items()) if item is not None]
         return shown[:limit] if limit else shown
 
-    def _read(self, span: Span, limit: int) -> Generator[Call, Any, tuple[list[KeyValue], bool]]:
+    def _read(self, span: Span, limit: int) -> Steps[tuple[list[KeyValue], bool]]:
         """Reads a range as of the attempt's revision. The second result says whether `limit` has cut it."""
         while True:
             self._check_open()
@@ -148,7 +148,7 @@ class Attempt(Generic[Found, Listed, Written]):
             if self.revision in (asked_revision, pages[0].revision):
                 return [item for page in pages for item in page.items], pages[-1].more
 
-    def _commit(self) -> Generator[Call, Any, bool]:
+    def _commit(self) -> Steps[bool]:
         """Carries out the writes. Returns False if something that was read has changed."""
         self._is_over = True
         if self._is_outdated or not self._writes:

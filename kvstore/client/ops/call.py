@@ -7,7 +7,7 @@ and ends them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import protocol
 from kvstore.errors import AssentError, OutcomeUnknown
@@ -28,12 +28,6 @@ OUT_OF_SERVICE: Final = (protocol.NOT_MEMBER, protocol.FENCED)
 # Refusals after which a change may have been applied, or may yet be.
 UNKNOWN_OUTCOMES: Final = (protocol.OUTCOME_UNKNOWN, protocol.CONFLICT_WITH_LEADER)
 LAST_ATTEMPT_SECONDS: Final = 0.01  # this long before its deadline, a refused change is not sent again
-
-
-class Pause(NamedTuple):
-    """A step between calls: a wait."""
-
-    seconds: float
 
 
 class Call:

@@ -8,13 +8,14 @@ future of it for asyncio.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, TypeVar
 
 from kvstore.client.arguments import wrong
-from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import admin_call, raise_revision_call, status_call
 from kvstore.client.results import NodeStatus
+from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, BadRequest, ChangeRefused
 from kvstore.protocol import MalformedFrame, admin
 from kvstore.protocol.admin import Membership
@@ -24,11 +25,7 @@ if TYPE_CHECKING:
 
     from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
 
-BeginAtNode = Callable[[str, Call, float | None], Callable[[], Any]]
-"""Asks the node at this endpoint and no other. Returns a function that waits for the answer."""
-
 Answer = TypeVar("Answer")
-Steps = Generator[Call | Pause, Any, Membership]
 
 
 class Cluster(Generic[Answer]):
@@ -40,7 +37,9 @@ class Cluster(Generic[Answer]):
     """
 
     def __init__(
-        self, ask: Callable[[Call, float | None], Answer], carry_out: Callable[[Steps, float | None], Answer]
+        self,
+        ask: Callable[[Call, float | None], Answer],
+        carry_out: Callable[[Steps[Membership], float | None], Answer],
     ) -> None:
         self._ask_call = ask
         self._carry_out = carry_out
@@ -144,12 +143,11 @@ class BlockingCluster(Cluster[Membership]):
     def __init__(
         self,
         ask: Callable[[Call, float | None], Membership],
-        carry_out: Callable[[Steps, float | None], Membership],
-        begin_at_node: BeginAtNode,
+        carry_out: Callable[[Steps[Any], float | None], Any],
         endpoints: tuple[str, ...],
     ) -> None:
         super().__init__(ask, carry_out)
-        self._begin_at_node = begin_at_node
+        self._run = carry_out  # also for steps whose result is no membership
         self._endpoints = endpoints
 
     def save_snapshot(
@@ -171,7 +169,7 @@ class BlockingCluster(Cluster[Membership]):
         Raises SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion, BackupRefused, or the error of a
         request.
         """
-        from kvstore.client.ops.snapshot import drive, save_steps, saving_to
+        from kvstore.client.ops.snapshot import save_steps, saving_to
 
         endpoints = self._endpoints if endpoint is None else (endpoint,)
         with saving_to(target, overwrite=overwrite) as sink:
@@ -182,7 +180,8 @@ class BlockingCluster(Cluster[Membership]):
                 now=time.monotonic,
                 on_progress=on_progress,
             )
-            return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)
+            saved: SavedSnapshot = self._run(steps, None)
+        return saved
 
     def take_snapshot(
         self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
@@ -198,13 +197,14 @@ class BlockingCluster(Cluster[Membership]):
         The node may take `timeout_seconds` for each answer, or stall that long. Raises SnapshotBroken, or the
         error of a request.
         """
-        from kvstore.client.ops.snapshot import drive, take_steps
+        from kvstore.client.ops.snapshot import take_steps
 
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
-        return drive(steps, lambda one: self._begin_at_node(*one), time.sleep)
+        taken: TakenSnapshot = self._run(steps, None)
+        return taken
 
 
-def _add_spare_steps(request: admin.AddSpare) -> Steps:
+def _add_spare_steps(request: admin.AddSpare) -> Steps[Membership]:
     """Asks the members for their versions first. Skips silent ones: they may be why a spare is added."""
     membership: Membership = yield admin_call(admin.ListMembers())
     for member in membership.members:

@@ -6,19 +6,16 @@ first key, and would get the second. So a path without that slash costs two smal
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
+from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol import MAX_KEY_BYTES
 from kvstore.protocol.key_paths import SEPARATOR, below
-
-Result = TypeVar("Result")
-Steps: TypeAlias = Generator[Call, Any, Result]
 
 
 class AmbiguousPath(BadRequest):

@@ -1,8 +1,7 @@
 """Downloads a snapshot from a node into a file, or makes a node take one.
 
-May know: calls, the protocol's bodies and the format of a snapshot file; no socket, clock or thread. A
-generator yields each step, and is sent its outcome or thrown the error. It passes the data to a sink, in
-order, after verifying the checksum. The blocking or the asyncio client drives the generator.
+May know: steps, the protocol's bodies and the format of a snapshot file; no socket, clock or thread. The data
+goes to a sink, in order, after its checksum was verified.
 
 A distant node takes long to answer, so several slices are asked for at a time: as many as the link can carry.
 """
@@ -10,16 +9,17 @@ A distant node takes long to answer, so several slices are asked for at a time: 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NamedTuple, TypeVar
+from typing import Any, BinaryIO, Final, NamedTuple
 from zlib import crc32
 
 from kvstore.backup.backup_file import BackupFile
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion
 from kvstore.client.ops.call import Call
+from kvstore.client.steps import Begin, Finish, Sleep, Steps
 from kvstore.errors import (
     AssentError,
     DeadlineExceeded,
@@ -103,36 +103,12 @@ class TakenSnapshot(NamedTuple):
     size_bytes: int
 
 
-class Ask(NamedTuple):
-    """A step: send this call to the node at this endpoint. Its outcome is for a step `Answer`."""
-
-    endpoint: str
-    call: Call
-    timeout_seconds: float
-
-
-class Answer(NamedTuple):
-    """A step: wait for the answer to what was asked."""
-
-    asked: Any
-
-
-class Wait(NamedTuple):
-    """A step: pause."""
-
-    seconds: float
-
-
 def snapshot_call(request: SnapshotRequest) -> Call:
     """The call must be pinned to a node, because each node has its own snapshots."""
     body = encode_snapshot_request(request)
     call = Call(SNAPSHOT, _DECODERS[type(request)], len(body))
     call.body = body
     return call
-
-
-Outcome = TypeVar("Outcome")
-Steps = Generator[Ask | Answer | Wait, Any, Outcome]
 
 
 def save_steps(
@@ -280,7 +256,7 @@ def _find(
             if now() >= give_up_at:
                 assert reason is not None, "nobody was asked"
                 raise reason
-        yield Wait(PAUSE_SECONDS)
+        yield Sleep(PAUSE_SECONDS)
 
 
 class _Slices:
@@ -299,7 +275,7 @@ class _Slices:
         self._now = now
         self._size_bytes = size_bytes
         self._offset = 0  # of the next slice to read
-        self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Answer needs
+        self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Finish needs
         self._ahead = 1.0  # how many are asked for at a time, rounded down
         self._growth = 2.0  # by how many that number may grow in a round trip
         self._quickest_seconds = float("inf")  # of an answer
@@ -311,7 +287,7 @@ class _Slices:
             try:
                 yield from self._ask_ahead()
                 asked_at, asked = self._asked.pop(self._offset)
-                received: Slice = yield Answer(asked)
+                received: Slice = yield Finish(asked)
                 break
             except Overloaded:  # other clients read snapshots, too, or this one asked for too many slices
                 if self._now() >= give_up_at:
@@ -319,7 +295,7 @@ class _Slices:
                 self._ahead = max(1, 0.75 * self._ahead)
                 self._growth = 0.1
             if not self._asked:
-                yield Wait(PAUSE_SECONDS)
+                yield Sleep(PAUSE_SECONDS)
         self._adapt(self._now() - asked_at)
         return self._checked(received)
 
@@ -328,7 +304,7 @@ class _Slices:
         for offset in range(self._offset, end, SLICE_BYTES):
             if offset not in self._asked:
                 asked_at = self._now()
-                asked = yield Ask(
+                asked = yield Begin(
                     self._endpoint, snapshot_call(Read(self._nonce, offset)), self._timeout_seconds
                 )
                 self._asked[offset] = asked_at, asked
@@ -356,8 +332,8 @@ class _Slices:
 
 def _ask(endpoint: str, request: SnapshotRequest, timeout_seconds: float) -> Steps[Any]:
     """Asks, and returns the answer."""
-    asked = yield Ask(endpoint, snapshot_call(request), timeout_seconds)
-    return (yield Answer(asked))
+    asked = yield Begin(endpoint, snapshot_call(request), timeout_seconds)
+    return (yield Finish(asked))
 
 
 def _close(endpoint: str, nonce: bytes) -> Steps[None]:
@@ -403,52 +379,3 @@ def saving_to(target: str | Path | BinaryIO, *, overwrite: bool) -> Iterator[Sin
         file.commit()
     finally:
         file.abandon()
-
-
-# ---------------------------------------------------------------- the two drivers
-
-
-def drive(
-    steps: Steps[Outcome], ask: Callable[[Ask], Callable[[], Any]], wait: Callable[[float], object]
-) -> Outcome:
-    """Carries out the steps, for the blocking client. `ask` returns a function that waits for the answer."""
-    try:
-        step = next(steps)
-        while True:
-            try:
-                if isinstance(step, Ask):
-                    outcome: Any = ask(step)
-                elif isinstance(step, Answer):
-                    outcome = step.asked()
-                else:
-                    outcome = wait(step.seconds)
-            except AssentError as error:
-                step = steps.throw(error)
-            else:
-                step = steps.send(outcome)
-    except StopIteration as end:
-        returned: Outcome = end.value
-        return returned
-
-
-async def drive_async(
-    steps: Steps[Outcome], ask: Callable[[Ask], Awaitable[Any]], wait: Callable[[float], Awaitable[object]]
-) -> Outcome:
-    """Carries out the steps, for asyncio. What `ask` returns may never be awaited, after a failure."""
-    try:
-        step = next(steps)
-        while True:
-            try:
-                if isinstance(step, Ask):
-                    outcome: Any = ask(step)
-                elif isinstance(step, Answer):
-                    outcome = await step.asked
-                else:
-                    outcome = await wait(step.seconds)
-            except AssentError as error:
-                step = steps.throw(error)
-            else:
-                step = steps.send(outcome)
-    except StopIteration as end:
-        returned: Outcome = end.value
-        return returned

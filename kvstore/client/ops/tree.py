@@ -6,9 +6,8 @@ one, and is sent their results or thrown their errors. The blocking or the async
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore import errors, protocol
 from kvstore.client import results
@@ -17,15 +16,11 @@ from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.paging import Pager
 from kvstore.client.results import DeleteResult, RangeResult, TreeDeleted
+from kvstore.client.steps import Steps
 from kvstore.protocol.key_paths import below, normal_path
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 
-if TYPE_CHECKING:
-    pass
-
 _OVERHEAD_BYTES: Final = 64
-
-Steps = Generator[Call, Any, TreeDeleted]
 
 
 def tree_path(path: str | bytes) -> bytes:
@@ -82,7 +77,7 @@ def _delete_at_once(spans: list[tuple[bytes, bytes]]) -> Call:
     return call
 
 
-def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps:
+def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
     """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
     if len(spans) > 1:

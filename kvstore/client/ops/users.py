@@ -8,17 +8,18 @@ for the blocking client, and coroutines of them for asyncio.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack
 
 from kvstore import protocol_codes
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import UsersUnsupported
-from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, admin_call, key_prefix, read_kind, status_call, to_bytes
 from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.ops.tree import tree_path
 from kvstore.client.results import NodeStatus
+from kvstore.client.steps import Sleep, Steps
 from kvstore.errors import AssentError, BadRequest, UserNotFound
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.admin import ListMembers, Member, Membership
@@ -111,7 +112,7 @@ class Users(Generic[Changed, Found, Listed]):
     UsersUnsupported if one does not.
     """
 
-    def __init__(self, carry_out: Callable[[Generator[Any, Any, Any], float | None], Any]) -> None:
+    def __init__(self, carry_out: Callable[[Steps[Any], float | None], Any]) -> None:
         self._carry_out = carry_out
 
     def list(self, *, timeout_seconds: float | None = None) -> Listed:
@@ -221,12 +222,12 @@ def _name(name: str, argument: str = "name") -> str:
 # ---------------------------------------------------------------- the calls
 
 
-def _list_steps() -> Generator[Call, Any, UserList]:
+def _list_steps() -> Steps[UserList]:
     listed: UserList = yield users_call("")
     return listed
 
 
-def _show_steps(name: str) -> Generator[Call, Any, User]:
+def _show_steps(name: str) -> Steps[User]:
     listed: UserList = yield users_call(name)
     for user in listed.users:
         if user.name == name:
@@ -234,9 +235,7 @@ def _show_steps(name: str) -> Generator[Call, Any, User]:
     raise _not_found(name)
 
 
-def _change_steps(
-    changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes]
-) -> Generator[Call | Pause, Any, UserChange]:
+def _change_steps(changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes]) -> Steps[UserChange]:
     """Makes the changes one by one. The number in the result is that of the first one."""
     for bare in bare_paths:
         yield from check(bare)
@@ -257,7 +256,7 @@ def _not_found(*names: str) -> UserNotFound:
     return UserNotFound(f"there is no user {' or '.join(map(repr, names))}{about_root}")
 
 
-def _check_members() -> Generator[Call | Pause, Any, None]:
+def _check_members() -> Steps[None]:
     """Checks that all members support users. Any other would apply the commands differently and be fenced.
 
     Once there is a user, no such node can be a member.
@@ -282,13 +281,13 @@ def _check_members() -> Generator[Call | Pause, Any, None]:
         raise UsersUnsupported(outdated, silent)
 
 
-def _members_with_endpoints() -> Generator[Call | Pause, Any, Sequence[Member]]:
+def _members_with_endpoints() -> Steps[Sequence[Member]]:
     """Lists the members. Retries for a few seconds if an endpoint is unknown: a member may be starting."""
     membership: Membership = yield admin_call(ListMembers())
     for _ in range(_ATTEMPTS):
         if all(member.client_endpoint for member in membership.members):
             break
-        yield Pause(_PAUSE_SECONDS)
+        yield Sleep(_PAUSE_SECONDS)
         membership = yield admin_call(ListMembers())
     return membership.members
 

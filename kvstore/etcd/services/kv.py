@@ -304,7 +304,7 @@ async def delete_range(
     except client.TooLarge:
         if request.prev_kv:
             raise
-        gone = await front.client_of(caller)._carry_out(tree.delete_steps([span]), caller.wait_seconds)
+        gone = await front.client_of(caller).lowlevel.run(tree.delete_steps([span]), caller.wait_seconds)
         done = DeleteResult(gone.revision, gone.deleted, [])
     return delete_response(done, front.header(done.revision))
 

@@ -13,14 +13,14 @@ from functools import wraps
 from typing import Any, Final
 
 from kvstore.client import AsyncClient, Compare, NotHeld, Operation
-from kvstore.client.aio.locks import carry_out, wait_for
 from kvstore.client.locks import queue
 from kvstore.client.locks.contenders import find_first
-from kvstore.client.locks.queue import FOREVER, KeptLease, Place
+from kvstore.client.locks.queue import KeptLease, Place
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
 from kvstore.client.results import DeleteResult, KeyValue, RangeResult
+from kvstore.client.steps import FOREVER
 from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN, Refusal, refusal_of
 from kvstore.etcd.front import Front, lease_number, record
 from kvstore.etcd.method import Answer, Caller, Method
@@ -102,7 +102,7 @@ async def _wait_for_turn(front: Front, place: Place, caller: Caller, lost: tuple
     """Raises `lost` if the place was lost meanwhile."""
     try:
         async with asyncio.timeout(caller.timeout_seconds):
-            await carry_out(front.client_of(caller), place.wait_for_turn(lambda: FOREVER))
+            await front.client_of(caller).lowlevel.run(place.wait_for_turn(lambda: FOREVER))
     except NotHeld:
         raise Refusal(*(lost if place.token else LEASE_NOT_FOUND)) from None
     except BaseException as error:  # the client has gone, and others wait behind it
@@ -212,13 +212,13 @@ async def observe(
             await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
         with suppress(TimeoutError):
             async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):
-                await wait_for(client, queue.change_of_leader(request.name, first, found.revision))
+                await client.lowlevel.wait_for(queue.change_of_leader(request.name, first, found.revision))
 
 
 def _first_of_queue(
     client: AsyncClient, name: bytes, timeout_seconds: float | None
 ) -> Awaitable[RangeResult]:
-    return carry_out(client, find_first(name, timeout_seconds))
+    return client.lowlevel.run(find_first(name, timeout_seconds))
 
 
 METHODS: Final = (

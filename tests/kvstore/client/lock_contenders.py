@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore import protocol
-from kvstore.client.locks.contenders import Read
-from kvstore.client.locks.queue import Ask, Change, Place, PlaceMaker
-from kvstore.client.ops.call import Call
+from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
 from kvstore.client.results import decode_history
+from kvstore.client.steps import Ask, Change
 from kvstore.errors import RequestFailed, error_of_result
 from kvstore.protocol import leases
 from tests.kvstore.state_machine.machine_log import Log
@@ -22,21 +21,16 @@ class Store(Log):
     """What clients would ask it for."""
 
     def commit(self, tree: Tree) -> TxnResult:
-        call: Call = transaction_call(tree)
+        found: TxnResult = self.answer(Ask(transaction_call(tree), None))
+        return found
+
+    def answer(self, step: Ask) -> Any:
+        call = step.call
         write = call.encode
         result = self.ask(call.body) if write is None else self.apply(write(0, 0, 0, flags=0))[0]
         if result[0] != protocol.OK:
             raise error_of_result(result)
-        found: TxnResult = call.decode(result)
-        return found
-
-    def answer(self, step: Ask | Read) -> Any:
-        if isinstance(step, Ask):
-            return self.commit(step.tree)
-        result = self.ask(step.call.body)
-        if result[0] != protocol.OK:
-            raise error_of_result(result)
-        return step.call.decode(result)
+        return call.decode(result)
 
     def has_changed(self, change: Change) -> bool:
         """What a watch would tell."""
@@ -68,14 +62,14 @@ class Contender:
         self.place = make_place(name, b"", self, 5.0)
         self.holds = False
         self.steps = self.place.wait_for_turn(lambda: seconds_left)
-        self.step: Ask | Read | Change | None = next(self.steps)
+        self.step: Ask | Change | None = next(self.steps)
 
     def remaining(self) -> float:
         return self.seconds
 
     def go_on(self) -> bool:
         """Its next step; False if it has to wait."""
-        if isinstance(self.step, Ask | Read):
+        if isinstance(self.step, Ask):
             try:
                 answer = self.store.answer(self.step)
             except RequestFailed as error:

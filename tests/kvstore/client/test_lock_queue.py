@@ -9,7 +9,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks import queue as lock_queue
-from kvstore.client.locks.queue import Ask, Change
+from kvstore.client.steps import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
 from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Contender, Store
 
@@ -139,7 +139,7 @@ def test_a_put_that_was_done_though_nobody_knew_is_found_again() -> None:
     store = Store()
     contender = Contender(store)
     assert isinstance(contender.step, Ask)
-    lost = store.commit(contender.step.tree)
+    lost = store.answer(contender.step)
     contender.go_as_far_as_it_can()
     assert contender.holds and contender.place.token == lost.revision
     assert store.keys() == [contender.place.key]
@@ -172,13 +172,13 @@ def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
     store.put(b"/other")
     look = steps.send(False)
     assert isinstance(watched, Change) and isinstance(look, Ask)
-    again = steps.send(store.commit(look.tree))
+    again = steps.send(store.answer(look))
     assert again == watched._replace(start_revision=watched.start_revision + 1)
     store.revoke(holder.id)
     look = steps.send(False)
     assert isinstance(look, Ask)
     with pytest.raises(NotHeld):
-        steps.send(store.commit(look.tree))
+        steps.send(store.answer(look))
 
 
 def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_lasts() -> None:

@@ -13,7 +13,8 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import Client, HeldByAnother, KeyValue, NotHeld, Operation
-from kvstore.client.locks.queue import Place, Steps
+from kvstore.client.locks.queue import Place
+from kvstore.client.steps import Steps
 from tests.harness.client_clock import ClientClock
 from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
 from tests.project.tree import ROOT
@@ -255,7 +256,7 @@ def test_a_lock_whose_lease_is_lost_in_the_last_moment_is_not_held(
 ) -> None:
     """Nobody would tell its holder any more."""
 
-    def wait_and_lose(place: Place, seconds_left: Callable[[], float]) -> Steps:
+    def wait_and_lose(place: Place, seconds_left: Callable[[], float]) -> Steps[None]:
         yield from wait_for_turn(place, seconds_left)
         client._lease_keeper.close()
 

@@ -6,6 +6,7 @@ import asyncio
 import io
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from zlib import crc32
 
@@ -14,17 +15,17 @@ import pytest
 
 from kvstore import protocol
 from kvstore.backup.backup_file import BackupRefused, reading
+from kvstore.client.aio.lowlevel import AsyncLowLevel
+from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
 from kvstore.client.ops.cluster import BlockingCluster
 from kvstore.client.ops.snapshot import (
     MOST_AHEAD,
-    Ask,
     SavedSnapshot,
-    drive,
-    drive_async,
     save_steps,
     take_steps,
 )
+from kvstore.client.steps import Begin, Steps
 from kvstore.errors import (
     AssentError,
     BadFrame,
@@ -85,7 +86,7 @@ class Nodes:
                 data = self.content[offset : offset + SLICE_BYTES]
                 return Slice(offset, crc32(data), data)
 
-    def ask(self, one: Ask) -> Callable[[], Any]:
+    def ask(self, one: Begin) -> Callable[[], Any]:
         request = decode_snapshot_request(one.call.body)
         self.asked.append((one.endpoint, request))
         self.seconds += 0.001
@@ -107,7 +108,19 @@ class Nodes:
         steps = save_steps(
             endpoints or (A,), sink, timeout_seconds=5.0, now=lambda: self.seconds, on_progress=progress
         )
-        return drive(steps, self.ask, self.wait)
+        return self.run(steps)
+
+    def lowlevel(self) -> LowLevel:
+        """The runner of a blocking client whose nodes these are."""
+        return LowLevel(SimpleNamespace(_begin_at_node=lambda *one: self.ask(Begin(*one))))
+
+    def run(self, steps: Steps[Any]) -> Any:
+        """A pause moves the clock of these nodes, and takes no time."""
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(
+                "kvstore.client.blocking.lowlevel.time", SimpleNamespace(sleep=self.wait, time=float)
+            )
+            return self.lowlevel().run(steps)
 
     def kinds(self) -> list[tuple[str, str]]:
         return [(endpoint, type(request).__name__) for endpoint, request in self.asked]
@@ -275,7 +288,7 @@ class FarNode(Nodes):
         self.begins: list[float] = []  # when each slice begins to leave
         self.on_the_way = self.most_on_the_way = self.refused = 0
 
-    def ask(self, one: Ask) -> Callable[[], Any]:
+    def ask(self, one: Begin) -> Callable[[], Any]:
         request = decode_snapshot_request(one.call.body)
         came_at = self.seconds + self.round_trip / 2
         left_at, is_refused = came_at, False
@@ -344,7 +357,7 @@ def test_fewer_slices_are_asked_for_when_the_link_becomes_slower() -> None:
 
 def test_a_snapshot_that_is_only_taken_is_not_read() -> None:
     node = Nodes()
-    drive(take_steps(A, timeout_seconds=5.0, now=lambda: node.seconds), node.ask, node.wait)
+    node.run(take_steps(A, timeout_seconds=5.0, now=lambda: node.seconds))
     assert node.kinds() == [(A, "Open"), (A, "Close")]
 
 
@@ -387,7 +400,7 @@ def cluster_of(nodes: Nodes) -> BlockingCluster:
     def ask(call: Any, timeout_seconds: float | None) -> Any:
         raise AssertionError("nobody is asked for the membership")
 
-    return BlockingCluster(ask, ask, lambda *one: nodes.ask(Ask(*one)), (A,))
+    return BlockingCluster(ask, nodes.lowlevel().run, (A,))
 
 
 def test_a_path_has_a_whole_file_or_none(tmp_path: Path) -> None:
@@ -416,22 +429,19 @@ def test_the_asyncio_face_takes_the_same_steps() -> None:
     refusals = [Overloaded("")]
     nodes.fault = lambda _, request: refusals.pop() if refusals and isinstance(request, Read) else None
 
-    def ask(one: Ask) -> asyncio.Future[Any]:
+    def ask(*one: Any) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         try:
-            future.set_result(nodes.ask(one)())
+            future.set_result(nodes.ask(Begin(*one))())
         except AssentError as error:
             future.set_exception(error)
         return future
-
-    async def wait(seconds: float) -> None:
-        nodes.wait(seconds)
 
     async def main() -> SavedSnapshot:
         steps = save_steps(
             (A,), lambda data: None, timeout_seconds=5.0, now=lambda: nodes.seconds, on_progress=None
         )
-        return await drive_async(steps, ask, wait)
+        return await AsyncLowLevel(SimpleNamespace(_ask_node=ask)).run(steps)
 
     assert asyncio.run(main()).keys == 5
 

@@ -116,7 +116,7 @@ def without_leases(batches):
 # What has no keys, or is about the client itself.
 OTHERS = {
     *("grant_lease", "revoke_lease", "keep_alive", "lease_info", "leases", "close", "counters", "state"),
-    *("add_listener", "remove_listener", "status", "status_all", "metrics", "watch_cluster"),
+    *("add_listener", "remove_listener", "status", "status_all", "metrics", "watch_cluster", "lowlevel"),
 }
 # What concerns more than the keys of a part.
 REFUSED = {

@@ -10,8 +10,9 @@ import pytest
 
 from kvstore import protocol_codes
 from kvstore.client import BadRequest, Right, User, UserChange, UserNotFound, UsersUnsupported
-from kvstore.client.ops.call import Call, Pause
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.users import Users, rights_of
+from kvstore.client.steps import Sleep
 from kvstore.errors import Unreachable
 
 STATUS = {
@@ -44,7 +45,7 @@ class Cluster:
         try:
             while True:
                 call = answer()
-                if isinstance(call, Pause):
+                if isinstance(call, Sleep):
                     answer = lambda: next(steps)  # noqa: E731
                     continue
                 try:

@@ -1,0 +1,92 @@
+"""`AsyncClient.lowlevel`: the runner of steps.
+
+May know: the client, the steps, the clock and the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from kvstore.client.ops.call import Call
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
+from kvstore.errors import Compacted, Overloaded
+
+if TYPE_CHECKING:
+    from kvstore.client.aio.client import AsyncClient
+
+
+class AsyncLowLevel:
+    """A view of one client. It has no state of its own."""
+
+    __slots__ = ("_client",)
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
+        """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
+        try:
+            step = next(steps)
+            while True:
+                try:
+                    outcome = await self._take(step, timeout_seconds)
+                except BaseException as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(outcome)
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+    async def _take(self, step: Step, timeout_seconds: float | None) -> Any:
+        client = self._client
+        match step:
+            case Call() if step.endpoint:
+                return await client._ask_node(step.endpoint, step, timeout_seconds)
+            case Call():
+                return await client._ask(step, timeout_seconds)
+            case Ask():
+                return await client._ask(*step)
+            case Begin():
+                return _quiet(client._ask_node(*step))
+            case Finish():
+                return await step.begun
+            case Sleep():
+                if step.seconds > 0:
+                    await asyncio.sleep(step.seconds)
+                return time.time()
+            case Change():
+                return await self.wait_for(step)
+            case _:
+                return await step.wait()
+
+    async def wait_for(self, change: Change) -> bool:
+        """Carries out one step `Change`."""
+        try:
+            async with self._client.watch(
+                change.key,
+                prefix=change.is_prefix,
+                start_revision=change.start_revision,
+                puts=change.puts,
+                timeout_seconds=change.timeout_seconds,
+            ) as watch:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(change.wait_seconds):
+                        async for batch in watch:
+                            if change.is_in(batch):
+                                return True
+                return False
+        except Compacted:
+            return False
+        except Overloaded:  # no node has room for a watch: the caller looks again after a while
+            await asyncio.sleep(min(AGAIN_SECONDS, change.wait_seconds))
+            return False
+
+
+def _quiet(asked: asyncio.Future[Any]) -> asyncio.Future[Any]:
+    """Keeps asyncio from logging an error that nobody looks at."""
+    asked.add_done_callback(lambda done: done.cancelled() or done.exception())
+    return asked

@@ -1,0 +1,83 @@
+"""`Client.lowlevel`: the runner of steps.
+
+May know: the client, the steps and the clock.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from kvstore.client.ops.call import Call
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
+from kvstore.errors import Compacted, Overloaded
+
+if TYPE_CHECKING:
+    from kvstore.client.blocking.client import Client
+
+
+class LowLevel:
+    """A view of one client. It has no state of its own."""
+
+    __slots__ = ("_client",)
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
+        """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
+        try:
+            step = next(steps)
+            while True:
+                try:
+                    outcome = self._take(step, timeout_seconds)
+                except BaseException as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(outcome)
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+    def _take(self, step: Step, timeout_seconds: float | None) -> Any:
+        client = self._client
+        match step:
+            case Call() if step.endpoint:
+                return client._ask_node(step.endpoint, step, timeout_seconds)
+            case Call():
+                return client._ask(step, timeout_seconds)
+            case Ask():
+                return client._ask(*step)
+            case Begin():
+                return client._begin_at_node(*step)
+            case Finish():
+                return step.begun()
+            case Sleep():
+                if step.seconds > 0:
+                    time.sleep(step.seconds)
+                return time.time()
+            case Change():
+                return self.wait_for(step)
+            case _:
+                return step.block()
+
+    def wait_for(self, change: Change) -> bool:
+        """Carries out one step `Change`."""
+        try:
+            with self._client.watch(
+                change.key,
+                prefix=change.is_prefix,
+                start_revision=change.start_revision,
+                puts=change.puts,
+                timeout_seconds=change.timeout_seconds,
+            ) as watch:
+                ends_at = time.monotonic() + change.wait_seconds
+                while (batch := watch.next(max(0.0, ends_at - time.monotonic()))) is not None:
+                    if change.is_in(batch):
+                        return True
+                return False
+        except Compacted:
+            return False
+        except Overloaded:  # no node has room for a watch: the caller looks again after a while
+            time.sleep(min(AGAIN_SECONDS, change.wait_seconds))
+            return False

@@ -1,0 +1,85 @@
+"""Steps: how something that takes several requests, or has to wait, is written once for both clients.
+
+May know: calls and results; no socket, clock, thread or event loop. A generator yields one step after the
+other, and is sent the outcome of each. `client.lowlevel.run()` carries the steps out. It throws every
+exception into the generator, a cancellation or a KeyboardInterrupt too, so that the generator can clean up.
+
+A `Call` is a step as well. It has the timeout of the run, and goes to its `endpoint` if it has one.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Generator
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+
+if TYPE_CHECKING:
+    from kvstore.client.ops.call import Call
+    from kvstore.client.results import WatchBatch
+
+FOREVER: Final = 1e9  # seconds; not every event loop takes infinity
+AGAIN_SECONDS: Final = 1.0  # how long a Change pauses if no node has room for a watch
+
+
+class Ask(NamedTuple):
+    """Makes a call that has its own timeout. The outcome is the call's result."""
+
+    call: Call
+    timeout_seconds: float | None  # None: that of the client
+
+
+class Begin(NamedTuple):
+    """Sends a call to the node at this endpoint, and does not wait. The outcome is for a step `Finish`,
+    which may never come."""
+
+    endpoint: str
+    call: Call
+    timeout_seconds: float
+
+
+class Finish(NamedTuple):
+    """Waits for a call that was begun. The outcome is the call's result."""
+
+    begun: Any
+
+
+class Sleep(NamedTuple):
+    """Pauses. The outcome is the time afterwards, in seconds since 1970."""
+
+    seconds: float = 0.0
+
+
+class Change(NamedTuple):
+    """Waits for a change of the key, or of the prefix, from `start_revision` on.
+
+    The outcome is True if a change came in time. False can also mean that the watch cannot tell, so the
+    generator has to look again.
+    """
+
+    key: bytes
+    start_revision: int
+    timeout_seconds: float = FOREVER  # for the watch to begin
+    wait_seconds: float = FOREVER
+    is_prefix: bool = False
+    puts: bool = False  # False: only deletes count
+    lease: int = 0  # puts that leave the key with this lease do not count
+
+    def is_in(self, batch: WatchBatch) -> bool:
+        return not self.lease or any(event.is_delete or event.lease != self.lease for event in batch.events)
+
+
+class FaceStep(ABC):
+    """Any other step. It says itself what the blocking client does, and what the asyncio client does."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def block(self) -> Any: ...
+
+    @abstractmethod
+    async def wait(self) -> Any: ...
+
+
+Result = TypeVar("Result")
+Step: TypeAlias = "Call | Ask | Begin | Finish | Sleep | Change | FaceStep"
+Steps: TypeAlias = Generator[Step, Any, Result]
