@@ -26,8 +26,15 @@ from kvstore.client.engine.watch import Phase
 from tests.kvstore.client.fake_server import wait_for
 
 GIVE_UP_SECONDS = 30.0  # then the clock runs by itself, so that a broken client fails and does not hang
-_WITH_TIME = ("aio.client", "blocking.client", "blocking.locks", "blocking.requester", "blocking.watch")
-_WITH_MONOTONIC = ("aio.requester", "aio.watch", "transaction_functions")
+_WITH_TIME = (
+    "aio.client",
+    "blocking.client",
+    "blocking.locks",
+    "blocking.lowlevel",
+    "blocking.requester",
+    "blocking.watch",
+)
+_WITH_MONOTONIC = ("aio.requester", "aio.watch", "ops.atomic")
 
 
 class StandingClock:
@@ -54,7 +61,7 @@ class ClientClock(StandingClock):
         super().__init__()
         self._engines: set[Engine] = set()
         self._planned: tuple[Callable[[], bool], float] | None = None
-        as_module = SimpleNamespace(monotonic=self.now, sleep=time.sleep)
+        as_module = SimpleNamespace(monotonic=self.now, sleep=time.sleep, time=time.time)
         for name in _WITH_TIME:
             monkeypatch.setattr(f"kvstore.client.{name}.time", as_module)
         for name in _WITH_MONOTONIC:
