@@ -101,7 +101,7 @@ class Contact:
 
     def other_cluster(self) -> assent.ClusterMismatch | None:
         """Tells if no node of the front's cluster answers, and one of its endpoints is of another one."""
-        links = self._client._engine.core.links
+        links = self._client.lowlevel.links
         mismatch = links.mismatch
         if mismatch is None or not self.is_lost or links.first_ready() is not None:
             return None
@@ -112,7 +112,7 @@ class Contact:
         while True:
             asked_at = monotonic()
             with suppress(assent.AssentError):  # the beats count how long that lasts
-                revision = (await self._client._ask(revision_call(), LEADER_SECONDS)).revision
+                revision = (await self._client.lowlevel.ask(revision_call(), LEADER_SECONDS)).revision
                 self.confirm()
                 if revision - known > MOST_REVISIONS_PER_SECOND * (monotonic() - known_at):
                     self.raised_to = revision
@@ -122,7 +122,7 @@ class Contact:
     def _beat(self) -> None:
         self._silent_beats += 1
         self._find_stalled()
-        revision = self._client._engine.core.revision
+        revision = self._client.lowlevel.revision
         if revision > self._revision:  # a busy front may have that from other calls, long before its own read
             self._revision = revision
             self.confirm()
@@ -136,9 +136,9 @@ class Contact:
 
     def _find_stalled(self) -> None:
         """A node that serves a watch tells its revision twice a second, even if the range has no changes."""
-        watches = self._client._engine.watches
+        watches = self._client.lowlevel.watches
         before, self._standing = self._standing, {}
-        for watch in list(watches._watches):
+        for watch in watches.active():
             is_behind = watch.next_revision <= self._revision or not watch.is_established
             if not is_behind or watch.queue or isinstance(watch, ClusterWatch):
                 continue  # with a queue, it is the watch's client that is slow
@@ -147,7 +147,7 @@ class Contact:
             self._standing[watch] = watch.next_revision, beats
             if beats % MOVE_BEATS == 0 and watch.phase is Phase.STREAMING:
                 watches.leave_node(watch, monotonic())
-                self._client._pump_soon()
+                self._client.lowlevel.pump_soon()
             if beats >= STALLED_BEATS and watch in self._guard_of:
                 self._end(self._guard_of[watch])
 

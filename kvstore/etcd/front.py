@@ -75,7 +75,7 @@ class Front:
         `needs_login` is as for Logins.
         """
         self.client = client  # has all rights, so only calls that are open to everybody use it
-        client._most_unsent = MOST_UNSENT
+        client.lowlevel.flush_after(MOST_UNSENT)
         self.logins = Logins(client, needs_login=needs_login)
         self.contact = Contact(client)
         self.passwords = PasswordThreads()
@@ -164,7 +164,7 @@ class Front:
         """Another cluster, with this revision, has replaced the front's. Ends all watches as compacted."""
         self._successor_revision = revision
         self._has_retired.set()
-        self.client._engine.watches.close(assent.Compacted("the cluster was restored", revision))
+        self.client.lowlevel.watches.close(assent.Compacted("the cluster was restored", revision))
 
     async def successor_revision(self) -> int:
         """Waits for retire()."""
@@ -212,7 +212,7 @@ class Front:
                     raise
 
     async def _answer_after_start(self, method: Method, request: Any, caller: Caller) -> Any:
-        await self._await_start(caller.wait_seconds or self.client._timeout_seconds)
+        await self._await_start(caller.wait_seconds or self.client.lowlevel.timeout_seconds)
         return await self.answer(method, request, caller)
 
     async def _answer_later(self, method: Method, request: Any, caller: Caller) -> Any:
@@ -250,7 +250,7 @@ class Front:
         """As identify() of Logins, but asks the cluster if it has to.
 
         With `may_wait_long`, it waits through an outage."""
-        most_seconds = caller.wait_seconds or self.client._timeout_seconds
+        most_seconds = caller.wait_seconds or self.client.lowlevel.timeout_seconds
         try:
             async with asyncio.timeout(None if may_wait_long else most_seconds):
                 while not self.logins.identify(caller, any_age=any_age):
@@ -264,7 +264,7 @@ class Front:
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Sends any Call through the client: the services need some calls that it has no methods for."""
-        return self.logins.client_of(caller)._ask(call, caller.wait_seconds)
+        return self.logins.client_of(caller).lowlevel.ask(call, caller.wait_seconds)
 
     async def ask_page(self, call: Call, caller: Caller) -> Any:
         """Like ask(), for a read that may wait behind other large ones: it has the client's whole deadline,
@@ -273,14 +273,14 @@ class Front:
             page = await self.ask(call, caller)
         else:
             async with self.contact.guard():
-                page = await self.client_of(caller)._ask(call, caller.timeout_seconds)
+                page = await self.client_of(caller).lowlevel.ask(call, caller.timeout_seconds)
         if call.kind == READ:
             self.contact.confirm()
         return page
 
     def submit(self, call: Call, caller: Caller) -> None:
         """Like ask(), for a call that has a callback. If this raises, the callback is not called."""
-        self.logins.client_of(caller)._submit(call, caller.wait_seconds)
+        self.logins.client_of(caller).lowlevel.submit(call, caller.wait_seconds)
 
     async def newest_revision(self) -> int:
         """Asks the cluster for its revision, because clients may have seen a newer one at another front.
@@ -288,7 +288,7 @@ class Front:
         Without a leader, returns the newest revision that this front knows.
         """
         with suppress(assent.AssentError):
-            nothing = await self.client._ask(revision_call(), None)
+            nothing = await self.client.lowlevel.ask(revision_call(), None)
             self.revision = max(self.revision, nothing.revision)
         return self.revision
 

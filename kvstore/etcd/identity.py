@@ -61,7 +61,7 @@ class Logins:
         self._wrong_passwords = 0  # since the last log line about them
         self._told_at = float("-inf")
         self._age_told_at = float("-inf")
-        self._seals = Seals(client._keys)
+        self._seals = Seals(client.lowlevel.keys)
         self._takes_unsealed = False
         self._catching_up: asyncio.Task[None] | None = None
         self._client = client
@@ -178,7 +178,7 @@ class Logins:
         if self._seals.renew():
             self._genuine.clear()
         try:
-            found: UserList = await self._client._ask(users_call(name, consistency), timeout_seconds)
+            found: UserList = await self._client.lowlevel.ask(users_call(name, consistency), timeout_seconds)
         except assent.BadRequest:
             if name != ROOT:  # no user can have such a name
                 await self.learn(ROOT, consistency, timeout_seconds)

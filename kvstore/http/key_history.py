@@ -73,7 +73,7 @@ async def _last_deletion_in(
     deleted_at, start = 0, first
     while start <= last:
         try:
-            page: History = await client._ask(history_call(key, b"", start, 0), seconds)
+            page: History = await client.lowlevel.ask(history_call(key, b"", start, 0), seconds)
         except Compacted as error:
             first = start = error.compact_revision
             continue

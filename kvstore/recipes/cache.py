@@ -80,7 +80,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
         self._prefix = kv.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
-        self._unchecked: bytes = b"" if prefix else self._client._bare(path)  # until the first read
+        self._unchecked = b"" if prefix else client.lowlevel.unchecked(path)  # until the first read
         self._on_change = on_change
         self._copy: Items | None = None  # None until start()
         self._revision = 0

@@ -37,7 +37,7 @@ class Recipe(Generic[Face]):
     """A recipe below one name of the store. Threads or tasks may share it."""
 
     def __init__(self, client: Face, name: str | bytes) -> None:
-        if not hasattr(client, "_ask"):
+        if not hasattr(client, "lowlevel"):
             raise TypeError(wrong("client", client, "a Client or an AsyncClient"))
         self._client: Any = client
         self._name = kv.to_bytes(name, "name").rstrip(b"/")
@@ -165,7 +165,7 @@ class Deadline:
 
     def __init__(self, client: Any, wait_seconds: float) -> None:
         check_seconds("wait_seconds", wait_seconds)
-        self._timeout_seconds: float = client._timeout_seconds
+        self._timeout_seconds: float = client.lowlevel.timeout_seconds
         self._until = time.monotonic() + min(wait_seconds, FOREVER)
 
     def left(self) -> float:

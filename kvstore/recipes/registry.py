@@ -184,7 +184,7 @@ class Registration(Recipe[Face], OfOneProcess):
         """Ends the registration. If the cluster cannot be reached, the instance is gone after
         `ttl_seconds`."""
         self._is_over = True
-        self._withdrawn_at = monotonic() + self._client._timeout_seconds
+        self._withdrawn_at = monotonic() + self._client.lowlevel.timeout_seconds
         self._bell.ring()
         yield from self._bell.wait_until(lambda: not self._is_busy, lambda: self._withdrawn_at - monotonic())
         yield from self._withdraw()
@@ -290,7 +290,9 @@ class Registration(Recipe[Face], OfOneProcess):
                 if found is None:  # the address is free by now
                     expected = 0
                     continue
-                place = self._place = _PlaceInLine(self._line, b"", lease, self._client._timeout_seconds)
+                place = self._place = _PlaceInLine(
+                    self._line, b"", lease, self._client.lowlevel.timeout_seconds
+                )
             ahead = yield from place.find_ahead()
             if ahead is not None:
                 return ahead
@@ -350,7 +352,7 @@ class Registration(Recipe[Face], OfOneProcess):
                 except ClientClosed:
                     return
                 except AssentError as error:
-                    if self._client._is_closed:
+                    if self._client.lowlevel.is_closed:
                         return  # closing the client ended the lease, and the attempt to get a new one
                     if not is_told:
                         client_log().warning("event=registration_failed key=%r error=%r", self._name, error)

@@ -10,6 +10,7 @@ import asyncio
 import inspect
 import threading
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.ops.paths import bare_name
@@ -21,9 +22,7 @@ FACES = {"threads": Client, "asyncio": AsyncClient}
 class NoClient:
     """For recipes whose steps a test takes itself."""
 
-    _ask = None
-    _timeout_seconds = 5.0
-    _bare = staticmethod(bare_name)
+    lowlevel = SimpleNamespace(timeout_seconds=5.0, unchecked=bare_name)
 
 
 class Face:

@@ -216,8 +216,8 @@ async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
 
     with suppress(AssentError):
         async with invocation.async_client() as client:
-            revision: int = (await client._ask(revision_call(), None)).revision
-            if client._engine.core.links.cluster_id == other.found_cluster_id:
+            revision: int = (await client.lowlevel.ask(revision_call(), None)).revision
+            if client.lowlevel.links.cluster_id == other.found_cluster_id:
                 return revision
     return 0
 

@@ -1,6 +1,7 @@
-"""`AsyncClient.lowlevel`: the runner of steps.
+"""`AsyncClient.lowlevel`: the runner of steps, and what else Assent's own recipes and servers need of it.
 
-May know: the client, the steps, the clock and the event loop.
+May know: the client's private members, the steps, the clock and the event loop. It is not for users, and may
+change in any release.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
+    from kvstore.client.engine.links import Links
+    from kvstore.client.engine.watches import Watches
+    from kvstore.key_files import ClientKeys
 
 
 class AsyncLowLevel:
@@ -25,6 +29,60 @@ class AsyncLowLevel:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
+
+    @property
+    def timeout_seconds(self) -> float:
+        """The timeout of a call that has none of its own."""
+        return self._client._timeout_seconds
+
+    @property
+    def is_closed(self) -> bool:
+        return self._client._is_closed
+
+    def unchecked(self, path: str | bytes) -> bytes:
+        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
+        return self._client._bare(path)
+
+    # -- for servers -----------------------------------------------------------------------------------
+
+    def ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
+        """Sends any call soon, and returns a future of its result."""
+        return self._client._ask(call, timeout_seconds)
+
+    def submit(self, call: Call, timeout_seconds: float | None) -> None:
+        """Like ask(), for a call that has a callback. If this raises, the callback is not called.
+
+        It is not for a client of under(): the keys of the call stay as they are.
+        """
+        self._client._submit(call, timeout_seconds)
+
+    def flush_after(self, calls: int) -> None:
+        """Sends calls whenever this many have gathered, and not only when the loop's iteration ends."""
+        self._client._most_unsent = calls
+
+    def pump_soon(self) -> None:
+        """Lets the client do what is due. That is needed after a change to `watches`."""
+        self._client._pump_soon()
+
+    @property
+    def keys(self) -> ClientKeys | None:
+        """The client's credentials."""
+        return self._client._keys
+
+    @property
+    def revision(self) -> int:
+        """The highest revision of any linearizable answer so far."""
+        return self._client._engine.core.revision
+
+    @property
+    def links(self) -> Links:
+        return self._client._engine.core.links
+
+    @property
+    def watches(self) -> Watches:
+        return self._client._engine.watches
+
+    # -- steps -----------------------------------------------------------------------------------------
 
     async def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""

@@ -1,6 +1,7 @@
-"""`Client.lowlevel`: the runner of steps.
+"""`Client.lowlevel`: the runner of steps, and what else Assent's own recipes need of a client.
 
-May know: the client, the steps and the clock.
+May know: the client's private members, the steps and the clock. It is not for users, and may change in any
+release.
 """
 
 from __future__ import annotations
@@ -23,6 +24,19 @@ class LowLevel:
 
     def __init__(self, client: Client) -> None:
         self._client = client
+
+    @property
+    def timeout_seconds(self) -> float:
+        """The timeout of a call that has none of its own."""
+        return self._client._timeout_seconds
+
+    @property
+    def is_closed(self) -> bool:
+        return self._client._is_closed
+
+    def unchecked(self, path: str | bytes) -> bytes:
+        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
+        return self._client._bare(path)
 
     def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""

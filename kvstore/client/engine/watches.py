@@ -75,6 +75,10 @@ class Watches:
         self.counters = core.counters
         core.on_rejected = self._on_rejected
 
+    def active(self) -> list[Watch]:
+        """Returns the watches that have not ended."""
+        return list(self._watches)
+
     # -- consumers ---------------------------------------------------------------------------------------
 
     def start(self, watch: Watch, now: float) -> None:

@@ -28,7 +28,9 @@ async def illness(front: Front, path: str, query: str) -> str:
         harmful = set() if "data_corruption" in excluded else {AlarmType.CORRUPT}
     try:
         async with asyncio.timeout(HEALTH_SECONDS):
-            await front.client._ask(revision_call("local" if is_local else "linearizable"), HEALTH_SECONDS)
+            await front.client.lowlevel.ask(
+                revision_call("local" if is_local else "linearizable"), HEALTH_SECONDS
+            )
             status = await front.client.status(timeout_seconds=HEALTH_SECONDS)
     except TimeoutError:
         return NO_LEADER[1]

@@ -68,7 +68,7 @@ async def check_right(front: Front, caller: Caller, request: WatchCreateRequest)
 def _ask(asking: client.AsyncClient, call: Call) -> Awaitable[Any]:
     """Waits through an outage or an overload, since an error would end all watches of the stream."""
     call.is_internal = True
-    return asking._ask(call, NO_DEADLINE)
+    return asking.lowlevel.ask(call, NO_DEADLINE)
 
 
 def cancel_reason(error: BaseException) -> str:
@@ -184,7 +184,7 @@ class Watcher:
             revision = queue[0].revision
             events += queue[0].events
             self._watching._take()
-        self._front.client._pump_soon()  # a watch that was full asks for more
+        self._front.client.lowlevel.pump_soon()  # a watch that was full asks for more
         return WatchBatch(revision, events)
 
     def _requested(self, batch: WatchBatch) -> WatchBatch:
