@@ -20,18 +20,10 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore import errors, protocol
 from kvstore.client.arguments import wrong
 from kvstore.client.engine.batching import encode_frame, split_frames
-from kvstore.client.engine.links import (
-    CHECK_SECONDS,
-    GRACE_SECONDS,
-    SLOW_SECONDS,
-    Link,
-    Links,
-    LinkState,
-    Verdict,
-    Wire,
-)
+from kvstore.client.engine.links import Link, Links, LinkState, Verdict, Wire
 from kvstore.client.engine.pending import PendingCalls
 from kvstore.client.engine.session import Session
+from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SLOW_SECONDS
 from kvstore.client.errors import KeyRefused, RevisionWentBack
 from kvstore.client.ops.call import (
     ALONE_IN_FRAME,

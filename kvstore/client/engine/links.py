@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kvstore import protocol
 from kvstore.client.arguments import wrong
-from kvstore.client.engine.timeouts import MOST_DELAY_SECONDS, ExtraWait
+from kvstore.client.engine import timeouts
 from kvstore.client.errors import ClusterMismatch, KeyRefused
 from kvstore.client.ops.call import CHANGES, FOR_ANY_NODE, Call
 from kvstore.client.results import NodeStatus
@@ -39,46 +39,8 @@ if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
     from kvstore.client.engine.endpoints import EndpointsOfFile
 
-# The search probes one node in each interval, so on average a new leader is found after half of one. The
-# interval stays short while an election may be the reason, and grows when the search takes longer.
-SEARCH_SECONDS: Final = 0.012
-SEARCH_IS_LONG_SECONDS: Final = 1.0
-MAX_SEARCH_SECONDS: Final = 0.05
-# While no caller waits for an answer, or the leader is known and refuses more clients.
-MAX_IDLE_SEARCH_SECONDS: Final = 0.5
-GRACE_SECONDS: Final = 0.1  # the first endpoint may answer before the second is tried
-NEXT_ENDPOINT_SECONDS: Final = 0.4  # and these two before the third, and so on
-LEARN_AFTER_SECONDS: Final = 0.5  # then the search also tries endpoints that nodes report for their peers
-# How long a probe without an answer delays the next one. The time doubles with each, because a node that is
-# late has enough to do.
-PROBE_LOST_SECONDS: Final = 0.25
-MAX_PROBE_LOST_SECONDS: Final = 4.0
-MAX_OPEN_PROBES: Final = 8  # for each link; the answer to an older one is ignored
-# How long a connected node may take for its first answer.
-GREETING_SECONDS: Final = 1.0  # if calls are for this node alone: they fail then
-CALM_GREETING_SECONDS: Final = 3.0  # if a new client has time: it asks another node then
-HASTY_GREETING_SECONDS: Final = 0.5  # if that client's deadline is near
-BARRED_SECONDS: Final = 5.0  # a node of another cluster is not retried for this long
-# A node that refused this client's key is not retried for this long. Each handshake costs it a third of a
-# millisecond.
-KEY_REFUSED_SECONDS: Final = 1.0
-CHECK_SECONDS: Final = 0.1  # how often links with pending calls are judged
-SLOW_SECONDS: Final = 0.3  # if an answer takes longer, the client probes all nodes
-SLOW_TO_NEW_CLIENTS_SECONDS: Final = 1.5  # the same for the first answer, which may come late in a crowd
-SLOW_PROBE_SECONDS: Final = 0.5
-SILENT_SECONDS: Final = 1.0  # a link that is silent for longer, while others answer, is closed
-# A node that was slow within this time is busy, and may be silent for as long as if no other answered. A new
-# connection would have to wait behind those of all other clients.
-BUSY_SECONDS: Final = 10.0
-DEAD_SECONDS: Final = 3.0  # a link that is silent for longer is closed in any case
-# A link is also silent while a large answer crosses a slow network. So a link that was closed for silence may
-# be silent for twice as long if it is used again within this time, up to the maximum factor.
-SILENCE_FACTOR_SECONDS: Final = 30.0
-MAX_SILENCE_FACTOR: Final = 8
-RECLAIM_SECONDS: Final = 0.1  # how long a former leader may still take to answer
-REFRESH_SECONDS: Final = 5.0  # how often the leader is asked for the current members
 MAX_LINKS: Final = 32
-PROBE_TIMEOUT_MILLISECONDS: Final = 1000
+MAX_OPEN_PROBES: Final = 8  # for each link; the answer to an older one is ignored
 
 
 class Wire(Protocol):
@@ -169,8 +131,8 @@ class Link:
     def note_late_answer(self, now: float) -> None:
         """Called when a frame arrives after a silence. Marks the node as busy if the answer was slow."""
         oldest = next(iter(self.pending.values())).sent_at
-        if now - max(oldest, self.heard_at) > SLOW_SECONDS:
-            self.busy_until = now + BUSY_SECONDS
+        if now - max(oldest, self.heard_at) > timeouts.SLOW_SECONDS:
+            self.busy_until = now + timeouts.BUSY_SECONDS
 
     def end_probes(self, first: int, end: int) -> None:
         """Forgets the open probes in a span of request ids."""
@@ -215,7 +177,7 @@ class Links:
         self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
         self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
-        self.extra_wait = ExtraWait()
+        self.extra_wait = timeouts.ExtraWait()
         self._wire = wire
         self._rng = rng
         self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes report them
@@ -224,7 +186,7 @@ class Links:
         self._next_request_id = 1
         self._rotation = 0  # position of the link to probe next
         self._search_began_at = 0.0
-        self._interval_seconds = SEARCH_SECONDS
+        self._interval_seconds = timeouts.SEARCH_SECONDS
 
     # -- who is there ----------------------------------------------------------------------------------
 
@@ -364,7 +326,7 @@ class Links:
 
     def on_key_refused(self, link: Link, refusal: Refusal, now: float) -> None:
         """Leaves the node alone for a moment."""
-        link.barred_until = now + KEY_REFUSED_SECONDS * self._rng.uniform(0.75, 1.25)
+        link.barred_until = now + timeouts.KEY_REFUSED_SECONDS * self._rng.uniform(0.75, 1.25)
         # A client that was connected to the cluster has its key. So its nodes may only have been busy.
         link.key_refusal = refusal._replace(is_certain=refusal.is_certain or self.cluster_id is None)
 
@@ -385,7 +347,7 @@ class Links:
     def probe(self, link: Link, now: float) -> None:
         """Asks for the node's STATUS. The answer comes to on_status()."""
         request_id = self.take_request_ids(1)
-        frame = protocol.encode_request(protocol.STATUS, request_id, PROBE_TIMEOUT_MILLISECONDS, [])
+        frame = protocol.encode_request(protocol.STATUS, request_id, timeouts.PROBE_TIMEOUT_MILLISECONDS, [])
         if self._wire.send(link.connection, frame):
             link.open_probes.append(request_id)
             del link.open_probes[:-MAX_OPEN_PROBES]
@@ -397,9 +359,11 @@ class Links:
     def _next_probe_at(self, link: Link) -> float:
         if not link.open_probes:
             return link.probed_at
-        first_seconds = CALM_GREETING_SECONDS if link.state is LinkState.OPENING else PROBE_LOST_SECONDS
+        first_seconds = (
+            timeouts.CALM_GREETING_SECONDS if link.state is LinkState.OPENING else timeouts.PROBE_LOST_SECONDS
+        )
         doubled_seconds = first_seconds * 2 ** (len(link.open_probes) - 1)
-        return link.probed_at + min(doubled_seconds, MAX_PROBE_LOST_SECONDS)
+        return link.probed_at + min(doubled_seconds, timeouts.MAX_PROBE_LOST_SECONDS)
 
     # -- what the nodes say ----------------------------------------------------------------------------
 
@@ -417,10 +381,10 @@ class Links:
         elif self.cluster_id != status.cluster_id:
             self.counters["cluster_mismatch"] += 1
             self._mismatch = link.endpoint, self.cluster_id, status.cluster_id
-            link.barred_until = now + BARRED_SECONDS
+            link.barred_until = now + timeouts.BARRED_SECONDS
             return False
         if link.state is LinkState.OPENING and link.connected_at is not None:
-            link.greeting_seconds = min(now - link.connected_at, MOST_DELAY_SECONDS)
+            link.greeting_seconds = min(now - link.connected_at, timeouts.MOST_DELAY_SECONDS)
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint
@@ -453,7 +417,7 @@ class Links:
         leader = self.leader()
         if leader is None or leader.node != link.node:
             return None
-        return None if leader.pending and now - leader.heard_at > RECLAIM_SECONDS else leader
+        return None if leader.pending and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
 
     def set_members(self, endpoints: Mapping[str, str]) -> None:
         """Takes the members that the leader names, and forgets all others. An endpoint is empty if the leader
@@ -522,7 +486,7 @@ class Links:
         """Begins to look for the leader, unless a search is under way."""
         if self.search_at is None:
             self._search_began_at = now
-            self._interval_seconds = SEARCH_SECONDS
+            self._interval_seconds = timeouts.SEARCH_SECONDS
             self.search_at = now + after_seconds
 
     def search_now(self, now: float) -> None:
@@ -533,14 +497,14 @@ class Links:
     def search_step(self, now: float, *, is_awaited: bool) -> None:
         """Does one step of the search: opens closed links, probes one node, and sets the time of the next
         step."""
-        is_long = now - self._search_began_at > SEARCH_IS_LONG_SECONDS
+        is_long = now - self._search_began_at > timeouts.SEARCH_IS_LONG_SECONDS
         is_new = self._is_new()
         if now - self._search_began_at < self.extra_wait.for_all():
             pass  # the nodes may have answered, and this process did not read it yet
         elif is_new:
             if not self._is_received(now):  # otherwise the node runs and has much to do, as others may have
                 self._open_next(now)
-        elif not self._awaits_greeting() or now - self._search_began_at > DEAD_SECONDS:
+        elif not self._awaits_greeting() or now - self._search_began_at > timeouts.DEAD_SECONDS:
             self.open_all(now)
         count = len(self.all)
         for step in range(count):
@@ -551,13 +515,13 @@ class Links:
                 self._rotation = position + 1
                 break
         if is_new or self._awaits_greeting():
-            self._interval_seconds = NEXT_ENDPOINT_SECONDS
+            self._interval_seconds = timeouts.NEXT_ENDPOINT_SECONDS
         elif is_long:
             is_urgent = is_awaited and self.believed_leader is None
-            limit_seconds = MAX_SEARCH_SECONDS if is_urgent else MAX_IDLE_SEARCH_SECONDS
+            limit_seconds = timeouts.MAX_SEARCH_SECONDS if is_urgent else timeouts.MAX_IDLE_SEARCH_SECONDS
             self._interval_seconds = min(self._interval_seconds * 1.3, limit_seconds)
         else:
-            self._interval_seconds = SEARCH_SECONDS
+            self._interval_seconds = timeouts.SEARCH_SECONDS
         self.search_at = now + self._interval_seconds * self._rng.uniform(0.75, 1.25)
 
     def _is_new(self) -> bool:
@@ -566,8 +530,8 @@ class Links:
 
     def _is_received(self, now: float) -> bool:
         """Tells whether a node has just accepted the connection, and has not answered yet."""
-        calm_seconds = CALM_GREETING_SECONDS + self.extra_wait.for_all()
-        limit_seconds = HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
+        calm_seconds = timeouts.CALM_GREETING_SECONDS + self.extra_wait.for_all()
+        limit_seconds = timeouts.HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
         return any(
             link.connected_at is not None and now - link.connected_at < limit_seconds
             for link in self.all
@@ -587,7 +551,7 @@ class Links:
         return self.needs_leader and leader is not None and leader.node is None and not leader.refused
 
     def open_all(self, now: float) -> None:
-        if self.search_at is not None and now - self._search_began_at > LEARN_AFTER_SECONDS:
+        if self.search_at is not None and now - self._search_began_at > timeouts.LEARN_AFTER_SECONDS:
             stored = () if self.key_file is None else self.key_file.read_again(now)
             for endpoint in (*self._member_endpoints.values(), *stored):
                 if self._is_usable(endpoint):
@@ -637,7 +601,7 @@ class Links:
     def refresh(self, now: float) -> None:
         """Probes the leader now and then, to learn of members that came or went."""
         link = self.for_reads()
-        if link is not None and now - link.probed_at > REFRESH_SECONDS and self.may_probe(link, now):
+        if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and self.may_probe(link, now):
             self.probe(link, now)
 
     def search_seconds(self, now: float) -> float:
@@ -664,14 +628,16 @@ class Links:
     def reclaim_time(self, link: Link, now: float) -> float:
         """Returns when the pending calls of a former leader go to the new one: at once if the former one is
         silent."""
-        return now if now - link.heard_at > RECLAIM_SECONDS else now + RECLAIM_SECONDS
+        return now if now - link.heard_at > timeouts.RECLAIM_SECONDS else now + timeouts.RECLAIM_SECONDS
 
     def judge(self, link: Link, now: float) -> Verdict:
         """Decides what to do with a link that owes answers. If one takes long, all nodes are probed."""
         silence_factor = link.silence_factor if now < link.silence_factor_until else 1
         if link.state is LinkState.OPENING:
             # A node with thousands of new clients answers a second connection even later.
-            limit_seconds = GREETING_SECONDS if link.waiting else silence_factor * DEAD_SECONDS
+            limit_seconds = (
+                timeouts.GREETING_SECONDS if link.waiting else silence_factor * timeouts.DEAD_SECONDS
+            )
             if link.connected_at is None or now - link.connected_at <= limit_seconds:
                 return Verdict.KEEP
             return self._drop_for_silence(link, silence_factor, now)
@@ -683,21 +649,34 @@ class Links:
         oldest = first_call.sent_at
         silent_seconds = now - max(oldest, link.heard_at)
         others_answer = any(
-            other is not link and now - other.heard_at < SILENT_SECONDS for other in self.ready()
+            other is not link and now - other.heard_at < timeouts.SILENT_SECONDS for other in self.ready()
         )
         is_worse = others_answer and link.has_served and now >= link.busy_until
         greeting_seconds = 0.0 if link.has_served else link.greeting_seconds
         crowd_seconds = self.extra_wait.for_node(greeting_seconds, first_call.deadline, now)
-        if silent_seconds > silence_factor * (SILENT_SECONDS if is_worse else DEAD_SECONDS) + crowd_seconds:
+        if (
+            silent_seconds
+            > silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
+            + crowd_seconds
+        ):
             return self._drop_for_silence(link, silence_factor, now)
-        if now - oldest > (SLOW_SECONDS if link.has_served else SLOW_TO_NEW_CLIENTS_SECONDS) + crowd_seconds:
+        if (
+            now - oldest
+            > (timeouts.SLOW_SECONDS if link.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS)
+            + crowd_seconds
+        ):
             self.connect_to_leader(now)  # a node that follows it may have much to apply yet
-            self.ask_around(now, CHECK_SECONDS if silent_seconds > SLOW_SECONDS else SLOW_PROBE_SECONDS)
+            self.ask_around(
+                now,
+                timeouts.CHECK_SECONDS
+                if silent_seconds > timeouts.SLOW_SECONDS
+                else timeouts.SLOW_PROBE_SECONDS,
+            )
         return Verdict.KEEP
 
     def _drop_for_silence(self, link: Link, silence_factor: int, now: float) -> Verdict:
-        link.silence_factor = min(2 * silence_factor, MAX_SILENCE_FACTOR)
-        link.silence_factor_until = now + SILENCE_FACTOR_SECONDS
+        link.silence_factor = min(2 * silence_factor, timeouts.MAX_SILENCE_FACTOR)
+        link.silence_factor_until = now + timeouts.SILENCE_FACTOR_SECONDS
         return Verdict.DROP
 
     def ask_around(self, now: float, wait_seconds: float) -> None:

@@ -1,4 +1,4 @@
-"""How much longer than usual a client waits for nodes while they or the client are busy.
+"""How long a client waits for nodes, and how much longer while they or the client are busy.
 
 May know: times as they are passed in. Where thousands of clients start at once, all are slow: nodes greet
 late, and the clients' own process is held up. If each client then took its node for dead, all would connect
@@ -9,6 +9,46 @@ from __future__ import annotations
 
 from typing import Final
 
+# The search probes one node in each interval, so on average a new leader is found after half of one. The
+# interval stays short while an election may be the reason, and grows when the search takes longer.
+SEARCH_SECONDS: Final = 0.012
+SEARCH_IS_LONG_SECONDS: Final = 1.0
+MAX_SEARCH_SECONDS: Final = 0.05
+# While no caller waits for an answer, or the leader is known and refuses more clients.
+MAX_IDLE_SEARCH_SECONDS: Final = 0.5
+GRACE_SECONDS: Final = 0.1  # the first endpoint may answer before the second is tried
+NEXT_ENDPOINT_SECONDS: Final = 0.4  # and these two before the third, and so on
+LEARN_AFTER_SECONDS: Final = 0.5  # then the search also tries endpoints that nodes report for their peers
+# How long a probe without an answer delays the next one. The time doubles with each, because a node that is
+# late has enough to do.
+PROBE_LOST_SECONDS: Final = 0.25
+MAX_PROBE_LOST_SECONDS: Final = 4.0
+# How long a connected node may take for its first answer.
+GREETING_SECONDS: Final = 1.0  # if calls are for this node alone: they fail then
+CALM_GREETING_SECONDS: Final = 3.0  # if a new client has time: it asks another node then
+HASTY_GREETING_SECONDS: Final = 0.5  # if that client's deadline is near
+BARRED_SECONDS: Final = 5.0  # a node of another cluster is not retried for this long
+# A node that refused this client's key is not retried for this long. Each handshake costs it a third of a
+# millisecond.
+KEY_REFUSED_SECONDS: Final = 1.0
+CHECK_SECONDS: Final = 0.1  # how often links with pending calls are judged
+SLOW_SECONDS: Final = 0.3  # if an answer takes longer, the client probes all nodes
+SLOW_TO_NEW_CLIENTS_SECONDS: Final = 1.5  # the same for the first answer, which may come late in a crowd
+SLOW_PROBE_SECONDS: Final = 0.5
+SILENT_SECONDS: Final = 1.0  # a link that is silent for longer, while others answer, is closed
+# A node that was slow within this time is busy, and may be silent for as long as if no other answered. A new
+# connection would have to wait behind those of all other clients.
+BUSY_SECONDS: Final = 10.0
+DEAD_SECONDS: Final = 3.0  # a link that is silent for longer is closed in any case
+# A link is also silent while a large answer crosses a slow network. So a link that was closed for silence may
+# be silent for twice as long if it is used again within this time, up to the maximum factor.
+SILENCE_FACTOR_SECONDS: Final = 30.0
+MAX_SILENCE_FACTOR: Final = 8
+RECLAIM_SECONDS: Final = 0.1  # how long a former leader may still take to answer
+REFRESH_SECONDS: Final = 5.0  # how often the leader is asked for the current members
+PROBE_TIMEOUT_MILLISECONDS: Final = 1000
+
+# The extra wait.
 CROWD_FACTOR: Final = 4  # for each second of delay, a node may be silent for this many seconds more
 LEAST_DELAY_SECONDS: Final = 0.1  # shorter delays are ignored: any process is a little late
 MOST_DELAY_SECONDS: Final = 2.5  # the cap: a longer delay means that the machine was paused

@@ -7,11 +7,8 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch, KeyRefused, RevisionWentBack, State
 from kvstore.client.engine.credentials import Refusal
-from kvstore.client.engine.links import (
-    MAX_IDLE_SEARCH_SECONDS,
-    MAX_OPEN_PROBES,
-    MAX_SEARCH_SECONDS,
-)
+from kvstore.client.engine.links import MAX_OPEN_PROBES
+from kvstore.client.engine.timeouts import MAX_IDLE_SEARCH_SECONDS, MAX_SEARCH_SECONDS
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import admin_call, status_call
 from kvstore.protocol import OK, STATUS

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import Client, Membership
-from kvstore.client.engine.links import REFRESH_SECONDS
+from kvstore.client.engine.timeouts import REFRESH_SECONDS
 from kvstore.client.ops.cluster import Cluster
 from kvstore.client.ops.kv import admin_call, status_call
 from kvstore.errors import BadRequest, ChangeRefused, NotMember, OutcomeUnknown

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.client.engine.links import (
-    DEAD_SECONDS,
-    MAX_IDLE_SEARCH_SECONDS,
-    SLOW_SECONDS,
-)
+from kvstore.client.engine.timeouts import DEAD_SECONDS, MAX_IDLE_SEARCH_SECONDS, SLOW_SECONDS
 from kvstore.client.ops.kv import status_call
 from kvstore.protocol import OK, STATUS
 from tests.kvstore.client.fake_wire import Desk, Sent, endpoint_of
