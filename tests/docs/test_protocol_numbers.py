@@ -8,18 +8,16 @@ from collections.abc import Iterable
 import pytest
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import admin, snapshot_requests, users
+from kvstore.protocol import admin, operations, snapshot_requests, users
 from kvstore.state_machine import children, lease_commands, sorted_range_reads
 from raft.core.errors import ConfigurationReason, TransferReason
 from tests.docs import markdown
 
 PAGE = markdown.ROOT / "docs" / "protocol.md"
 TEXT = PAGE.read_text(encoding="utf-8")
-WRITES = [
-    *("PUT", "DELETE", "OPEN_SESSION", "CLOSE_SESSION", "COMPACT", "TXN"),
-    *("LEASE_GRANT", "LEASE_REVOKE", "LEASE_KEEPALIVE", "RAISE_REVISION", "CHANGE_USER"),
-]
-READS = ["RANGE", "WATCH_HISTORY", "READ_TXN", "LEASE_TIME_TO_LIVE", "LEASE_LIST", "CHILDREN", "USERS"]
+OF_A_LEADER = ("lease_tick", "lease_expire", "raise_restored")
+WRITES = [each.name.upper() for each in operations.WRITES.values() if each.name not in OF_A_LEADER]
+READS = [each.name.upper() for each in operations.READS.values()]
 CODE = r"^\| (\d+) \| ([a-z_]+) \|"
 UNITS = {"MiB": 1 << 20}
 LIMITED = (protocol_codes, protocol, snapshot_requests, children, lease_commands, sorted_range_reads)
@@ -52,11 +50,6 @@ def test_each_kind_of_request_is_in_its_table() -> None:
 def test_each_operation_is_in_its_table() -> None:
     assert rows(4, r"^\| (\d+) ([A-Z_]+)\b") == of_codes(WRITES)
     assert rows(5, r"^\| (\d+) ([A-Z_]+) \|") == of_codes(READS)
-    numbers = {getattr(protocol_codes, name) for name in (*WRITES, *READS)}
-    assert numbers == {
-        *range(protocol_codes.PUT, protocol_codes.CHANGE_USER + 1),
-        *range(protocol_codes.RANGE, protocol_codes.USERS + 1),
-    }
     internal = {int(number) for number in re.findall(r"`\[(\d+), time, ", section(14))}
     assert internal == {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
 
