@@ -12,7 +12,7 @@ from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
-from kvstore.client import AssentError, AsyncClient, NodeStatus
+from kvstore.client import AssentError, AsyncClient, ClusterMismatch, NodeStatus
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.problems import leader_of
 from kvstore.http.rates import LastMinute, LostLately, Rates
@@ -53,6 +53,8 @@ class Observer:
         self._looking: asyncio.Task[None] | None = None
         self._looked_at = float("-inf")  # when the latest poll began
         self._has_looked = False
+        self._stranger: ClusterMismatch | None = None  # met in the latest poll
+        self._replaced_by: ClusterMismatch | None = None  # met in a poll that no node of the cluster answered
         # Since when the node at the first endpoint has owed an answer. None: it answered the latest request.
         self._silent_since: float | None = float("-inf")
         self.has_heard_own = False  # whether the node at the first endpoint has ever answered
@@ -68,7 +70,11 @@ class Observer:
         return list(self._seen.values()) or [SeenNode("", endpoint) for endpoint in self._endpoints]
 
     async def run(self) -> None:
-        """Polls the nodes periodically, until it is cancelled."""
+        """Polls the nodes periodically, until it is cancelled.
+
+        Raises ClusterMismatch once only another cluster answers, as after a restore. Going on would report
+        nodes as silent that serve.
+        """
         await asyncio.gather(self._ask_now_and_then(), self._listen())
 
     async def _listen(self) -> None:
@@ -80,6 +86,8 @@ class Observer:
     async def _ask_now_and_then(self) -> None:
         while True:
             await self._look()
+            if self._replaced_by is not None:
+                raise self._replaced_by
             is_heard = bool(self._commits)  # otherwise the nodes may be starting
             await asyncio.sleep(PERIOD_SECONDS if is_heard else FRESH_SECONDS)
 
@@ -120,7 +128,7 @@ class Observer:
         return self._looking
 
     async def _ask_all(self) -> None:
-        before = dict(self._seen)
+        before, self._stranger = dict(self._seen), None
         asked: set[str] = set()
         while new := {
             endpoint: name for endpoint, name in self._questions().items() if endpoint not in asked
@@ -133,6 +141,7 @@ class Observer:
         statuses = [node.status for node in heard if node.status]
         if statuses:
             self._commits.append((self._now(), max(status.commit_index for status in statuses)))
+        self._replaced_by = None if statuses else self._stranger
         now = self._unix_time()
         self.revision_times.add(max((status.revision for status in statuses), default=0), now)
         self.rates.note([(before[node.name], node) for node in heard if node.name in before], now)
@@ -152,7 +161,11 @@ class Observer:
     async def _ask(self, endpoint: str, expected: str) -> None:
         began_at = self._now()
         asked = self._client.metrics(endpoint, timeout_seconds=ANSWER_SECONDS)
-        status = await _answer(self._client.status(endpoint, timeout_seconds=ANSWER_SECONDS))
+        status = None
+        try:
+            status = await self._client.status(endpoint, timeout_seconds=ANSWER_SECONDS)
+        except AssentError as error:
+            self._stranger = error if isinstance(error, ClusterMismatch) else self._stranger
         answered_at, answer_seconds = self._unix_time(), self._now() - began_at
         metrics = await _answer(asked) or {}  # an earlier version has none
         if expected and (status is None or status.node != expected):

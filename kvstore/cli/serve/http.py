@@ -143,6 +143,7 @@ async def _serve(
     closed_because: str,
 ) -> None:
     """Serves until one of these signals comes, or until the node that started this process ends."""
+    from kvstore.client import ClusterMismatch
     from kvstore.http.app import App
     from kvstore.http.request_protection import Protection
     from kvstore.http.server import serve
@@ -170,6 +171,10 @@ async def _serve(
         collect_and_freeze()
         await asyncio.wait([observing, serving], return_when=asyncio.FIRST_COMPLETED)
         if observing.done():
+            if isinstance(observing.exception(), ClusterMismatch):
+                log.error("event=cluster_replaced remedy='start this command again for the new cluster'")
+            stopping.set()
+            await serving
             observing.result()  # it ends only by an error
         observing.cancel()
         await serving

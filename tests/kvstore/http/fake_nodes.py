@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvstore.client import NodeStatus, Unreachable
+from kvstore.client import ClusterMismatch, NodeStatus, Unreachable
 
 ENDPOINTS = tuple(f"tcp://127.0.0.1:700{number}" for number in (1, 2, 3))
 START = 1_700_000_000.0  # Unix time
@@ -28,6 +28,7 @@ class FakeNodes:
         self.now = 0.0
         self.statuses = {endpoint: status_of(number) for number, endpoint in enumerate(ENDPOINTS, 1)}
         self.series: dict[str, dict[str, Any]] = {}  # by endpoint
+        self.strangers: set[str] = set()  # endpoints at which another cluster answers
         self.asked: list[str] = []  # for their status
 
     def unix_time(self) -> float:
@@ -35,6 +36,8 @@ class FakeNodes:
 
     async def status(self, endpoint: str, *, timeout_seconds: float) -> NodeStatus:
         self.asked.append(endpoint)
+        if endpoint in self.strangers:
+            raise ClusterMismatch(endpoint, "c1", "c2")
         if endpoint not in self.statuses:
             raise Unreachable((endpoint,))
         return self.statuses[endpoint]

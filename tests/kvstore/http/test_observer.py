@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from kvstore.client import ClusterMismatch
 from kvstore.http.observer import FRESH_SECONDS, Observer
 from kvstore.http.rates import KEPT_SECONDS
 from kvstore.http.recent_events import MOST_ENDED
@@ -243,3 +244,13 @@ def test_an_hour_of_faults_takes_bounded_room(nodes: FakeNodes) -> None:
     assert len(observer.rates.seconds) <= KEPT_SECONDS
     looks(nodes, observer, 1, seconds=4000.0)
     assert len(list(observer.timeline)) == 1  # who leads
+
+
+def test_the_observer_ends_when_only_a_restored_cluster_answers(nodes: FakeNodes) -> None:
+    observer = observer_of(nodes, *ENDPOINTS)
+    nodes.strangers = {ENDPOINTS[0]}
+    looks(nodes, observer, 2)
+    assert observer._replaced_by is None, "one node with a wrong --cluster replaces nothing"
+    nodes.statuses = {}
+    with pytest.raises(ClusterMismatch):
+        run(asyncio.wait_for(observer.run(), 60))
