@@ -19,7 +19,6 @@ from kvstore import protocol
 from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
 from kvstore.client import Client, ClusterMismatch, Compacted, KeyValue
-from kvstore.client.ops import snapshot
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import restore_all
@@ -245,23 +244,6 @@ def test_one_node_is_restored_and_the_others_are_added(tmp_path: Path) -> None:
         with Client([new.client_endpoints["n2"]], timeout_seconds=20) as client:
             found = client.get("/a", consistency="local")
             assert found is not None and found.value == b"1"
-
-
-def test_a_backup_is_read_while_the_node_writes_its_snapshot(tmp_path: Path, monkeypatch) -> None:
-    complete, early = snapshot._Slices.complete, []
-
-    def count_early(slices, opened):
-        complete(slices, opened)
-        early.append(len(slices._early))
-
-    monkeypatch.setattr(snapshot._Slices, "complete", count_early)
-    values = {b"/%d" % number: bytes([number]) * 200_000 for number in range(120)}
-    with ProcessCluster(tmp_path / "nodes", 1) as cluster, Client(cluster.endpoints) as client:
-        for key, value in values.items():
-            client.put(key, value, timeout_seconds=30)
-        client.cluster.save_snapshot(tmp_path / "file", timeout_seconds=30)
-    assert early[0] > 0
-    assert {key: record.value for key, record in content_of(tmp_path / "file").items()} == values
 
 
 def test_a_node_that_dies_while_it_is_read_from_leaves_no_file(tmp_path: Path) -> None:

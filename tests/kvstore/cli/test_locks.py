@@ -221,7 +221,8 @@ def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None
 
 LOST_EARLY = """
 import sys, time
-from kvstore.cli import locks, run
+from kvstore.cli import run
+from kvstore.cli.data import locks
 
 def lost(invocation, held):
     with invocation.client() as client:
