@@ -219,6 +219,7 @@ CLIENT: dict[str, tuple[Method, set[str]]] = {
 # What concerns the client itself, what every user may do, and the names of the two groups.
 FREE = {"add_listener", "remove_listener", "state", "counters", "close"}
 FREE |= {"status", "status_all", "metrics", "watch_cluster", "grant_lease", "lease", "cluster", "users"}
+FREE |= {"lowlevel"}  # sends the same requests as the rows above
 
 
 def endpoint_of(client: Client) -> str:

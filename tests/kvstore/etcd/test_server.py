@@ -344,7 +344,7 @@ GREETED = PREFACE + bytes(Frame(SETTINGS, 0, 0))
 def test_a_client_that_begins_and_says_no_more_is_disconnected(begun, monkeypatch):
     monkeypatch.setattr("kvstore.etcd.server.server.FIRST_BYTES_SECONDS", 0.1)
     for module in ("http1", "http2"):
-        monkeypatch.setattr(f"kvstore.etcd.{module}_connection_handler.SILENCE_SECONDS", 0.1)
+        monkeypatch.setattr(f"kvstore.etcd.server.{module}.SILENCE_SECONDS", 0.1)
 
     async def scenario(server: Server, port: int) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -51,8 +51,8 @@ def start() -> Iterator[Callable[..., Node]]:
 def load_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Gives loads a clock that moves only while they pause after refusals, and not while an answer is due."""
     clock, run = StandingClock(), generator._Load._run
-    for name in ("load_generator", "node_statuses"):
-        monkeypatch.setattr(f"kvstore.client.{name}.time", SimpleNamespace(perf_counter=clock.now))
+    for name in ("generator", "status"):
+        monkeypatch.setattr(f"kvstore.loadgen.{name}.time", SimpleNamespace(perf_counter=clock.now))
 
     def run_and_move(load: Any) -> None:
         poller = load._poller

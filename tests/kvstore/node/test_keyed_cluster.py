@@ -91,7 +91,12 @@ def test_every_request_about_members_needs_the_right_to_operate(cluster: MemoryC
 
 def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCluster) -> None:
     nonce = b"of the snapshot."
-    requests = snapshot_requests.Open(nonce), snapshot_requests.Read(nonce, 0), snapshot_requests.Close(nonce)
+    requests = (
+        snapshot_requests.Open(nonce),
+        snapshot_requests.Read(nonce, 0),
+        snapshot_requests.Close(nonce),
+        snapshot_requests.Purge(nonce),
+    )
     assert set(map(type, requests)) == set(snapshot_requests._OPERATIONS.values()), (
         "a request has no test here"
     )

@@ -139,7 +139,7 @@ def test_a_node_says_at_its_start_that_its_python_is_slow(
     monkeypatch.setattr(node, "ServiceManager", go_on)
     # These two change the process, which is that of all tests.
     monkeypatch.setattr(node, "within_open_files", lambda limits: limits)
-    monkeypatch.setattr(node.log_format, "configure", lambda *words: None)
+    monkeypatch.setattr(node.logs, "configure", lambda *words: None)
     with pytest.raises(GoesOn):
         node.run_node(settings_of("n1", {}))
     [said] = [record.getMessage() for record in caplog.records]

@@ -352,7 +352,7 @@ def test_g14_replicas_agree_however_the_log_is_cut_into_batches(seed: int) -> No
 def test_g14_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_builds() -> None:
     """The order of a set or of str hashes, and the compiled or the plain msgpack, must show nowhere."""
     code = (
-        "import random, sys; sys.path[:0] = ['tests/kvstore', '.']; "
+        "import random, sys; sys.path[:0] = ['tests/kvstore/state_machine', '.']; "
         "from test_state_machine import fingerprint; print(fingerprint(7, 300, random.Random(1)))"
     )
     prints = set()

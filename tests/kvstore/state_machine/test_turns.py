@@ -13,7 +13,7 @@ from kvstore.protocol import IGNORE_VALUE, MAX_PUT_BYTES, PREV_KV, put_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
 from kvstore.protocol.watch import stream_topic
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, CHANGE_USER
+from kvstore.protocol_codes import ADD_KEY, ADD_USER, CHANGE_USER, RAISE_RESTORED
 from kvstore.state_machine.state_machine import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
 from tests.kvstore.state_machine.machine_log import Log
 
@@ -59,6 +59,7 @@ OTHERS: dict[int, bytes] = {
     protocol.LEASE_KEEPALIVE: of(protocol.LEASE_KEEPALIVE, 1),
     protocol.LEASE_TICK: internal(protocol.LEASE_TICK, 1, 1),
     protocol.LEASE_EXPIRE: internal(protocol.LEASE_EXPIRE, 1),
+    RAISE_RESTORED: internal(RAISE_RESTORED, 9),
     protocol.OPEN_SESSION: protocol.open_session_body(b"0123456789abcdef"),
     protocol.CLOSE_SESSION: of(protocol.CLOSE_SESSION),
     CHANGE_USER: user_body(0, 0, 0, ADD_USER, "web"),
