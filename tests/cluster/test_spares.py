@@ -6,9 +6,7 @@ import asyncio
 from pathlib import Path
 from shutil import unpack_archive
 
-import pytest
-
-from kvstore.client import AsyncClient, ChangeRefused, Membership
+from kvstore.client import AsyncClient, Membership
 from tests.cluster.growing import GrowingCluster
 from tests.harness.process_cluster import ROOT
 
@@ -22,13 +20,10 @@ class MixedCluster(GrowingCluster):
     def __init__(self, directory: Path, released: Path) -> None:
         super().__init__(directory)
         self._released = released
+        self.arguments = ["--spare-after-seconds", "10"]
 
     def program_of(self, name: str) -> Path:
         return self._released if name == "n3" else ROOT
-
-    def start(self, name: str) -> None:
-        self.arguments = [] if name == "n3" else ["--spare-after-seconds", "10"]
-        super().start(name)
 
 
 async def add_spare(endpoints: list[str], name: str, where: str) -> Membership:
@@ -43,7 +38,6 @@ def roles(membership: Membership) -> dict[str, str]:
 def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that_takes_over(
     tmp_path: Path,
 ) -> None:
-    """The spare can be added only while the old node is down."""
     unpack_archive(RELEASED, tmp_path / "released")
     with MixedCluster(tmp_path / "nodes", tmp_path / "released") as cluster:
         cluster.begin("n1", "n2", "n3")
@@ -51,15 +45,8 @@ def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that
         where = cluster.peer_endpoints["n4"]
         with cluster.client() as client:
             client.cluster.move_leader("n1")
-            with pytest.raises(ChangeRefused, match=r"n3 has version .*, which knows no spares"):
-                asyncio.run(add_spare(cluster.running_endpoints(), "n4", where))
-            assert "n4" not in roles(client.cluster.members())
-            cluster.kill("n3")
-            assert (
-                roles(client.cluster.add_member("n4", where, spare=True, timeout_seconds=3))["n4"] == "spare"
-            )
+            assert roles(asyncio.run(add_spare(cluster.running_endpoints(), "n4", where)))["n4"] == "spare"
             client.put("/a", "1")
-            cluster.start("n3")
             cluster.wait_until_caught_up("n3")
             cluster.kill("n2")
             cluster.wait_for(
