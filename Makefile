@@ -20,22 +20,24 @@ PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
   snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
   distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns
+UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run test sim faults lab kubernetes pythons patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab kubernetes pythons patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
 	@echo "            clients of etcd at ports 2379, 22379 and 32379"
-	@echo "make test   lint, types, documentation and tests; some minutes"
+	@echo "make quick  lint, types, and the fast tests that start no process; about two minutes"
+	@echo "make test   lint, types, documentation and all tests; about a quarter of an hour"
 	@echo "make sim SEEDS=100 [FIRST=1] [SECONDS=30]  the simulator: random faults for each seed, on all cores;"
 	@echo "              a second for each seed"
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
 	@echo "make kubernetes  the API server of Kubernetes before a cluster whose leader is killed, and whose"
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
-	@echo "make pythons [PYTHONS=3.13]  a short tour with keys, front and page on conda-forge's Python 3.12,"
-	@echo "              3.13 and 3.14; needs micromamba"
+	@echo "make pythons [PYTHONS=3.13]  a short tour with encryption, etcd proxy and web UI on conda-forge's"
+	@echo "              Python 3.12, 3.13 and 3.14; needs micromamba"
 	@echo "make suites  the tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose"
 	@echo "              leaders are killed; three minutes"
 	@echo "make patroni  PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;"
@@ -54,11 +56,10 @@ help:
 	@echo "make etcd  compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl"
 	@echo "              uses a cluster whose leaders are killed; three minutes;"
 	@echo "              needs etcd's binary, which \`make venv\` brings on x86-64 Linux"
-	@echo "make mutants  plant each known bug in a copy of the source and show which test catches it;"
-	@echo "              about twenty minutes on two cores"
+	@echo "make mutants  plant each known bug in a copy of the source and show which test catches it"
 	@echo "make coverage  measure which branches of raft/ the tests run; fails below 97 %"
 	@echo "make docs   make a site of the documentation: build/site/index.html"
-	@echo "make screenshots  make the documentation's pictures of the page; needs Chromium;"
+	@echo "make screenshots  make the documentation's pictures of the web UI; needs Chromium;"
 	@echo "              \`python -m tests.page.pictures DIR\` makes many to look at"
 	@echo "make venv   make the virtual environment, with all that tests need"
 	@echo "make clean  remove the environment, caches and build output, but not ./data/"
@@ -66,6 +67,9 @@ help:
 run: $(VENV)/.run
 	mkdir -p data
 	$(BIN)/honcho start
+
+quick: lint types
+	$(BIN)/python -m pytest -n $(WORKERS) -p tests.quick -m "not slow" $(addprefix tests/,$(UNITS))
 
 test: lint types docs
 	$(BIN)/python -m pytest -n $(WORKERS)

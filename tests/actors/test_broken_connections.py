@@ -33,6 +33,7 @@ def test_a_node_lives_when_connections_break_whose_queues_are_full(queues: str) 
     assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
 
 
+@pytest.mark.slow
 def test_a_client_that_vanished_without_a_word_is_forgotten(sockets: SocketWorld) -> None:
     """Nothing is sent to it or by it, and its place among the connections is free again."""
     service = Service(sockets, TransportLimits(client_heartbeat_seconds=0.1, publisher_stall_seconds=0.3))

@@ -162,6 +162,7 @@ def fields(**content: object) -> bytes:
     return encode_fields({"format": 2, **content})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "content",
     [

@@ -69,6 +69,7 @@ def test_the_whole_cluster_may_be_exchanged_one_by_one() -> None:
     assert cluster.finish(cluster.leader().ask(b"")) == b"8"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("verb", [Verb.REMOVE, Verb.DEMOTE, Verb.REPLACE, Verb.SET])
 def test_a_change_that_leaves_out_the_leader_is_answered_by_it(verb: Verb, seed: int) -> None:

@@ -180,6 +180,7 @@ def test_a_callback_may_stop_its_replica(tmp_path: Path) -> None:
         replica.wait_for_leader(0.0)
 
 
+@pytest.mark.slow
 def test_the_largest_commands_pass_sockets_and_disks(tmp_path: Path) -> None:
     members = {name: f"ipc://{tmp_path}/{name}.peer" for name in ("n1", "n2", "n3")}
     settings = ReplicaSettings(max_command_bytes=MOST_COMMAND_BYTES, election_timeout_seconds=1.0)

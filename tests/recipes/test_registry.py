@@ -194,6 +194,7 @@ def test_an_instance_comes_and_goes_whichever_answer_is_lost(face, other, unansw
         assert registered(other) == {} and other.leases().ids == []
 
 
+@pytest.mark.slow
 def test_several_clients_register_at_once(face, other):
     """Each has an address of its own, and takes over another one from the others."""
 
@@ -262,6 +263,7 @@ def waiting(client):
     return client.prefix("/services//", sort_by="create").items
 
 
+@pytest.mark.slow
 def test_the_end_of_an_instance_wakes_two_others_however_many_wait(face, cluster, other):
     """As many programs were started at one address. Each has it once more, in the order of waiting."""
     services, count = Registry(face.client(), "/services", ttl_seconds=3600), 20
@@ -421,6 +423,7 @@ def test_what_is_no_name_is_refused(face):
         face.do(Registry(face.client(endpoints=endpoints, timeout_seconds=0.1), "/x").register, "a", "h")
 
 
+@pytest.mark.slow
 def test_an_instance_whose_check_hangs_is_withdrawn_until_the_check_answers(face):
     client, responds = face.client(), threading.Event()
     responds.set()

@@ -106,6 +106,7 @@ def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:
         assert process.communicate(timeout=WAIT_SECONDS)[0] == f"{KEY}\t{VALUE}\n".encode()
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.binary() | st.text().map(str.encode))
 def test_no_bytes_leave_a_control_character(data: bytes) -> None:

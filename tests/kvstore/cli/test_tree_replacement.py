@@ -41,6 +41,7 @@ def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> Non
     assert client.get("/beside") is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes", "revisions"), [(8104, 1, 1), (8105, 1, 2), (3, 700_000, 2)])
 def test_one_revision_has_as_much_as_the_protocol_allows(
     client: Client, count: int, size_bytes: int, revisions: int

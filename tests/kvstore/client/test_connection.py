@@ -73,6 +73,7 @@ def test_only_an_unreachable_protocol_ends_the_program() -> None:
     assert ended.returncode == -signal.SIGABRT and "Protocol not available" in ended.stderr
 
 
+@pytest.mark.slow
 def test_a_node_that_vanished_without_a_word_is_noticed() -> None:
     """Though nothing is sent, by a client and by a watch."""
     heard = Heard()

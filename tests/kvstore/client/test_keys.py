@@ -125,6 +125,7 @@ def test_a_copy_for_another_process_has_the_name_of_the_file_and_no_secret(
         assert repr(doorkeeper.client.secret) not in repr(vars(client))
 
 
+@pytest.mark.slow
 def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """Whichever of the cluster's keys a node listens with."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))
@@ -244,6 +245,7 @@ def test_nodes_may_listen_with_either_key_of_the_cluster(
         assert all(client.status_all(timeout_seconds=WAIT_SECONDS).values())
 
 
+@pytest.mark.slow
 def test_a_distant_client_tries_either_key_too(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """It hears only after several round trips that a node has hung up."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))

@@ -6,6 +6,8 @@ import asyncio
 import tracemalloc
 from collections.abc import Awaitable
 
+import pytest
+
 from kvstore.etcd.proto.messages import RangeRequest, SortTarget
 from kvstore.etcd.server.server import Server
 from kvstore.etcd.services.kv import LONG_ANSWER_BYTES
@@ -80,6 +82,7 @@ async def most_bytes(reading: Awaitable[int]) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 def test_a_long_list_takes_little_memory_unless_it_has_to_be_sorted():
     async def scenario(server: Server, port: int) -> None:
         put, value = server.front.client.put, b"v" * VALUE_BYTES

@@ -171,6 +171,7 @@ async def name_of(port: int, context: ssl.SSLContext) -> str:
         await client.close()
 
 
+@pytest.mark.slow
 def test_renewed_files_are_used_and_a_wrong_pair_is_not(tmp_path, caplog):
     def install(name: str, suffix: str) -> None:
         shutil.copy(CERTIFICATES / f"{name}.{suffix}", tmp_path / "new")
@@ -329,6 +330,7 @@ def test_of_two_servers_that_start_together_the_second_one_says_that_the_port_is
 GREETED = PREFACE + bytes(Frame(SETTINGS, 0, 0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "begun",
     [
@@ -373,6 +375,7 @@ def test_a_client_of_http_1_may_pause_between_two_requests(monkeypatch):
     with_server(scenario)
 
 
+@pytest.mark.slow
 def test_a_long_list_is_the_same_for_clients_of_grpc_and_of_json():
     """It comes from the nodes in pages, and is sent in as many parts."""
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from itertools import pairwise
 
+import pytest
+
 from kvstore.etcd.proto.messages import (
     DeleteRangeRequest,
     FilterType,
@@ -41,6 +43,7 @@ def test_nothing_comes_between_the_fragments_of_a_response(monkeypatch):
     with_front(scenario)
 
 
+@pytest.mark.slow
 def test_progress_parts_the_events_of_a_busy_stream_exactly():
     """Also while watches of the past are added. Clients resume all watches right after that revision."""
 

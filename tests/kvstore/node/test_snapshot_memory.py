@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from kvstore import protocol
 from kvstore.protocol.snapshot_requests import Close
 from raft.disk.data_directory import DataDirectory
@@ -59,6 +61,7 @@ def put(cluster: MemoryCluster, leader: str, number: int) -> None:
     assert result[0] == protocol.OK
 
 
+@pytest.mark.slow
 def test_memory_is_bounded_while_a_large_snapshot_is_taken_sent_and_restored(tmp_path: Path) -> None:
     cluster = FileCluster(tmp_path)
     leader = cluster.leader()

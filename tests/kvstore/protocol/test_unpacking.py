@@ -58,6 +58,7 @@ def transaction(blob: bytes) -> None:
     assert isinstance(decode_transaction((blob, b"", b""), lambda _: None), bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("claim", [MOST_ITEMS, 4000, 65_535])
 @pytest.mark.parametrize("size_bytes", [900, 4000, 16_000, 300_000])
 @pytest.mark.parametrize("unpack", [frame, crowd, admin, put, transaction, decode_write, decode_read])

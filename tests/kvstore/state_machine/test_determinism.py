@@ -64,6 +64,7 @@ def log_of(seed: int, length: int) -> list[bytes | None]:
 STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.randoms(use_true_random=False)), max_size=40)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(STEPS, st.randoms(use_true_random=False))
 def test_g14_a_replica_that_is_restored_at_random_points_is_the_same_after_every_entry(
@@ -75,6 +76,7 @@ def test_g14_a_replica_that_is_restored_at_random_points_is_the_same_after_every
     check_equal(states_of(pair.log, None), states_of(pair.log, chance))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_g14_so_it_is_with_a_long_log(seed: int) -> None:
     log = log_of(seed, 500)
