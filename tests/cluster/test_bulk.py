@@ -25,6 +25,9 @@ MOST_IN_A_RUN = {
     BYTES: LARGE_VALUES * LARGE_VALUE_BYTES // 2,
 }
 WAIT_SECONDS = 20.0
+# Only ends a watch that hangs. Nodes that count need seconds for each page with 20 000 deletes, and on a busy
+# machine the watchers ask for it several times.
+HANG_SECONDS = 180.0
 
 
 @contextmanager
@@ -77,7 +80,7 @@ def history(endpoint: str, prefix: str, revision: int, count: int) -> None:
     ):
         seen = 0
         while seen < count:
-            batch = watch.next(WAIT_SECONDS)
+            batch = watch.next(HANG_SECONDS)
             assert batch is not None, f"{seen} of {count} deletes of {prefix}"
             seen += len(batch.events)
 
