@@ -28,8 +28,8 @@ PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md ex
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
 	@echo "            clients of etcd at ports 2379, 22379 and 32379"
-	@echo "make quick  lint, types, and the fast tests that start no process; about two minutes"
-	@echo "make test   lint, types, documentation and all tests; about a quarter of an hour"
+	@echo "make quick  lint, types, and the fast tests that start no process; two to three minutes"
+	@echo "make test   lint, types, documentation and all tests; up to half an hour"
 	@echo "make sim SEEDS=100 [FIRST=1] [SECONDS=30]  the simulator: random faults for each seed, on all cores;"
 	@echo "              a second for each seed"
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
