@@ -30,8 +30,8 @@ log = logging.getLogger("assent.etcd")
 BEAT_SECONDS: Final = 0.5
 LOST_BEATS: Final = 6  # without an answer of the majority; longer than an election, and as long as in etcd
 ELECTIONS: Final = 4  # the same in election timeouts, if that is longer
-MOVE_BEATS: Final = 4  # a watch that is behind, and stands still for so long, goes to another node
-STALLED_BEATS: Final = 10  # and after so long, its stream ends if that requires a leader
+MOVE_BEATS: Final = 4  # a lagging watch without progress for this many beats moves to another node
+STALLED_BEATS: Final = 10  # after this many, its stream ends if the client requires a leader
 # No cluster is that fast. A restore raises the revision to the time in microseconds.
 MOST_REVISIONS_PER_SECOND: Final = 500_000
 
