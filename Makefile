@@ -16,6 +16,7 @@ FIRST  ?= 1
 SECONDS ?= 30
 PICKS  ?= 24
 MINUTES ?= 5
+ROUNDS ?= 3
 PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
   snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
@@ -23,7 +24,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab kubernetes pythons patroni suites lint types fix bench figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab kubernetes pythons patroni suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -45,7 +46,8 @@ help:
 	@echo "make lint   check the source with ruff"
 	@echo "make types  check the types with mypy --strict, except in the tests"
 	@echo "make fix    let ruff correct and format the source"
-	@echo "make bench  measure a cluster under load, and etcd too if it is installed"
+	@echo "make bench [ROUNDS=3]  measure three encrypted hosts under load, and etcd beside them; three minutes a round"
+	@echo "make newest-etcd  fetch the newest etcd that Debian has, for \`make bench\`"
 	@echo "make figures  measure all figures of bench/README.md; two hours"
 	@echo "make failover  kill the leader 20 times: how long until the next put; fails above 350 ms (median);"
 	@echo "               then restart it cleanly 20 times: the slowest put; fails above 100 ms (median)"
@@ -123,11 +125,14 @@ fix: $(VENV)/.test
 	$(BIN)/ruff format $(CODE)
 
 bench: $(VENV)/.run
-	$(BIN)/python -m bench; missed=$$?; $(BIN)/python -m bench.summary; exit $$missed
+	$(BIN)/python -m bench.deployed --rounds $(ROUNDS)
+
+newest-etcd: $(VENV)/.run
+	$(BIN)/python -m bench.deployed.programs
 
 # If a program misses its target, the others still run. The table at the end shows it.
 figures: $(VENV)/.run
-	-$(BIN)/python -m bench
+	-$(BIN)/python -m bench.deployed
 	-for each in $(FIGURES); do $(BIN)/python -m bench.$$each; done
 	-$(BIN)/python -m bench.failover --etcd
 	-$(BIN)/python -m bench.failover --clean

@@ -1,4 +1,4 @@
-"""`python -m bench`, which `make bench` runs: compares Assent and etcd."""
+"""`python -m bench`: plain puts and gets without encryption, on the loopback interface."""
 
 from __future__ import annotations
 

@@ -315,6 +315,7 @@ def main(arguments: Sequence[str]) -> int:
         results = measure_in_turns(sides, works, chosen.rounds, directory)
     rows = rows_of(results, works, etcd_version(binary) if binary else None, zookeeper)
     write_rows(rows, chosen.output)
+    say("These are plain requests on loopback, without encryption. `make bench` measures deployed clusters.")
     rounds = f"medians of {chosen.rounds} rounds"
     print(f"{facts}\nvalues of {VALUE_BYTES} bytes or as named, {rounds}\n\n{table(rows)}")
     failed = {name: sum(result.errors for result in each) for name, each in results.items()}

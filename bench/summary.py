@@ -1,6 +1,6 @@
-"""Prints the table of bench/README.md: the latest figures that have a goal.
+"""Prints the last table of bench/README.md: the figures of the single programs that have a goal.
 
-`python -m bench.summary` prints it in Markdown, and `make bench` ends with it. Rows of another day or
+`python -m bench.summary` prints it in Markdown, and `make figures` ends with it. Rows of another day or
 machine have a table of their own, because only ratios can be compared between them.
 """
 

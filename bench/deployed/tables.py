@@ -1,0 +1,133 @@
+"""Turns results into tables of Markdown. Every figure is the median of the rounds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from statistics import median
+from typing import Final
+
+from bench.deployed.results import Measured, Part
+from bench.deployed.trials import Figures
+
+TITLES: Final = {
+    "proxy": "Clients of etcd",
+    "own": "Assent's own client",
+    "neighbours": "A quiet user beside a loud one",
+    "growth": "Ten times as much",
+    "learners": "What two learners cost the leader",
+}
+_NONE: Final = "-"
+
+
+def table(name: str, part: Part) -> str:
+    """Returns the table of a part, and below it how it was measured."""
+    header, cells = _FORMS[name]
+    lines = _markdown([title.format(peer=part.peer) for title in header], map(cells, part.rows))
+    return "\n\n".join([lines, part.circumstances, *(f"Left out: {reason}." for reason in part.left_out)])
+
+
+def headline(parts: dict[str, Part]) -> str:
+    """Returns the ratios to etcd of both kinds of client, side by side."""
+    own = {row.name: row for row in parts["own"].rows}
+    header = [f"times the rate of {parts['proxy'].peer}", "with etcd's Go client", "with Assent's client"]
+    return _markdown(
+        header,
+        (
+            (row.name, f"{row.ratio:.2f}", f"{own[row.name].ratio:.2f}" if row.name in own else "")
+            for row in parts["proxy"].rows
+            if row.figure == "rate"
+        ),
+    )
+
+
+def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """The columns are padded, to be readable in a terminal, too."""
+    cells = [header, *rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    first, *others = (f"| {' | '.join(map(str.ljust, line, widths))} |" for line in cells)
+    return "\n".join([first, f"|{'---|' * len(widths)}", *others])
+
+
+def _number(rounds: Sequence[Figures], figure: str) -> str:
+    values = [value for each in rounds if (value := getattr(each, figure)) is not None]
+    if not values:
+        return _NONE
+    middle = median(values)
+    return f"{middle:.0f}" if middle >= 10 or not middle else f"{middle:.1f}"
+
+
+def _pair(row: Measured, figure: str) -> str:
+    return f"{_number(row.ours, figure)}; {_number(row.base, figure)}"
+
+
+def _ratio(row: Measured) -> str:
+    if row.ratio is None:
+        return _NONE
+    spread = f" ({min(row.ratios):.2f} to {max(row.ratios):.2f})" if len(row.ratios) > 1 else ""
+    return f"{row.ratio:.2f}{spread}"
+
+
+def _goal(row: Measured) -> str:
+    if row.goal is None:
+        return ""
+    return f"{'≥' if row.figure == 'rate' else '≤'} {row.goal:g}{', missed' if row.is_missed else ''}"
+
+
+def _speed(row: Measured) -> Sequence[str]:
+    name = row.name if row.figure == "rate" else f"{row.name}: ratio of p50"
+    pairs = [_pair(row, figure) for figure in ("p50_ms", "cpu_us", "busiest_us")]
+    return name, _pair(row, "rate"), _ratio(row), _goal(row), *pairs
+
+
+def _neighbours(row: Measured) -> Sequence[str]:
+    kept = [
+        each.loud_rate / each.loud_rate_alone for each in row.ours if each.loud_rate and each.loud_rate_alone
+    ]
+    loud = f"{_number(row.ours, 'loud_rate')}; {_number(row.ours, 'loud_rate_alone')}"
+    share = f"{median(kept):.2f}" if kept else _NONE
+    return (
+        row.name,
+        _pair(row, "p50_ms"),
+        _ratio(row),
+        _goal(row),
+        loud,
+        share,
+        _number(row.ours, "loud_errors"),
+    )
+
+
+def _growth(row: Measured) -> Sequence[str]:
+    return row.name, _pair(row, "cpu_us"), _ratio(row), _goal(row), _pair(row, "busiest_us")
+
+
+def _learners(row: Measured) -> Sequence[str]:
+    return row.name, _pair(row, "voter_us"), _ratio(row), _pair(row, "rate")
+
+
+_SPEED_HEADER: Final = (
+    "work",
+    "a second: Assent; {peer}",
+    "ratio",
+    "goal",
+    "p50 ms",
+    "servers' µs",
+    "busiest thread's µs",
+)
+_FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]]]] = {
+    "proxy": (_SPEED_HEADER, _speed),
+    "own": (_SPEED_HEADER, _speed),
+    "neighbours": (
+        (
+            "the loud user has",
+            "quiet put, p50 ms; its base",
+            "ratio",
+            "goal",
+            "loud user's rate; alone",
+            "it keeps",
+            "its refusals",
+        ),
+        _neighbours,
+    ),
+    "growth": (("work", "servers' µs: large; small", "ratio", "goal", "busiest thread's µs"), _growth),
+    "learners": (("work", "leader's µs: with learners; without", "ratio", "a second"), _learners),
+}

@@ -1,0 +1,180 @@
+"""Runs one trial on a cluster: starts its load programs, and takes figures while they are in full swing."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import IO, Any
+
+from bench.deployed.clusters import ETCD_PORT, USERS, VOTERS, Assent, Cluster, Failed
+from bench.deployed.rows import Load, Trial
+
+_OWN_LOAD = Path(__file__).with_name("own_load.py")
+_PATIENCE_SECONDS = 120.0
+_LOUD_STRETCH = 2  # beside a flood, answers are few and come in bursts: so measure that much longer
+
+
+@dataclass(slots=True)
+class Figures:
+    """The result of a trial. Processor times are microseconds for one operation."""
+
+    rate: float
+    p50_ms: float
+    p99_ms: float
+    cpu_us: float  # of all servers
+    busiest_us: float  # of the busiest thread of any server
+    voter_us: float  # of the busiest thread of a voting node, which is the leader unless followers read
+    errors: int
+    error: str  # the last one
+    loud_rate: float | None = None  # of the other user
+    loud_rate_alone: float | None = None
+    loud_errors: int = 0  # under overload, refusals are no fault
+
+
+@dataclass(slots=True)
+class Window:
+    """What a load program has completed in some time."""
+
+    seconds: float
+    took_ms: list[float] | None
+    events: int
+    errors: int
+    error: str
+
+    def operations(self, load: Load) -> float:
+        """An operation counts only if every watcher has heard of it."""
+        answered = len(self.took_ms or ())
+        return min(answered, self.events / load.watchers) if load.watchers else answered
+
+
+class Program:
+    """A load program that runs."""
+
+    def __init__(self, process: subprocess.Popen[str], complaints: IO[str]) -> None:
+        assert process.stdin is not None and process.stdout is not None
+        self._process, self._input, self._output = process, process.stdin, process.stdout
+        self._complaints = complaints
+        self._read()
+
+    def window(self) -> Window:
+        """Returns what was completed since the last call."""
+        with contextlib.suppress(BrokenPipeError):  # the missing answer says more
+            os.write(self._input.fileno(), b"\n")
+        return Window(**self._read())
+
+    def stop(self) -> None:
+        self._input.close()
+
+    def wait(self) -> None:
+        """Waits until the callers have their last answers, so that the next trial finds an idle cluster."""
+        self.stop()
+        if not self._has_spoken() or self._process.wait(_PATIENCE_SECONDS):
+            raise self._failed()
+
+    def _has_spoken(self) -> bool:
+        return bool(select.select([self._output], [], [], _PATIENCE_SECONDS)[0])
+
+    def _read(self) -> Any:
+        if not (line := self._output.readline() if self._has_spoken() else ""):
+            raise self._failed()
+        return json.loads(line)
+
+    def _failed(self) -> Failed:
+        self._complaints.seek(0)
+        return Failed(f"the load has failed: {self._complaints.read()[-1000:].strip() or 'it is silent'}")
+
+
+@dataclass(slots=True)
+class Runner:
+    cluster: Cluster
+    go_load: Path | None
+    seconds: float
+
+    def run(self, trial: Trial) -> Figures:
+        if isinstance(self.cluster, Assent):
+            self.cluster.add_learners(trial.learners)
+        if trial.loud is None:
+            with self._program(trial, trial.load, USERS[0]) as alone:
+                return self._measure(alone, trial.load, self.seconds)
+        seconds = self.seconds * _LOUD_STRETCH
+        with self._program(trial, trial.loud, USERS[0]) as loud:
+            # No row asks how etcd's loud user fares alone.
+            before = None if trial.side == "etcd" else self._measure(loud, trial.loud, seconds).rate
+            with self._program(trial, trial.load, USERS[1]) as quiet:
+                loud.window()
+                figures = self._measure(quiet, trial.load, seconds)
+                beside = loud.window()
+                loud.stop()
+        figures.loud_rate = round(beside.operations(trial.loud) / beside.seconds, 1)
+        figures.loud_rate_alone, figures.loud_errors = before, beside.errors
+        return figures
+
+    def _measure(self, program: Program, load: Load, seconds: float) -> Figures:
+        processes = self.cluster.processes()
+        warm_up = program.window()
+        before = self.cluster.spent(processes)
+        time.sleep(seconds)
+        window = program.window()
+        deadline = time.monotonic() + _PATIENCE_SECONDS
+        while not window.operations(load):  # an operation takes longer than was to be measured
+            if time.monotonic() > deadline:
+                raise Failed(f"no operation was completed: {window.error or 'no answer came'}")
+            time.sleep(seconds / 4)
+            window = _joined(window, program.window())
+        spent = {each: now - before.get(each, 0) for each, now in self.cluster.spent(processes).items()}
+        operations, took_ms = window.operations(load), sorted(window.took_ms or ())
+        voters = [used for thread, used in spent.items() if thread.is_of_voter]
+        return Figures(
+            rate=round(operations / window.seconds, 1),
+            p50_ms=round(took_ms[len(took_ms) // 2], 2),
+            p99_ms=round(took_ms[len(took_ms) * 99 // 100], 2),
+            cpu_us=round(1e6 * sum(spent.values()) / operations, 1),
+            busiest_us=round(1e6 * max(spent.values()) / operations, 1),
+            voter_us=round(1e6 * max(voters) / operations, 1),
+            errors=warm_up.errors + window.errors,
+            error=window.error or warm_up.error,
+        )
+
+    @contextlib.contextmanager
+    def _program(self, trial: Trial, load: Load, user: str) -> Iterator[Program]:
+        cluster = self.cluster
+        job: dict[str, object] = asdict(load) | {"prefix": f"/registry/{user}-{load.work}-{load.keys}/"}
+        voters = cluster.hosts[:VOTERS]
+        if trial.protocol == "etcd":
+            command: list[object] = [self.go_load]
+            job |= {"endpoints": [f"{host.address}:{ETCD_PORT}" for host in voters]}
+            job |= {"certificates": str(cluster.certificates), "user": user}
+        else:
+            assert isinstance(cluster, Assent)
+            command = [cluster.program.with_name("python"), "-P", _OWN_LOAD]
+            readers = cluster.hosts[VOTERS : VOTERS + trial.learners]
+            job |= {"endpoints": cluster.endpoints(voters), "near": cluster.endpoints(readers)}
+            job |= {"key_file": str(cluster.directory / f"{user}.key")}
+        pipe = subprocess.PIPE
+        with (
+            tempfile.TemporaryFile("w+") as complaints,
+            cluster.workstation.running(
+                [*command, json.dumps(job)], stdin=pipe, stdout=pipe, stderr=complaints
+            ) as process,
+        ):
+            program = Program(process, complaints)
+            yield program
+            program.wait()
+
+
+def _joined(first: Window, second: Window) -> Window:
+    return Window(
+        first.seconds + second.seconds,
+        [*(first.took_ms or ()), *(second.took_ms or ())],
+        first.events + second.events,
+        first.errors + second.errors,
+        second.error or first.error,
+    )
