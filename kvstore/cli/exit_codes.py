@@ -75,7 +75,6 @@ _CODES = {
     "kvstore.loadgen.generator.LoadFailed": UNREACHABLE,
     "kvstore.process.listen.AddressUnusable": ADDRESS_UNUSABLE,
     "kvstore.etcd.server.tls.CertificateUnusable": USAGE,
-    "kvstore.gateway.worker_processes.NoSocketFile": USAGE,
     "kvstore.key_files.KeyFileUnusable": USAGE,
     "kvstore.node.await_own_names.OwnNameUnknown": GENERAL,
     "kvstore.node.settings.SettingsError": USAGE,

@@ -176,7 +176,7 @@ class NodeStatus(NamedTuple):
     quota_exceeded: bool = False  # as this node sees it; if the leader sees it, puts are refused
     memory_bytes: int = 0  # resident, of its process
     watchers: int = 0  # connections to its watch plane
-    gateway_processes: tuple[dict[str, Any], ...] = ()  # that serve its clients, if it has any
+    gateway_processes: tuple[dict[str, Any], ...] = ()  # empty from version 0.3 on
     # "voter" or "learner" by name, as its watchers were last told. Empty: it does not know them yet. None:
     # its version does not report them.
     watched_members: dict[str, str] | None = None

@@ -1,4 +1,4 @@
-"""The public keys that may connect. The applier tells the gateways of a node, and they tell its guard.
+"""The public keys that may connect. The applier tells the gateway, and the gateway tells the guard.
 
 Knows no sockets and no rights. The applier sends the keys before the results of the same turn. So when a
 caller learns that a key was added or removed, the node that answered already knows it.

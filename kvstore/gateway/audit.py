@@ -9,8 +9,10 @@ from __future__ import annotations
 import logging
 from typing import Any, Final
 
+import msgpack
+
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.protocol import CODE_NAMES, MalformedFrame, split_results
+from kvstore.protocol import CODE_NAMES, split_results
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.rights_in_words import change_fields
 from kvstore.protocol_codes import CHANGE_USER, OK, PERMISSION_DENIED
@@ -23,6 +25,7 @@ ROOT: Final = "root"
 
 # How the result of a refused request begins: a msgpack array of code and text.
 _DENIED: Final = bytes((0x92, PERMISSION_DENIED))
+_TINY_BYTES: Final = 64  # results of this size are searched faster than they are stepped over
 
 
 class RefusalLog:
@@ -90,14 +93,23 @@ class Audit:
 
     def look_at(self, results: bytes, count: int, now: float) -> None:
         """Writes the first refusal among the results of a client. Its text names the user."""
-        if _DENIED not in results:
-            return
-        try:
-            texts = [
-                str(result[1]) for result in split_results(results, count) if result[0] == PERMISSION_DENIED
-            ]
-        except MalformedFrame:
-            return
-        if texts:
+        if texts := _refusals(results, count):
             self.denied_count += len(texts)
             self._refusals.write(now, "event=refused count=%d reason=%r", len(texts), texts[0])
+
+
+def _refusals(results: bytes, count: int) -> list[str]:
+    """Returns the texts of the refusals. Looks only where results begin, and never through their values."""
+    if count == 1:
+        return [msgpack.unpackb(results)[1]] if results.startswith(_DENIED) else []
+    if len(results) < count * _TINY_BYTES and _DENIED not in results:
+        return []
+    unpacker = msgpack.Unpacker(max_buffer_size=len(results))
+    unpacker.feed(results)
+    texts = []
+    for _ in range(count):
+        if results.startswith(_DENIED, unpacker.tell()):
+            texts.append(unpacker.unpack()[1])
+        else:
+            unpacker.skip()
+    return texts

@@ -85,7 +85,7 @@ _ROOT = bytes(KEY_NUMBER_BYTES)  # the number of root's key
 
 
 class GatewayActor(Actor):
-    """One per process that serves clients. Pending requests are bounded in number, bytes and time."""
+    """One per node. Pending requests are bounded in number, bytes and time."""
 
     name = "gateway"
 
@@ -106,7 +106,7 @@ class GatewayActor(Actor):
         quota_bytes: int = 0,
         guard: UserGuard | None = None,
     ) -> None:
-        """`about` and `vitals()` are fields for the status: constants, and figures of the processes.
+        """`about` and `vitals()` are fields for the status: constants, and figures of the process.
         `measure_loop()` returns series for METRICS.
 
         `guard` belongs to a transport whose clients have keys, and is told which keys are known.
@@ -404,18 +404,17 @@ class GatewayActor(Actor):
         self.send_local("replication", QueryStatus(tickets[0], fields, metrics))
 
     def _own_figures(self) -> dict[str, object]:
-        """The fields of the status that only the node's own process knows."""
+        """The fields of the status that are about the process."""
         return self._vitals()
 
     def _measured(self) -> dict[str, Any]:
-        """Returns the measurements of this node's gateways and loops."""
-        return {**self._measured_here(), "peer_reachable": self._peers.reachable(self.now())}
-
-    def _measured_here(self) -> dict[str, Any]:
-        """Returns the measurements of the gateway and the loop of this process."""
-        pending = {"raft_proposals_pending": self._pending.request_count}
+        """Returns the measurements of the gateway and the loop."""
+        own = {
+            "raft_proposals_pending": self._pending.request_count,
+            "peer_reachable": self._peers.reachable(self.now()),
+        }
         denied = {"permission_denied": 0 if self._audit is None else self._audit.denied_count}
-        return total((self._measure_loop(), self._meter.series(), pending, {"auth_refused_total": denied}))
+        return total((self._measure_loop(), self._meter.series(), own, {"auth_refused_total": denied}))
 
     # -- messages of other actors, and what they say of requests --------------------------------------
 
@@ -587,7 +586,7 @@ class GatewayActor(Actor):
             self.counters["expired"] += frame.remaining
             self._refuse(frame, WRITE_TIMED_OUT if frame.is_write else READ_TIMED_OUT)
         if self._same_status and not self._pending:
-            self._same_status.clear()  # answers between the processes of a node may be lost
+            self._same_status.clear()  # an answer is lost if a mailbox is full
 
     def _refuse_ticket(self, ticket: int, reason: Reason) -> None:
         frame = self._remove(ticket)

@@ -71,7 +71,7 @@ class RequestMeter:
 
 
 def series_of_loop(system: System) -> dict[str, Any]:
-    """Returns the series of one process of the node, other than those of its requests."""
+    """Returns the series of the node's loop, other than those of its requests."""
     counters = system.counters
     return {
         "loop_turn_seconds": system.turn_seconds.numbers(),
@@ -86,7 +86,7 @@ def series_of_loop(system: System) -> dict[str, Any]:
 
 
 def total(measured: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    """Adds up the numbers of several processes or actors of a node. Some may lack a series or a label."""
+    """Adds up the numbers of several actors of a node. Some may lack a series or a label."""
     found: dict[str, Any] = {}
     for series in measured:
         for name, value in series.items():

@@ -1,4 +1,4 @@
-"""The gateway of a node's own process: beside serving clients, it speaks for its node to the other nodes.
+"""The gateway of a node: beside serving clients, it speaks for its node to the other nodes.
 
 It announces the node's endpoints and its disk space, passes on news of the members, raises alarms, and hands
 leadership over before the node stops. Knows the members and the clock, and nothing of requests.

@@ -37,8 +37,8 @@ class PendingFrames:
 
     __slots__ = ("_by_ticket", "_size_bytes", "_tickets", "get", "request_count")
 
-    def __init__(self, first_ticket: int = 1) -> None:
-        self._tickets = count(first_ticket)
+    def __init__(self) -> None:
+        self._tickets = count(1)
         self._by_ticket: dict[int, PendingFrame] = {}
         self.get = self._by_ticket.get
         self.request_count = 0  # the sum of `count` over all frames

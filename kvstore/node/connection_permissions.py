@@ -30,7 +30,7 @@ OBSERVER_NUMBER: Final = 2**64 - 1
 
 
 class NodeGuard:
-    """One per process of a node."""
+    """One per node."""
 
     def __init__(self, keys: ClusterKeys) -> None:
         self.keys = keys

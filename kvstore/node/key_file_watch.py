@@ -27,7 +27,7 @@ _Look = tuple[int, ...]  # the result of stat(), which changes when the file is 
 
 
 class KeyFileWatch(Actor):
-    """One per process of a node with keys."""
+    """One per node with keys."""
 
     name = "key-file"
 

@@ -22,10 +22,7 @@ FEW_HANDSHAKE_SECONDS: Final = 2.0
 
 
 def within_open_files(limits: TransportLimits) -> TransportLimits:
-    """Raises the soft limit of open files, and lowers the limits of connections to fit into it.
-
-    Call it once, before the first fork: workers inherit the limit.
-    """
+    """Raises the soft limit of open files, and lowers the limits of connections to fit into it."""
     soft = raise_open_files(KEPT_DESCRIPTORS)
     # A client that watches has a connection to each of two ports. A fifth of each port's descriptors is for
     # connections that are being refused.

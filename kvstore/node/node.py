@@ -12,18 +12,14 @@ import platform
 import random
 import secrets
 import signal
-import socket
 import sys
 import sysconfig
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 from math import ceil
-from types import MappingProxyType
-from typing import Any
 
 import psutil
 
@@ -31,13 +27,10 @@ from actors import (
     Clock,
     Codec,
     EndpointUnusable,
-    HomeTransport,
-    StandIn,
     System,
     SystemClock,
     Transport,
     TransportLimits,
-    WorkerTransport,
     ZeroMqTransport,
     library_version,
 )
@@ -48,14 +41,6 @@ from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.space_alarm import SpaceNotice
-from kvstore.gateway.worker_processes import WorkerProcesses
-from kvstore.gateway.workers import (
-    AT_HOME,
-    HomeGateway,
-    WorkerGateway,
-    register_worker_messages,
-    worker_name,
-)
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.connection_permissions import NodeGuard
@@ -73,7 +58,6 @@ from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
 from kvstore.process import logs
 from kvstore.process.memory import (
-    collect_and_freeze,
     freeze,
     keep_freed_memory,
     slow_collector,
@@ -90,7 +74,7 @@ from raft import Configuration, Core
 from raft.applier.applier_actor import WATCH_PORT
 from raft.core.entries import Recovered
 from raft.core.raft_config import MEBIBYTE
-from raft.disk.data_directory import LOG_NAME, DataDirectory, read_founding
+from raft.disk.data_directory import LOG_NAME, DataDirectory
 from raft.disk.snapshot_files import snapshot_name
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, MemoryFence, restored_unless_fenced, withdraw_behind
@@ -110,8 +94,6 @@ MakeTransport = Callable[[TransportLimits, NodeGuard | None], Transport]
 def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTransport) -> None:
     """Runs a node until SIGTERM or SIGINT. Returns after a clean stop.
 
-    `make_transport` is not used for a node with gateways in processes of their own.
-
     Raises StorageError if the data directory cannot be used, EndpointUnusable if a port cannot be bound,
     OwnNameUnknown if the host name of one stays unknown, and whatever ends an actor.
     """
@@ -126,19 +108,13 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     manager = ServiceManager(os.environ)
     stopping = _Stopping(settings.election_timeout_ms / 1000, manager)
     with ExitStack() as stack:
-        gateways = None
-        if settings.gateway_processes:
-            # First of all: to look for the cluster takes ZeroMQ, whose threads a fork would break.
-            gateways = stack.enter_context(
-                WorkerProcesses(settings.gateway_processes, partial(build_worker, settings, limits, guard))
-            )
         stack.enter_context(http_process(settings, guard))  # which tells that a node is alive while it starts
         directory, hosts = None, dict[str, str]()
         if await_own_names(settings, lambda: stopping.is_asked):
             directory = open_directory(settings, lambda: stopping.is_asked, guard, manager, hosts)
         if directory is not None:
             stack.enter_context(closing(directory))
-            _serve(settings, directory, hosts, limits, guard, gateways, stopping, manager, make_transport)
+            _serve(settings, directory, hosts, limits, guard, stopping, manager, make_transport)
     log.info("stopped")
 
 
@@ -148,7 +124,6 @@ def _serve(
     hosts: dict[str, str],
     limits: TransportLimits,
     guard: NodeGuard | None,
-    gateways: WorkerProcesses | None,
     stopping: _Stopping,
     manager: ServiceManager,
     make_transport: MakeTransport,
@@ -157,34 +132,25 @@ def _serve(
     stop_collecting()
     keep_freed_memory()
     manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
-    pids = gateways.pids() if gateways else {}
-    clock = SystemClock()
-    transport = (
-        HomeTransport(limits, gateways.link, pids, guard) if gateways else make_transport(limits, guard)
-    )
     system = build_system(
         settings,
         directory.open_log(),
         fence=directory.fence(),
-        transport=transport,
-        clock=clock,
+        transport=make_transport(limits, guard),
+        clock=SystemClock(),
         rng=random.Random(secrets.randbits(64)),
         origin=replace(
             origin_of(directory.founding, settings), forget_members=directory.forget_members, hosts=hosts
         ),
-        workers={name: process_vitals(clock, pid) for name, pid in pids.items()},
         guard=guard,
     )
     stopping.watch_over(system)
     freeze()
     use_large_pages()
-    if gateways:
-        gateways.begin(system, settings.client)
     log.info(
         "started pid=%d client=%s watch=%s peer=%s",
         os.getpid(),
-        settings.client if gateways else system.endpoint("client"),
-        *map(system.endpoint, ("watch", "peer")),
+        *map(system.endpoint, ("client", "watch", "peer")),
     )
     if settings.insecure and guard is None:
         log.warning("insecure=true everyone who reaches these addresses can read and write all data")
@@ -230,14 +196,12 @@ def build_system(
     rng: random.Random,
     origin: Origin | None = None,
     fence: Fence | None = None,
-    workers: Mapping[str, Vitals] = MappingProxyType({}),
     guard: NodeGuard | None = None,
 ) -> System:
     """The actors and ports of one node, ready to run.
 
     Disk, network, clock and randomness come in as arguments, so that a simulator can run the same actors. The
-    default `origin` is that of the settings. The default `fence` is forgotten at a restart. `workers` gives
-    the figures of each worker process by name; if there are workers, they serve the clients. The transport
+    default `origin` is that of the settings. The default `fence` is forgotten at a restart. The transport
     must have the same `guard`.
     """
     if origin is None:
@@ -255,13 +219,13 @@ def build_system(
     )
 
     # In a turn, actors run in this order: gateway, replication, applier, and election last.
-    gateway = _make_gateway(settings, origin, system, clock, workers, guard)
+    gateway = _make_gateway(settings, origin, system, clock, guard)
     recovered = storage.load()
     fence = fence if fence is not None else MemoryFence()
     replication = _make_replication(settings, origin, storage, recovered, rng, fence)
     applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard)
     election = _make_election(settings, rng)
-    for actor in (gateway, replication, applier, election, *map(StandIn, workers)):
+    for actor in (gateway, replication, applier, election):
         system.add(actor)
     join_guard(guard, system, transport, settings)
 
@@ -270,38 +234,8 @@ def build_system(
         with suppress(EndpointUnusable):  # the gateway tries again, and logs it
             system.connect_peer(node, *split_address(address))
     system.open_peer_port(settings.peer)
-    if not workers:
-        system.open_client_port(gateway, CLIENT_PORT, settings.client)
-    system.open_publisher(applier, WATCH_PORT, settings.watch)
-    return system
-
-
-def build_worker(
-    settings: NodeSettings,
-    limits: TransportLimits,
-    guard: NodeGuard | None,
-    number: int,
-    link: str,
-    listener: socket.socket,
-) -> System:
-    """The gateway of a worker process. The node's other actors are at the other end of `link`.
-
-    The node's data directory must exist: it says to which cluster the node belongs.
-    """
-    founding = read_founding(settings.data_dir)
-    assert founding is not None, f"{settings.data_dir} names no cluster"
-    origin = origin_of(founding, settings)
-    name = worker_name(number)
-    logs.configure(f"{settings.name}/{name}", settings.log_level, settings.log_format)
-    transport = WorkerTransport(limits, link, name, listener, AT_HOME, guard)
-    system = System(settings.name, transport, SystemClock(), _make_codec(), cluster_id=origin.cluster_id)
-    gateway = WorkerGateway(number, **_about_gateway(settings, origin, system, guard))
-    for actor in (gateway, *map(StandIn, AT_HOME)):
-        system.add(actor)
-    join_guard(guard, system, transport, settings)
     system.open_client_port(gateway, CLIENT_PORT, settings.client)
-    collect_and_freeze()
-    use_large_pages()
+    system.open_publisher(applier, WATCH_PORT, settings.watch)
     return system
 
 
@@ -311,7 +245,6 @@ def _make_codec() -> Codec:
     for tag, message in enumerate((Announce, StorageRefused, SpaceNotice), FIRST_FREE_TAG):
         codec.register(tag, message, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
-    register_worker_messages(codec)
     return codec
 
 
@@ -320,42 +253,26 @@ def _make_gateway(
     origin: Origin,
     system: System,
     clock: Clock,
-    workers: Mapping[str, Vitals],
     guard: NodeGuard | None,
 ) -> NodeGateway:
     process = process_vitals(clock)
 
     def vitals() -> dict[str, object]:
-        others = [worker() for worker in workers.values()]
-        return {**process(), "watchers": system.connections(WATCH_PORT), "gateway_processes": others}
+        return {**process(), "watchers": system.connections(WATCH_PORT), "gateway_processes": []}
 
-    def measure() -> dict[str, object]:
-        return {**series_of_loop(system), **tcp_segments()}
-
-    kind = HomeGateway if workers else NodeGateway
-    about = _about_gateway(settings, origin, system, guard)
-    about["measure_loop"] = measure
-    return kind(
+    return NodeGateway(
         vitals=vitals,
         hosts=origin.hosts,
         is_open=settings.is_open,
         spare_after_seconds=settings.spare_after_seconds,
         unix_time=time.time,
-        **about,
-    )
-
-
-def _about_gateway(
-    settings: NodeSettings, origin: Origin, system: System, guard: NodeGuard | None
-) -> dict[str, Any]:
-    return {
-        "measure_loop": partial(series_of_loop, system),
-        "guard": guard,
-        "announce": Announce(
+        measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
+        guard=guard,
+        announce=Announce(
             settings.advertised_client, settings.advertised_watch, settings.peer, origin.cluster_id
         ),
-        "storage_id": origin.storage_id,
-        "about": {
+        storage_id=origin.storage_id,
+        about={
             "cluster_id": f"{origin.cluster_id:016x}",
             "version": package_version(),
             "libzmq": library_version(),
@@ -364,8 +281,8 @@ def _about_gateway(
             "etcd": settings.etcd_url,
             "spare_after_seconds": settings.spare_after_seconds,
         },
-        "quota_bytes": settings.quota_mib * MEBIBYTE,
-    }
+        quota_bytes=settings.quota_mib * MEBIBYTE,
+    )
 
 
 def _make_replication(
@@ -448,14 +365,13 @@ def _make_election(settings: NodeSettings, rng: random.Random) -> ElectionActor:
     )
 
 
-def process_vitals(clock: Clock, pid: int | None = None) -> Vitals:
-    """Returns a function that gives a process's figures for the status: memory, CPU time and open files.
+def process_vitals(clock: Clock) -> Vitals:
+    """Returns a function that gives this process's figures for the status: memory, CPU time and open files.
 
     A figure that the system does not give is missing. All are looked up once a second at most, because that
     takes half a millisecond with 700 open files and four with 4000. A client that looks for a leader asks for
     the status dozens of times a second.
     """
-    known_pid = os.getpid() if pid is None else pid
     seen: dict[str, object] = {}
     seen_at = float("-inf")
 
@@ -463,7 +379,7 @@ def process_vitals(clock: Clock, pid: int | None = None) -> Vitals:
         nonlocal seen, seen_at
         now = clock.now()
         if now - seen_at >= VITALS_SECONDS:
-            seen, seen_at = _look_up_vitals(known_pid), now
+            seen, seen_at = _look_up_vitals(os.getpid()), now
         return seen
 
     return vitals
@@ -471,7 +387,7 @@ def process_vitals(clock: Clock, pid: int | None = None) -> Vitals:
 
 def _look_up_vitals(pid: int) -> dict[str, object]:
     found: dict[str, object] = {"pid": pid}
-    # The process may have ended, have no descriptor left to read them with, or see only a part of /proc.
+    # The process may have no descriptor left to read them with, or see only a part of /proc.
     with suppress(psutil.Error, OSError):
         process = psutil.Process(pid)
         for name, look_up in _FIGURES.items():

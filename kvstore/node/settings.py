@@ -90,7 +90,7 @@ class NodeSettings:
     recent_history_mib: int = 0  # instead of history_mib, for the last minutes; 0 if that or a time was given
     quota_mib: int = 0  # of keys and values; 0: none
     keys: Path | None = None  # the key file of the cluster; None: connections are not encrypted
-    gateway_processes: int = 0  # workers that serve clients; 0: the node's own process does
+    gateway_processes: int = 0  # has no effect: it is accepted because earlier versions had it
     etcd: str = ""  # host:port for clients of etcd; empty: they are not served
     etcd_tls_cert: Path | None = None
     etcd_tls_key: Path | None = None  # set if and only if there is a certificate

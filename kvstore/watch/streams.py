@@ -2,7 +2,8 @@
 
 May know: ranges, revisions and encoded events, and a time that it is given. The fan-out of a stream costs a
 node time for each message, not for each event. So a stream with many subscribers pauses after each
-message, and sends the events of that pause together. A stream with few subscribers sends all events at once.
+message, and sends the events of that pause together. A stream with few subscribers sends the events of each
+turn of the applier at the end of that turn.
 """
 
 from __future__ import annotations

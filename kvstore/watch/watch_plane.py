@@ -151,7 +151,9 @@ class WatchPlane:
                 self._say(stream, change[0], count, bodies)
 
     def _say(self, stream: Stream, revision: int, count: int, bodies: bytes | None) -> None:
-        """Publishes the events of one revision in one message, at once or with those of later revisions.
+        """Puts the events of one revision into one message, which later revisions may share.
+
+        The message leaves with the next announcements(), unless its stream pauses.
 
         Many messages may wait for a subscriber that does not read, so none may be large. A heartbeat takes
         the place of a large message. It has the next number in the sequence, so the watchers see that they
@@ -163,15 +165,13 @@ class WatchPlane:
             self.counters["large_frames"] += 1
             self._publish(stream, revision, _NO_EVENTS)
             return
-        if not (stream.pause_seconds or stream.held) or self.clock is None:
+        if self.clock is None:
             self._publish(stream, revision, watch.join_events(count, [bodies]))
             return
         stream.hold(revision, count, bodies)
         self._holding[stream] = None
         self._held_bytes += len(bodies)
-        if self.clock() >= stream.spoke_at + stream.pause_seconds:
-            self._release(stream)
-        elif self._held_bytes > MAX_HELD_BYTES:
+        if self._held_bytes > MAX_HELD_BYTES:
             self._release_all()
 
     def _release(self, stream: Stream) -> None:
@@ -191,6 +191,12 @@ class WatchPlane:
     def _release_all(self) -> None:
         for stream in list(self._holding):
             self._release(stream)
+
+    def _release_due(self) -> None:
+        if self.clock is not None:
+            now = self.clock()
+            for stream in [each for each in self._holding if now >= each.spoke_at + each.pause_seconds]:
+                self._release(stream)
 
     def _publish(self, stream: Stream, revision: int, events: bytes) -> None:
         stream.sequence += 1
@@ -244,6 +250,7 @@ class WatchPlane:
 
         So each stream begins a new epoch, and notifies its watchers at once. They ask for what they missed.
         """
+        self._release_due()
         self.revision = revision
         self._unbeaten.clear()  # all streams get a heartbeat now
         for stream in self._streams.values():
@@ -259,15 +266,15 @@ class WatchPlane:
         A new epoch makes the watchers ask for the history. This node refuses, so they go to another one.
         """
         self._queued, self._queued_bytes = [], 0
+        for stream in list(self._holding):
+            self._drop(stream)
         self.restart(self.revision)
         return self.announcements()
 
     def announcements(self) -> list[Frame]:
         """Returns the messages to be published now, in order of revision for each topic."""
-        if self._holding and self.clock is not None:
-            now = self.clock()
-            for stream in [each for each in self._holding if now >= each.spoke_at + each.pause_seconds]:
-                self._release(stream)
+        if self._holding:
+            self._release_due()
         beaten = self._take_unbeaten() if self._unbeaten else ()
         queued = self._queued
         if queued:

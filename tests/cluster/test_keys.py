@@ -25,9 +25,8 @@ from tests.harness.process_cluster import ROOT, ProcessCluster
 WAIT_SECONDS = 20.0
 
 
-@pytest.mark.parametrize("gateways", ["0", "1"])
-def test_strangers_are_refused_and_told_why(tmp_path, gateways):
-    with KeyedCluster(tmp_path, 1, ("--gateway-processes", gateways)) as cluster:
+def test_strangers_are_refused_and_told_why(tmp_path):
+    with KeyedCluster(tmp_path, 1) as cluster:
         known = cluster.keys.root_client()
         with Client(cluster.endpoints, keys=known) as client, client.watch("/a") as watch:
             client.put("/a", "1")

@@ -15,11 +15,10 @@ from tests.cluster.test_keys import WAIT_SECONDS
 from tests.harness.encrypted_cluster import KeyedCluster
 
 
-@pytest.mark.parametrize("gateways", ["0", "1"])
-def test_a_key_serves_from_the_moment_it_is_made_until_it_is_removed(tmp_path, monkeypatch, gateways):
+def test_a_key_serves_from_the_moment_it_is_made_until_it_is_removed(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ASSENT_ENDPOINTS", raising=False)  # the key files have them
-    with KeyedCluster(tmp_path, 1, ("--gateway-processes", gateways)) as cluster:
+    with KeyedCluster(tmp_path, 1) as cluster:
         root = replace(cluster.keys.root_client(), endpoints=tuple(cluster.endpoints))
         write_client_keys("root.key", root)
 

@@ -105,9 +105,6 @@ TABLE = {
         (*SERVICE, "kvstore.gateway", "actors", "raft", "raft.core", "raft.changes", *RAFT_MESSAGES),
         ACTOR | {"msgpack"},
     ),
-    "kvstore/gateway/worker_processes.py": Room(
-        (*SERVICE, "kvstore.gateway", "actors"), ANYTHING - {"asyncio"}
-    ),
     "kvstore/backup": Room(
         (
             *SERVICE,

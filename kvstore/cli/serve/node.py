@@ -39,7 +39,7 @@ _FLAGS = (
     ("--history-mib", "N", "Discard history beyond this size.  [default: 64; for the last ten minutes 512]"),
     ("--history-seconds", "N", "Discard history that is older.  [default: 0, no bound]"),
     ("--keys", "FILE", "Encrypt all connections, and let in only known keys: see `assent keys`."),
-    ("--gateway-processes", "N", "Serve clients in N extra processes.  [default: 0]"),
+    ("--gateway-processes", "N", "Has no effect. It is accepted because earlier versions had it."),
     ("--etcd", "HOST:PORT", "Also serve clients of etcd, at this address."),
     ("--etcd-tls-cert", "FILE", "Encrypt the connections of etcd's clients with this certificate."),
     ("--etcd-tls-key", "FILE", "The key of the certificate."),

@@ -13,6 +13,7 @@ from kvstore.gateway.allowed_public_keys import ANSWER_SECONDS, PAUSE_SECONDS, K
 from kvstore.gateway.audit import PERIOD_SECONDS
 from kvstore.gateway.gateway_actor import CLIENT_PORT, GatewayActor
 from kvstore.gateway.lease_renewals import GATHER_SECONDS
+from kvstore.gateway.peers import Announce
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.protocol import Refusal, Results, put_body, remembered_body
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
@@ -32,9 +33,10 @@ from raft.actor_messages import (
     TransferLeadership,
 )
 from raft.snapshot_actor_messages import CloseSnapshot, OpenSnapshot
-from tests.kvstore.gateway.test_gateway_workers import ABOUT, NotingGuard, users_answer
 from tests.raft.lone_actor import Surroundings
 
+ANNOUNCE = Announce("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3", 7)
+ABOUT: dict[str, Any] = {"announce": ANNOUNCE, "storage_id": 5, "about": {}}
 WEB = 12  # the number of a user's key
 KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")])
 MEMBERS = MembershipChanged(1, Configuration({"a", "b"}).encode(), True, False)
@@ -42,6 +44,25 @@ LEADS, FOLLOWS = RoleChanged("leader", 3, "a"), RoleChanged("follower", 4, "b")
 PUT = put_body(1, 1, 1, b"k", b"v")
 OK = msgpack.packb((protocol_codes.OK, 7))
 DENIED = msgpack.packb((protocol_codes.PERMISSION_DENIED, 'web may not read "/b": it may read /app'))
+
+
+class NotingGuard:
+    """Keeps what it is told."""
+
+    def __init__(self) -> None:
+        self.told: list[KnownKeys | str] = []
+
+    def follow_users(self, known: KnownKeys) -> None:
+        self.told.append(known)
+
+    def note_current(self) -> None:
+        self.told.append("current")
+
+
+def users_answer(revision: int) -> bytes:
+    """That of a read of users, whose last change is at this revision."""
+    answer: bytes = msgpack.packb((protocol_codes.OK, 7, revision, 0, ()))
+    return answer
 
 
 class Node:
@@ -220,7 +241,6 @@ def test_a_key_is_unknown_once_this_node_has_applied_what_was_committed_when_som
 
 
 def test_a_gateway_asks_again_while_there_is_no_leader_or_news_of_users_are_missing() -> None:
-    """Messages between the processes of a node may be lost."""
     node = Node()
     node.around.tell(KeyInDoubt())
     tickets = []
@@ -271,3 +291,14 @@ def test_many_refusals_are_counted_and_few_written(caplog: pytest.LogCaptureFixt
     [ticket] = node.sent(Read).tickets
     node.around.tell(Applied([(ticket, 0, 1, DENIED)]), actor="applier")
     assert caplog.records[-1].getMessage().endswith("omitted=90")
+
+
+def test_a_value_that_looks_like_a_refusal_is_none(caplog: pytest.LogCaptureFixture) -> None:
+    found = msgpack.packb((protocol_codes.OK, 7, 1, False, [(b"k", DENIED * 50, 1, 1, 1, 0)]))
+    node = Node()
+    for results in ([found], [found, found], [found, DENIED, found, DENIED]):
+        node.ask(WEB, protocol.READ, *[b"read"] * len(results))
+        [ticket] = node.sent(Read).tickets
+        node.around.tell(Applied([(ticket, 0, len(results), b"".join(results))]), actor="applier")
+    [line] = caplog.messages
+    assert " count=2 " in line

@@ -18,7 +18,6 @@ import pytest
 
 from kvstore.cli import exit_codes
 from kvstore.client import Client
-from kvstore.gateway.worker_processes import NoSocketFile, WorkerProcesses
 from kvstore.process.memory import use_large_pages
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, OsFiles
@@ -55,13 +54,9 @@ def check_that_it_serves(node: Node, value: str) -> None:
     assert found is not None and found.value == value.encode()
 
 
-@pytest.mark.parametrize("processes", ["0", "1"])
-def test_a_node_serves_where_it_may_not_ask_for_the_network_interfaces(
-    tmp_path: Path, processes: str
-) -> None:
+def test_a_node_serves_where_it_may_not_ask_for_the_network_interfaces(tmp_path: Path) -> None:
     """libzmq asks for them before it binds an address, and aborts the process if that is forbidden."""
     node = Node(tmp_path)
-    node.flags["--gateway-processes"] = processes
     with started(node, sys.executable, "-m", "tests.kvstore.node.without_netlink"):
         check_that_it_serves(node, "1")
 
@@ -145,26 +140,6 @@ def test_a_limit_of_the_size_of_files_is_not_blamed_on_the_disk(tmp_path: Path) 
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
         os.close(descriptor)
-
-
-def test_gateway_processes_find_a_place_for_their_socket_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The path of a socket file is short, and that of TMPDIR may be long."""
-    deep = tmp_path / ("x" * 100)
-    deep.mkdir()
-    monkeypatch.setattr(tempfile, "tempdir", str(deep))
-    with WorkerProcesses(0, lambda *_: pytest.fail("there is no worker")) as processes:
-        link = Path(processes.link.removeprefix("ipc://"))
-        assert link.parent.is_dir() and len(os.fsencode(link)) <= 107
-    assert not link.parent.exists() and not list(deep.iterdir())
-
-    def refuse(**_: object) -> str:
-        raise FileNotFoundError
-
-    monkeypatch.setattr(tempfile, "mkdtemp", refuse)
-    with pytest.raises(NoSocketFile, match="set TMPDIR"):
-        WorkerProcesses(0, lambda *_: pytest.fail("there is no worker"))
 
 
 def test_a_file_whose_name_is_no_text_may_be_mapped(tmp_path: Path) -> None:

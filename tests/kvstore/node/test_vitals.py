@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import psutil
@@ -50,9 +48,3 @@ def test_a_proc_that_shows_processes_alone_ends_no_node(
     told = process_vitals(ManualClock())()
     assert told["pid"] == os.getpid()
     assert {"memory_bytes", "cpu_seconds", "open_files"} <= told.keys()
-
-
-def test_a_process_that_has_ended_has_its_number_alone() -> None:
-    with subprocess.Popen([sys.executable, "-c", ""]) as process:
-        process.wait()
-    assert process_vitals(ManualClock(), process.pid)() == {"pid": process.pid}

@@ -93,6 +93,16 @@ def test_the_sequence_of_a_stream_has_no_gap() -> None:
     ]
 
 
+def test_the_revisions_of_one_turn_share_messages_of_a_bounded_size() -> None:
+    plane = Plane()
+    plane.plane.clock = lambda: 0.0  # as in a node; it stands still, so nothing may wait for it
+    plane.subscribe(APP)
+    assert seen(plane.put(b"/app/a", b"/other", b"/app/b"), APP) == [(1, 4, [b"/app/a", b"/app/b"])]
+    assert seen(plane.put(b"/app/a"), APP) == [(2, 5, [b"/app/a"])]
+    frames = plane.put(b"/app/a", b"/app/b", b"/app/c", value=bytes(protocol.MAX_PUBLISHED_BYTES // 2 - 100))
+    assert seen(frames, APP) == [(3, 7, [b"/app/a", b"/app/b"]), (4, 8, [b"/app/c"])]
+
+
 def test_h7_all_events_of_one_revision_are_in_one_message() -> None:
     plane = Plane()
     names = [b"/app/%02d" % number for number in range(50)]

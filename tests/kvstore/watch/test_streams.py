@@ -125,7 +125,8 @@ def test_heartbeats_of_many_streams_are_told_bit_by_bit() -> None:
 def test_a_history_that_has_what_was_held_says_so() -> None:
     """Its sequence counts the message that is about to come, which the watcher drops, therefore."""
     plane = Crowded()
-    plane.put(b"/app/a", b"/app/b")
+    plane.put(b"/app/a")
+    plane.put(b"/app/b")
     _, sequence = plane.plane.position(b"/app/", b"/app0")
     assert sequence == 2
     assert seen(plane.later(0.0), APP) == [(2, 3, [b"/app/b"])]
@@ -152,10 +153,12 @@ def test_what_all_streams_hold_together_is_bounded(monkeypatch: pytest.MonkeyPat
 
 def test_a_stream_that_ends_or_begins_anew_tells_nothing_of_before() -> None:
     plane = Crowded()
-    plane.put(b"/app/a", b"/app/b")
+    plane.put(b"/app/a")
+    plane.put(b"/app/b")
     plane.plane.restart(9)
     assert seen(plane.later(1.0), APP) == [(0, 9, [])]
-    plane.put(b"/app/a", b"/app/b")
+    plane.put(b"/app/a")
+    plane.put(b"/app/b")
     plane.unsubscribe(APP)
     assert plane.later(1.0) == [] and plane.plane.due_at() is None and plane.plane._held_bytes == 0
     plane.put(b"/app/a")
@@ -164,7 +167,8 @@ def test_a_stream_that_ends_or_begins_anew_tells_nothing_of_before() -> None:
 
 def test_a_state_that_is_wrong_is_not_told_by_what_was_held() -> None:
     plane = Crowded()
-    plane.put(b"/app/a", b"/app/b")
+    plane.put(b"/app/a")
+    plane.put(b"/app/b")
     assert seen(plane.plane.cut_off(), APP) == [(0, 3, [])] and plane.later(1.0) == []
 
 
