@@ -36,6 +36,7 @@ from actors import (
 )
 from kvstore import protocol
 from kvstore.backup.restorable_check import CheckedRestore
+from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.gateway_actor import CLIENT_PORT
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.node_gateway import NodeGateway
@@ -86,6 +87,7 @@ log = logging.getLogger("assent.node")
 # The protocol limits the frames of clients and the topics of the watch plane.
 LIMITS = TransportLimits(client_frame_bytes=protocol.MAX_FRAME_BYTES, topic_bytes=protocol.MAX_TOPIC_BYTES)
 VITALS_SECONDS = 1.0  # the figures of a process are looked up again after this time
+_FIRST_LOCAL_TAG = 192  # these messages never leave the node, so their tags may change at any time
 
 Vitals = Callable[[], dict[str, object]]
 MakeTransport = Callable[[TransportLimits, NodeGuard | None], Transport]
@@ -245,6 +247,7 @@ def _make_codec() -> Codec:
     for tag, message in enumerate((Announce, StorageRefused, SpaceNotice), FIRST_FREE_TAG):
         codec.register(tag, message, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
+    codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     return codec
 
 
