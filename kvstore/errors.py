@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from kvstore import protocol
+from kvstore.protocol_codes import LIMIT_TEXT, QUOTA_TEXT
 
 
 class AssentError(Exception):
@@ -38,6 +39,12 @@ class SystemUnsupported(NotApplied):
             "this system has no poll(), without which Assent does not run. On Windows, use the Windows "
             "Subsystem for Linux (WSL)"
         )
+
+
+class LimitExceeded(NotApplied):
+    """The user has used up a limit, or its share of one. The message names the limit and who holds it."""
+
+    __slots__ = ()
 
 
 class MaybeApplied(AssentError):
@@ -120,6 +127,12 @@ class TooLarge(NotApplied, RequestFailed):
     code = protocol.TOO_LARGE
 
 
+class TooManyLeases(LimitExceeded, TooLarge):
+    """The user holds as many leases as it may."""
+
+    __slots__ = ()
+
+
 class WatchRangeEmpty(NotApplied, RequestFailed):
     """The watched range ends before it begins."""
 
@@ -158,6 +171,12 @@ class SpaceExceeded(NotApplied, RequestFailed):
 
     __slots__ = ()
     code = protocol.SPACE_EXCEEDED
+
+
+class QuotaExceeded(SpaceExceeded):
+    """The write would grow a path beyond its quota. Deletes, and writes that do not grow the path, go on."""
+
+    __slots__ = ()
 
 
 class KeyNotFound(NotApplied, RequestFailed):
@@ -244,6 +263,13 @@ class TooManyUsers(NotApplied, RequestFailed):
     code = protocol.TOO_MANY_USERS
 
 
+class UpgradeNeeded(NotApplied, RequestFailed):
+    """The request needs a version of Assent that a member does not have, or is not known to have."""
+
+    __slots__ = ()
+    code = protocol.UPGRADE_NEEDED
+
+
 class UnknownAnswer(MaybeApplied, RequestFailed):
     """The server answered with a code that this client does not know."""
 
@@ -301,6 +327,12 @@ class Overloaded(NotApplied, RequestRefused):
     __slots__ = ()
     code = protocol.OVERLOADED
     retry_helps = True
+
+
+class Throttled(LimitExceeded, Overloaded):
+    """The user exceeds a rate, or has as many watches or waiting requests as it may. Others are served."""
+
+    __slots__ = ()
 
 
 class ShuttingDown(NotApplied, RequestRefused):
@@ -427,6 +459,7 @@ _PLAIN_FAILURES: dict[int, type[RequestFailed]] = {
     protocol.USER_NOT_FOUND: UserNotFound,
     protocol.USER_EXISTS: UserExists,
     protocol.TOO_MANY_USERS: TooManyUsers,
+    protocol.UPGRADE_NEEDED: UpgradeNeeded,
 }
 
 _REFUSALS: dict[int, type[RequestRefused]] = {
@@ -456,6 +489,10 @@ def error_of_result(result: list[Any]) -> AssentError:
         return FutureRevision(message, revision)
     if code == protocol.CHANGE_REFUSED:
         return ChangeRefused(message, result[2] if len(result) > 2 and type(result[2]) is str else "")
+    if code == protocol.TOO_LARGE and message.startswith(LIMIT_TEXT):
+        return TooManyLeases(message)
+    if code == protocol.SPACE_EXCEEDED and message.startswith(QUOTA_TEXT):
+        return QuotaExceeded(message)
     kind = _PLAIN_FAILURES.get(code)
     return kind(message) if kind is not None else UnknownAnswer(message, code)
 
@@ -465,4 +502,6 @@ def error_of_refusal(refusal: protocol.Refusal) -> AssentError:
     kind = _REFUSALS.get(refusal.code)
     if kind is None:
         return UnknownAnswer(refusal.message, refusal.code)
+    if kind is Overloaded and refusal.message.startswith(LIMIT_TEXT):
+        kind = Throttled
     return kind(refusal.message, leader_name=refusal.leader_name, leader_endpoint=refusal.leader_endpoint)

@@ -152,6 +152,7 @@ PERMISSION_DENIED: Final = 21
 USER_NOT_FOUND: Final = 22
 USER_EXISTS: Final = 23
 TOO_MANY_USERS: Final = 24  # or one user has too many rights or keys
+UPGRADE_NEEDED: Final = 25  # a command of version 0.3, before all members are known to have that version
 # Codes of a REFUSED frame.
 NOT_LEADER: Final = 32
 NO_LEADER: Final = 33
@@ -165,6 +166,11 @@ EXPIRED: Final = 40  # of a write, before it was proposed
 TRANSFERRING: Final = 42  # leadership is being handed to another node
 FENCED: Final = 43  # the node's state is wrong, so it serves no client
 NOT_MEMBER: Final = 41  # the node waits to be added to a cluster, or was removed from it
+
+# These begin the message of an error. They have no codes of their own, because a client takes a code that it
+# does not know for an unknown outcome.
+LIMIT_TEXT: Final = "limit exceeded: "  # with TOO_LARGE or OVERLOADED: a user's limit or share
+QUOTA_TEXT: Final = "quota exceeded: "  # with SPACE_EXCEEDED: the quota of a path
 
 CODE_NAMES: Final = {
     OK: "ok",
@@ -192,6 +198,7 @@ CODE_NAMES: Final = {
     USER_NOT_FOUND: "user_not_found",
     USER_EXISTS: "user_exists",
     TOO_MANY_USERS: "too_many_users",
+    UPGRADE_NEEDED: "upgrade_needed",
     NOT_LEADER: "not_leader",
     NO_LEADER: "no_leader",
     OVERLOADED: "overloaded",

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from kvstore import protocol
 from kvstore.protocol import MalformedFrame, is_integer
+from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import MAX_INTEGER
 
 _MAX_NAME_CHARACTERS = 1024
@@ -191,6 +192,8 @@ class NodeStatus(NamedTuple):
     # The peer endpoints of nodes that were started with --join, by name. They wait for `assent member add`.
     waiting: Mapping[str, str] = MappingProxyType({})
     peer_endpoints: Mapping[str, str] = MappingProxyType({})  # of all members, by name; empty: not reported
+    nearly_full: tuple[Bound, ...] = ()  # limits and quotas that are nearly used up, the fullest first
+    rules: int = 0  # 3 once the rules of version 0.3 are in force, and 2 until then. 0: it is older than 0.3
 
 
 class State(Enum):
@@ -386,7 +389,13 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["divergence"] = {str(name): told for name, told in differing if isinstance(told, dict)}
     alarms = fields.get("alarms")
     known["alarms"] = tuple(map(_alarm, filter(_is_alarm, alarms))) if isinstance(alarms, list) else ()
+    full = fields.get("nearly_full")
+    known["nearly_full"] = tuple(map(Bound._make, filter(_is_bound, full))) if isinstance(full, list) else ()
     return NodeStatus(**known)
+
+
+def _is_bound(item: object) -> bool:
+    return isinstance(item, list) and [*map(type, item)] == [str, str, int, int, str, int]
 
 
 def _is_alarm(item: object) -> bool:

@@ -68,6 +68,8 @@ _BY_ERROR: Final[dict[type[BaseException], tuple[int, str]]] = {
     client.LeaseExists: (FAILED_PRECONDITION, "etcdserver: lease already exists"),
     client.LeaseTtlTooLarge: (OUT_OF_RANGE, "etcdserver: too large lease TTL"),
     client.Overloaded: TOO_MANY_REQUESTS,
+    client.Throttled: TOO_MANY_REQUESTS,
+    client.QuotaExceeded: NO_SPACE,
     client.PermissionDenied: DENIED,
     client.ClientClosed: STOPPED,
     client.ClusterMismatch: NO_LEADER,  # until the front has turned to the restored cluster

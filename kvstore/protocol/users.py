@@ -96,6 +96,15 @@ class User(NamedTuple):
         return f"User({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
 
 
+class Limits(NamedTuple):
+    """What an operator allows one user; 0 is no limit. Each node meters the rates and counts the watches."""
+
+    requests_per_second: int = 0
+    bytes_per_second: int = 0
+    leases: int = 0
+    watches: int = 0
+
+
 def user_body(
     session_id: int,
     sequence: int,

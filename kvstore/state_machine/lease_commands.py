@@ -27,7 +27,9 @@ from kvstore.protocol import (
     OK,
 )
 from kvstore.protocol.command_decoding import error_result
+from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS, Leases
+from kvstore.state_machine.users import Users
 from kvstore.store.store import Store
 
 # The keys of a lease are deleted in one revision, which nothing can interrupt. This is half of what a delete
@@ -120,6 +122,14 @@ class LeaseCommands:
         """Removes a lease, and all its keys in one revision. Returns how many keys it had."""
         self.leases.drop(lease)
         return len(self.store.delete_keys(sorted(self.store.leased_keys(lease))))
+
+    def nearly_full(self, users: Users) -> list[Bound]:
+        """Returns the limits of leases that are nearly used up."""
+        leases = self.leases
+        if not is_nearly_full(len(leases), MAX_LEASES):
+            return []
+        top = leases.top_holder()
+        return [Bound("leases", "", len(leases), MAX_LEASES, users.name_of(top), leases.held_by(top))]
 
     def width(self, read: list[Any]) -> int:
         """Returns how many keys or leases a read looks at."""

@@ -42,6 +42,7 @@ class Leases:
         self._ends: dict[int, int] = {}  # lease to the time of its end; 0: it is in _renewed
         self._renewed: dict[int, int] = {}  # lease to the log position of its last renewal, until a tick
         self._owners: dict[int, int] = {}  # lease to the number of its user, if that is not 0
+        self._held: dict[int, int] = {}  # how often each user is in _owners, if at all
         self._checksum = 0  # sum of _lease_sum over all leases
         # Not part of the replicated state:
         self._earliest_ms = NEVER_MS  # no lease ends before this time
@@ -95,12 +96,17 @@ class Leases:
     def _give(self, lease: int, owner: int) -> None:
         if owner:
             self._owners[lease] = owner
+            self._held[owner] = self._held.get(owner, 0) + 1
             self._checksum += _owner_sum(lease, owner)
 
     def drop(self, lease: int) -> None:
         """Removes a lease, whatever time it has left."""
         ttl_seconds, ends_at_ms = self._ttls.pop(lease), self._ends.pop(lease)
-        self._checksum -= _owner_sum(lease, self._owners.pop(lease, 0))
+        if owner := self._owners.pop(lease, 0):
+            self._checksum -= _owner_sum(lease, owner)
+            self._held[owner] -= 1
+            if not self._held[owner]:
+                del self._held[owner]
         self._checksum -= _lease_sum(lease, ttl_seconds, ends_at_ms, self._renewed.pop(lease, 0))
 
     def tick(self, times_ms: Sequence[int], seen_indexes: Sequence[int], index: int) -> None:
@@ -152,6 +158,14 @@ class Leases:
     def owner_of(self, lease: int) -> int:
         """Returns the number of the user that the lease was granted to; 0 also if there is no such lease."""
         return self._owners.get(lease, 0)
+
+    def held_by(self, owner: int) -> int:
+        """Returns how many leases a user holds; for 0, how many have no user."""
+        return self._held.get(owner, 0) if owner else len(self._ttls) - len(self._owners)
+
+    def top_holder(self) -> int:
+        """Returns the owner with the most leases. Of several, it is the one with the lowest number."""
+        return max(sorted((0, *self._held)), key=self.held_by)
 
     def remaining_seconds(self, lease: int) -> int:
         """Returns the whole seconds that were left at the last tick; -1 if there is no such lease.

@@ -25,6 +25,7 @@ from kvstore.protocol import (
     PUT,
 )
 from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_write, error_result
+from kvstore.protocol.limits import Bound
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_mark
 from kvstore.protocol_codes import CHANGE_USER, MARK, MARK_BYTES, RAISE_RESTORED
@@ -510,6 +511,10 @@ class StoreMachine(BaseStateMachine):
 
     # -- for operators and tests -----------------------------------------------------------------------
 
+    def nearly_full(self) -> list[Bound]:
+        """Returns the limits that are nearly used up, the fullest first."""
+        return self._leases.nearly_full(self.users)
+
     def status(self) -> dict[str, object]:
         return {
             "revision": self._store.revision,
@@ -520,6 +525,7 @@ class StoreMachine(BaseStateMachine):
             "compact_revision": self._store.compact_revision,
             "history_bytes": self._store.history_bytes,
             "store_bytes": self._store.data_bytes,
+            "nearly_full": self.nearly_full(),
             **self.watch_plane.status(),
         }
 

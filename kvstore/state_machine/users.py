@@ -13,8 +13,9 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.protocol.limits import NO_USER
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Right, User, UserKey, decode_user, mark_of, split_mark, user_item
+from kvstore.protocol.users import Limits, Right, User, UserKey, decode_user, mark_of, split_mark, user_item
 from kvstore.protocol_codes import (
     ADD_KEY,
     ADD_USER,
@@ -70,6 +71,7 @@ class Users:
     def __init__(self) -> None:
         self.revision = 0  # position in the log of the last change; 0: there never were users
         self.must_log_in = False  # whether etcd clients must log in
+        self.limits: dict[int, Limits] = {}  # by the number of the user: exactly those that have a limit
         self._users: dict[str, User] = {}  # by name, in the order in which they were added
         self._names: dict[int, str] = {}  # by number, of users and of their keys
         self._public_keys: dict[bytes, int] = {}  # exactly the keys of _users, with their numbers
@@ -124,6 +126,10 @@ class Users:
         """Returns the keys that a user may read; none if there is no such user."""
         rights = self.rights_of(number)
         return _NO_KEYS if rights is None else rights.reads
+
+    def name_of(self, owner: int) -> str:
+        """Returns the name to show for the owner of a lease or session."""
+        return self._names.get(owner, f"removed user {owner}") if owner else NO_USER
 
     def public_keys(self) -> dict[bytes, int]:
         """Returns the public keys of all users, with their numbers. It is a copy."""

@@ -325,3 +325,18 @@ def test_only_these_errors_leave_open_whether_a_write_was_applied() -> None:
 @pytest.mark.parametrize("result", [[77], [77, b"no text"], [4], [4, "m", "x"], [5, None, -1]])
 def test_a_strange_result_still_becomes_an_exception(result: list[object]) -> None:
     assert isinstance(errors.error_of_result(result), errors.AssentError)
+
+
+def test_a_limit_or_quota_has_an_error_of_its_own_that_older_handlers_catch() -> None:
+    leases = errors.error_of_result([protocol.TOO_LARGE, "limit exceeded: web holds 5 leases"])
+    quota = errors.error_of_result([protocol.SPACE_EXCEEDED, "quota exceeded: /app"])
+    rate = errors.error_of_refusal(protocol.Refusal(1, 1, 34, "limit exceeded: web is too fast", None, None))
+    assert [*map(type, (leases, quota, rate))] == [
+        errors.TooManyLeases,
+        errors.QuotaExceeded,
+        errors.Throttled,
+    ]
+    assert isinstance(leases, errors.TooLarge)
+    assert isinstance(quota, errors.SpaceExceeded)
+    assert isinstance(rate, errors.Overloaded)
+    assert all(isinstance(error, errors.LimitExceeded) for error in (leases, rate))

@@ -1,0 +1,43 @@
+"""Limits that are nearly used up, as a node reports them in its status.
+
+Knows the kinds of limits and how each is put into words; nothing of the state.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+NEARLY_FULL_PERCENT: Final = 80
+NO_USER: Final = "root"  # the name for what was made without a user
+
+_SENTENCES: Final = {
+    "leases": "{used} of {most} leases are in use, and {holder} holds {held} of them",
+    "sessions": "{holder} holds {held} of the {used} open sessions; its oldest ones end to make room",
+    "results": "{holder} holds {held} of the {used} bytes of results that sessions remember",
+    "user_leases": "{holder} holds {used} leases, and its limit is {most}",
+    "quota_bytes": "{subject} holds {used} bytes, and its quota is {most}",
+    "quota_keys": "{subject} holds {used} keys, and its quota is {most}",
+}
+
+
+class Bound(NamedTuple):
+    """A limit of which `used` of `most` are in use. The user `holder` has `held` of them, more than others.
+
+    `subject` is the user or path that the limit was set for, and empty for a limit of the whole cluster.
+    """
+
+    kind: str
+    subject: str
+    used: int
+    most: int
+    holder: str = ""
+    held: int = 0
+
+    def text(self) -> str:
+        """Returns a sentence for an operator, which names the holder or the path."""
+        return _SENTENCES.get(self.kind, "{kind}: {used} of {most} are in use").format(**self._asdict())
+
+
+def is_nearly_full(used: int, most: int) -> bool:
+    """`most` 0 is no limit."""
+    return most > 0 and used * 100 >= most * NEARLY_FULL_PERCENT
