@@ -110,7 +110,7 @@ func (l *load) connect() {
 		check(err)
 		l.clients = append(l.clients, client)
 		waitUntil("a leader", func() bool {
-			attempt, cancel := context.WithTimeout(ctx, time.Second)
+			attempt, cancel := context.WithTimeout(ctx, patience/10)
 			defer cancel()
 			_, err := client.Get(attempt, l.Prefix)
 			return err == nil

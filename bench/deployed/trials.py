@@ -105,16 +105,19 @@ class Runner:
             with self._program(trial, trial.load, USERS[0]) as alone:
                 return self._measure(alone, trial.load, self.seconds)
         seconds = self.seconds * _LOUD_STRETCH
-        with self._program(trial, trial.loud, USERS[0]) as loud:
+        # The quiet program starts first: beside a flood, that would take seconds.
+        with (
+            self._program(trial, trial.load, USERS[1]) as quiet,
+            self._program(trial, trial.loud, USERS[0]) as loud,
+        ):
+            loud.window()
+            figures = self._measure(quiet, trial.load, seconds)
+            beside = loud.window()
+            quiet.stop()
             # No row asks how etcd's loud user fares alone.
-            before = None if trial.side == "etcd" else self._measure(loud, trial.loud, seconds).rate
-            with self._program(trial, trial.load, USERS[1]) as quiet:
-                loud.window()
-                figures = self._measure(quiet, trial.load, seconds)
-                beside = loud.window()
-                loud.stop()
+            alone = None if trial.side == "etcd" else self._measure(loud, trial.loud, seconds).rate
         figures.loud_rate = round(beside.operations(trial.loud) / beside.seconds, 1)
-        figures.loud_rate_alone, figures.loud_errors = before, beside.errors
+        figures.loud_rate_alone, figures.loud_errors = alone, beside.errors
         return figures
 
     def _measure(self, program: Program, load: Load, seconds: float) -> Figures:
