@@ -1,0 +1,115 @@
+"""The benchmark of deployed clusters: its arithmetic, the figures in the pages, and what a run leaves."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+
+import psutil
+import pytest
+
+from bench.deployed import publish, tables
+from bench.deployed.programs import ROOT
+from bench.deployed.results import PUBLISHED, Measured, Part, read_parts
+from bench.deployed.rows import ROWS, WATCHED
+from bench.deployed.trials import Figures, Window
+
+DEADLINE_SECONDS = 120
+RUN = [sys.executable, "-m", "bench.deployed", "--rounds", "1"]
+
+
+def figures(*values: float) -> list[Figures]:
+    return [Figures(value, value, value, value, value, value, 0, "") for value in values]
+
+
+def test_a_ratio_is_the_median_of_the_ratios_of_the_rounds():
+    row = Measured("own", "put", "rate", 2.0, figures(10, 40, 90), figures(5, 40, 30))
+    assert row.ratios == [2.0, 1.0, 3.0] and row.ratio == 2.0
+    assert "| 40; 30 " in (shown := tables.table("own", Part("etcd 1", "", [row])))
+    assert "2.00 (1.00 to 3.00)" in shown
+
+
+@pytest.mark.parametrize(
+    ("figure", "ours", "is_missed"),
+    [("rate", 20, False), ("rate", 19, True), ("p50_ms", 20, False), ("p50_ms", 21, True)],
+)
+def test_a_goal_is_a_floor_for_a_rate_and_a_ceiling_for_a_time(figure, ours, is_missed):
+    row = Measured("own", "put", figure, 2.0, figures(ours), figures(10))
+    assert row.is_missed == is_missed == ("missed" in tables.table("own", Part("etcd 1", "", [row])))
+
+
+def test_an_operation_counts_only_when_all_watchers_have_heard_of_it():
+    assert Window(1.0, [1.0] * 100, 60, 0, "").operations(WATCHED) == 10
+    assert Window(1.0, [1.0] * 100, 6000, 0, "").operations(WATCHED) == 100
+
+
+@pytest.mark.parametrize("page", publish.PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_the_pages_show_the_figures_that_were_measured(page):
+    text, parts = page.read_text(encoding="utf-8"), read_parts(PUBLISHED)
+    assert publish.with_figures(text, parts) == text
+    for part in parts.values():
+        for row in part.rows:
+            row.ours = figures(1.0)
+    assert publish.with_figures(text, parts) != text
+
+
+def test_the_published_figures_are_whole_and_have_the_goals_of_today():
+    parts = read_parts(PUBLISHED)
+    assert publish.objections(parts) == []
+    goals = {(row.part, row.name): row.goal for row in ROWS}
+    assert all(row.goal == goals[name, row.name] for name, part in parts.items() for row in part.rows)
+
+
+def test_a_run_that_is_not_whole_is_not_published():
+    whole = read_parts(PUBLISHED)["own"]
+    assert publish.objections({"own": replace(whole, left_out=["etcd"])}) == ["etcd"]
+    assert publish.objections({"own": replace(whole, rows=whole.rows[1:])})
+    whole.rows[0].base[0].errors = 1
+    assert publish.objections({"own": whole})
+
+
+def test_a_machine_without_tools_measures_what_it_can_and_names_the_rest(tmp_path):
+    output = tmp_path / "rows.json"
+    words = ["--seconds", "0.1", "--rows", "proxy single get", "own single get", "--output", str(output)]
+    ended = subprocess.run(
+        [*RUN, *words],
+        cwd=ROOT,
+        env=os.environ | {"PATH": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_SECONDS,
+    )
+    assert ended.returncode == 0, ended.stderr
+    parts = read_parts(output)
+    assert list(parts) == ["own"]
+    for part in parts.values():
+        [[measured]] = [row.ours for row in part.rows]
+        assert measured.rate > 0 and 0 < measured.voter_us <= measured.busiest_us < measured.cpu_us
+    assert parts["own"].rows[0].ratio is None
+    assert "loopback" in ended.stdout and "openssl is missing" in ended.stdout
+
+
+def test_nothing_is_left_after_ctrl_c(tmp_path):
+    words = ["--seconds", "600", "--rows", "own: 1000", "--directory", str(tmp_path)]
+    with subprocess.Popen([*RUN, *words], cwd=ROOT, stderr=subprocess.DEVNULL) as run:
+        try:
+            while not (started := with_the_load(run.pid)):
+                with pytest.raises(subprocess.TimeoutExpired):
+                    run.wait(0.1)
+        finally:
+            run.send_signal(signal.SIGINT)
+    assert run.returncode == 130
+    assert [each for each in started if each.is_running()] == []
+    assert list(tmp_path.iterdir()) == []
+
+
+def with_the_load(pid: int) -> list[psutil.Process]:
+    """Returns all processes of a run once its load is among them."""
+    started = psutil.Process(pid).children(recursive=True)
+    try:
+        return started if any("own_load" in " ".join(each.cmdline()) for each in started) else []
+    except psutil.NoSuchProcess:
+        return []
