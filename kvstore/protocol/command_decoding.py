@@ -72,12 +72,13 @@ from kvstore.protocol_codes import (
 # In a write up to this size, nested arrays are found after it was unpacked, which is faster. They take at
 # most a megabyte and two milliseconds. Reads have a smaller limit, because thousands come at once.
 UNGUARDED_BYTES: Final = 16_384
-_SMALL_READ_BYTES: Final = 128
+_SMALL_READ_BYTES: Final = 512
 
 _unpack: Callable[[bytes], Any] = partial(msgpack.unpackb, **GUARD)
 _unpack_own: Callable[[bytes], Any] = msgpack.unpackb  # for bodies that nodes create themselves
 _NOT_PLAIN: Final = frozenset({list, dict, msgpack.ExtType, msgpack.Timestamp})
 _PUT_TYPES: Final = [int, int, int, int, bytes, bytes, int, int]
+_RANGE_TYPES: Final = [int, bytes, bytes, int, int, int]
 _PUT_FLAGS: Final = PREV_KV | IGNORE_VALUE | IGNORE_LEASE
 _RANGE_FLAGS: Final = protocol_codes.KEYS_ONLY | protocol_codes.COUNT_ONLY | UNCOUNTED
 _NO_SELECTION: Final = [0] * 6  # the other arguments of the long form of RANGE
@@ -133,7 +134,7 @@ def decode_write(body: bytes) -> list[Any] | bytes:
         return items if isinstance(items, bytes) else _checked_write(items)
     if type(command) is not list:
         return MALFORMED
-    if [*map(type, command)] == _PUT_TYPES:
+    if len(command) == 8 and [*map(type, command)] == _PUT_TYPES:
         # A plain put in a session has to be fast, so one expression accepts it. All other commands go on to
         # _checked_write().
         session_id, sequence, acknowledged_below, operation, key, _, lease, flags = command
@@ -187,6 +188,14 @@ def decode_read(body: bytes) -> list[Any] | bytes:
     read = _unpack_items(body)
     if isinstance(read, bytes):
         return _decode_internal_read(body, read)
+    if len(read) == 6 and [*map(type, read)] == _RANGE_TYPES:
+        operation, key, range_end, limit, revision, flags = read
+        if (
+            operation == RANGE
+            and 0 < len(key) <= MAX_KEY_BYTES
+            and not (range_end or limit or revision or flags)
+        ):
+            return read  # a plain get, which has to be fast
     if not read or type(read[0]) is not int:
         return _blame(read, UNKNOWN_OPERATION)
     check = _READ_CHECKS.get(read[0])
@@ -326,7 +335,7 @@ def _check_transaction(command: list[Any]) -> bytes | None:
 
 
 def _check_read_transaction(read: list[Any]) -> bytes | None:
-    return None if len(read) == 4 and all(type(blob) is bytes for blob in read[1:]) else BAD_LISTS
+    return None if len(read) == 4 and type(read[1]) is type(read[2]) is type(read[3]) is bytes else BAD_LISTS
 
 
 def decode_read_transaction(read: list[Any]) -> Transaction | bytes:
@@ -374,7 +383,8 @@ def _check_selection(read: list[Any]) -> bytes | None:
     if len(read) == 6:
         read += _NO_SELECTION
     target, order = read[6:8]
-    if not all(map(is_integer, read[6:])):
+    numbers = read[6:]
+    if {*map(type, numbers)} != {int} or min(numbers) < 0 or max(numbers) > MAX_INTEGER:
         return BAD_ARGUMENTS
     if target > SORT_VALUE or order > SORT_DESCENDING or (order and not target):
         return BAD_ARGUMENTS

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import msgpack
@@ -25,12 +26,18 @@ from kvstore.protocol_codes import (
     MAX_TXN_ITEMS,
     MAX_TXN_OPERATIONS,
     PUT,
+    RANGE,
     READ_TXN,
     TXN,
 )
 
 OperationCheck = Callable[[list[Any]], bytes | None]
 """Returns the error result of one operation, [op, argument, …], or None."""
+
+# Lists of this size together take at most a megabyte and two milliseconds to unpack, whatever they hold.
+_SMALL_BYTES: Final = 16_384
+_MOST_ITEMS: Final = 12  # of an operation
+_SHORT_ITEMS: Final = 8
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
@@ -61,6 +68,14 @@ class Transaction(NamedTuple):
     otherwise: list[list[Any]]
     has_put: bool  # in either branch, at any depth: the store may grow
 
+    def is_short(self) -> bool:
+        """Tells whether it has a few compares and operations only, so that decoding it took no time."""
+        operations = self.then + self.otherwise
+        return len(self.compares) + len(operations) <= _SHORT_ITEMS and TXN not in map(_kind_of, operations)
+
+
+_kind_of: Final = itemgetter(0)
+
 
 class _Refused(Exception):
     """Ends the decoding. `args` has the error result."""
@@ -88,53 +103,73 @@ def read_transaction_body(compares: bytes, then: bytes, otherwise: bytes) -> byt
 
 
 def decode_transaction(lists: Sequence[Any], check: OperationCheck) -> Transaction | bytes:
-    """Returns a checked transaction, or the error result."""
+    """Returns a checked transaction, or the error result.
+
+    A small one is first unpacked without a guard, which is faster. The checks accept nothing that the guard
+    would refuse. Errors always come from the guarded way, so that they do not depend on msgpack's build.
+    """
+    if len(lists) != 3 or not (type(lists[0]) is type(lists[1]) is type(lists[2]) is bytes):
+        return BAD_LISTS
+    if len(lists[0]) + len(lists[1]) + len(lists[2]) <= _SMALL_BYTES:
+        try:
+            return _UnguardedDecoder(check).whole(lists)
+        except _UNUSUAL:
+            pass
     try:
-        transaction = _Decoder(check).transaction(lists, MAX_TXN_OPERATIONS, 1)
+        return _Decoder(check).whole(lists)
     except _Refused as refused:
         result: bytes = refused.args[0]
         return result
-    if transaction.has_put and any(map(has_duplicate_key, (transaction.then, transaction.otherwise))):
-        return DUPLICATE
-    return transaction
+
+
+_UNUSUAL: Final = (_Refused, *UNPACK_ERRORS)
 
 
 class _Decoder:
     """Owned by one call of decode_transaction()."""
 
+    __slots__ = ("_check", "_items_left", "_writes")
+
     def __init__(self, check: OperationCheck) -> None:
         self._check = check
         self._items_left = MAX_TXN_ITEMS
+        self._writes = 0  # puts and deletes, at any depth
 
-    def transaction(self, lists: Sequence[Any], limit: int, depth: int) -> Transaction:
+    def whole(self, lists: Sequence[Any]) -> Transaction:
+        transaction = self._transaction(lists, MAX_TXN_OPERATIONS, 1)
+        if self._writes > 1 and transaction.has_put:
+            _check_branch(transaction.then)
+            _check_branch(transaction.otherwise)
+        return transaction
+
+    def _transaction(self, lists: Sequence[Any], limit: int, depth: int) -> Transaction:
         """`limit` applies to each list, as in etcd. Nested transactions get `limit` minus the longest
         list."""
         if depth > MAX_TXN_DEPTH:
             raise _Refused(TOO_DEEP)
-        if len(lists) != 3 or not all(type(blob) is bytes for blob in lists):
+        if len(lists) != 3 or not (type(lists[0]) is type(lists[1]) is type(lists[2]) is bytes):
             raise _Refused(BAD_LISTS)
-        compares, then, otherwise = (self._items(blob, limit) for blob in lists)
+        items = self._items
+        compares, then, otherwise = items(lists[0], limit), items(lists[1], limit), items(lists[2], limit)
         for compare in compares:
             error = _compare_error(compare)
             if error is not None:
                 raise _Refused(error)
-        rest = limit - max(len(compares), len(then), len(otherwise))
         has_put = False
-        for operations in (then, otherwise):
-            for operation in operations:
-                has_put = self._operation(operation, rest, depth) or has_put
-        return Transaction(compares, then, otherwise, has_put)
-
-    def _operation(self, operation: list[Any], limit: int, depth: int) -> bool:
-        """Checks an operation, and decodes a nested transaction in place. Returns whether it has a put."""
-        if operation and type(operation[0]) is int and operation[0] == TXN:
-            nested = self.transaction(operation[1:], limit, depth + 1)
-            operation[1:] = [nested]
-            return nested.has_put
-        error = self._check(operation)
-        if error is not None:
-            raise _Refused(error)
-        return bool(operation[0] == PUT)
+        for operation in then + otherwise:
+            if operation and operation[0] == TXN and type(operation[0]) is int:
+                rest = limit - max(len(compares), len(then), len(otherwise))
+                nested = self._transaction(operation[1:], rest, depth + 1)
+                operation[1:] = [nested]
+                has_put = has_put or nested.has_put
+                continue
+            error = self._check(operation)
+            if error is not None:
+                raise _Refused(error)
+            if operation[0] != RANGE:
+                self._writes += 1
+                has_put = has_put or operation[0] == PUT
+        return tuple.__new__(Transaction, (compares, then, otherwise, has_put))
 
     def _items(self, blob: bytes, limit: int) -> list[list[Any]]:
         """Unpacks the arrays of a list. Nested ones are refused at once, to save memory."""
@@ -166,6 +201,25 @@ class _Decoder:
             raise _Refused(MALFORMED_LIST) from None
         if end != len(blob):
             raise _Refused(MALFORMED_LIST)
+        return items
+
+
+class _UnguardedDecoder(_Decoder):
+    """Also raises UNPACK_ERRORS. It needs no Unpacker, which takes longer to make than to use."""
+
+    __slots__ = ()
+
+    def _items(self, blob: bytes, limit: int) -> list[list[Any]]:
+        items: list[list[Any]] = []
+        while blob:
+            try:
+                item, blob = msgpack.unpackb(blob, max_array_len=_MOST_ITEMS), b""
+            except msgpack.ExtraData as more:
+                item, blob = more.unpacked, more.extra
+            items.append(item)
+            self._items_left -= 1
+            if type(item) is not list or len(items) > limit or self._items_left < 0:
+                raise _Refused(MALFORMED_LIST)
         return items
 
 

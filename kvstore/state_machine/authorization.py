@@ -56,10 +56,10 @@ class Judge:
         # Every operation of command_decoding.py. A leader's own commands are missing: no user may send them.
         self.judges: dict[int, Callable[..., str]] = {
             PUT: self._put,
-            DELETE: self._delete,
+            DELETE: self._writing,
             TXN: self._transaction,
             READ_TXN: self._transaction,  # once it is decoded
-            RANGE: self._range,
+            RANGE: self._reading,
             WATCH_HISTORY: self._history,
             CHILDREN: self._children,
             OPEN_SESSION: self._anybody,
@@ -102,24 +102,18 @@ class Judge:
 
     # -- keys ------------------------------------------------------------------------------------------
 
-    def _reading(self, rights: Rights, key: bytes, range_end: bytes) -> str:
-        if rights.reads.covers(*span_of(key, range_end)):
+    def _reading(self, rights: Rights, key: bytes, range_end: bytes, *_: int) -> str:
+        if rights.reads.covers(*span_of(key, range_end)) if range_end else rights.reads.has(key):
             return MAY_ALL
         return f"read {keys_text(key, range_end)}"
 
     def _writing(self, rights: Rights, key: bytes, range_end: bytes, flags: int) -> str:
-        if not rights.writes.covers(*span_of(key, range_end)):
+        if not (rights.writes.covers(*span_of(key, range_end)) if range_end else rights.writes.has(key)):
             return f"write {keys_text(key, range_end)}"
         return self._reading(rights, key, range_end) if flags & PREV_KV else MAY_ALL
 
     def _put(self, rights: Rights, key: bytes, _: bytes, lease: int, flags: int) -> str:
         return self._writing(rights, key, b"", flags) or (self._lease(rights, lease) if lease else MAY_ALL)
-
-    def _delete(self, rights: Rights, key: bytes, range_end: bytes, flags: int) -> str:
-        return self._writing(rights, key, range_end, flags)
-
-    def _range(self, rights: Rights, key: bytes, range_end: bytes, *_: int) -> str:
-        return self._reading(rights, key, range_end)
 
     def _history(self, rights: Rights, key: bytes, range_end: bytes, _: int, __: int, flags: int) -> str:
         if flags & TREE_ONLY:  # without the neighbours in the range

@@ -16,8 +16,10 @@ import msgpack
 from kvstore.protocol import COMPACTED, COUNT_ONLY, KEYS_ONLY, MAX_RANGE_REPLY_BYTES, OK, KeyValue
 from kvstore.protocol.command_decoding import error_result
 from kvstore.store.store import SLICE_KEYS, Store
+from kvstore.store.versions import records_bytes
 
 MAX_COUNTS: Final = 256
+_RECORD_BYTES: Final = 48  # the most that the encoding adds to a key and its value
 _HEAD_BYTES: Final = 32  # of an encoded page: all that comes before its first record
 
 _packer: Final = msgpack.Packer()
@@ -72,6 +74,17 @@ class Page:
             room = self._limit - self.count
             self.is_cut = len(records) > room
             records = records[:room]
+        most_bytes = self._size_bytes + records_bytes(records) + _RECORD_BYTES * len(records)
+        if self._keys_only or most_bytes > MAX_RANGE_REPLY_BYTES:
+            self._take_each(records)
+        else:  # all fit, so one call encodes them
+            part = _pack(records)[len(_packer.pack_array_header(len(records))) :]
+            self._size_bytes += len(part)
+            self._parts.append(part)
+            self.count += len(records)
+        self.is_full = self.is_full or (self._limit > 0 and self.count == self._limit)
+
+    def _take_each(self, records: list[KeyValue]) -> None:
         parts: list[bytes] = []
         keys_only, size_bytes = self._keys_only, self._size_bytes
         for record in records:
@@ -84,7 +97,6 @@ class Page:
         self._size_bytes = size_bytes
         self._parts.append(b"".join(parts))
         self.count += len(parts)
-        self.is_full = self.is_full or (self._limit > 0 and self.count == self._limit)
 
     def has_all_of(self, total: int | None) -> bool:
         """Returns whether the read is complete. With `total` None it is not: the rest has to be counted."""

@@ -15,7 +15,7 @@ from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, MAX_RANGE_REPLY_BYTES, OK
 from kvstore.protocol.command_decoding import decode_read, decode_read_transaction, error_result
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.users import user_item
-from kvstore.protocol_codes import MARK, MARK_BYTES, MAY, READ_TXN, SORT_VALUE, USERS
+from kvstore.protocol_codes import MARK, MARK_BYTES, MAY, RANGE, READ_TXN, SORT_VALUE, USERS
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.children import STEP_KEYS, children_in_steps
 from kvstore.state_machine.lease_commands import LeaseCommands
@@ -29,6 +29,7 @@ from kvstore.state_machine.query_budget import (
 )
 from kvstore.state_machine.rights import UNKNOWN, Rights
 from kvstore.state_machine.sessions import EXPIRED, Sessions
+from kvstore.state_machine.small_reads import small_range, small_transaction
 from kvstore.state_machine.sorted_range_reads import SortRoom, selected_in_steps
 from kvstore.state_machine.transactions import FUTURE, keys_of_first_step, read_in_steps
 from kvstore.state_machine.users import Users
@@ -68,7 +69,7 @@ class Reads:
         self._judge = judge
         self._watch_plane = watch_plane
         self._answers: dict[int, Callable[[list[Any], QueryBudget], bytes | LongAnswer]] = {
-            protocol.RANGE: self._range,
+            RANGE: self._range,
             protocol.WATCH_HISTORY: self._watch_history,
             protocol.READ_TXN: self._transaction,
             **dict.fromkeys(leases.reads, self._read_leases),
@@ -103,12 +104,15 @@ class Reads:
 
     def _answer_judged(self, body: bytes, budget: QueryBudget) -> bytes | LongAnswer:
         """Answers a read if the user named in its mark has the rights for it."""
-        rights = self.users.rights_of_mark(body[:MARK_BYTES])
+        mark = body[:MARK_BYTES]
+        rights = self.users.known.get(mark) or self.users.rights_of_mark(mark)
         if rights is None:
             return UNKNOWN
         read = decode_read(body[MARK_BYTES:])
         if isinstance(read, bytes):
             return read
+        if read[0] == RANGE and not read[2] and rights.reads.has(read[1]):
+            return self._range(read, budget)  # a get has to be fast
         refusal = None if read[0] == READ_TXN else self._judge.refusal(rights, read)
         if refusal is not None:
             return refusal
@@ -122,7 +126,7 @@ class Reads:
         if revision and revision != current:
             return self._refusal_as_of(revision) or self._range_in_steps(read, budget)
         if len(read) > 6:
-            return self._range_in_steps(read, budget)
+            return small_range(store, read, budget) or self._range_in_steps(read, budget)
         if not range_end and not flags:
             record = store.get(key)
             if record is None:
@@ -177,6 +181,8 @@ class Reads:
             transaction = self._decoded(read, rights)
             if isinstance(transaction, bytes):
                 return transaction
+            if small := small_transaction(self.store, transaction, budget):
+                return small
             if budget.affords(keys_of_first_step(transaction)):
                 answer = next(self._transaction_steps(transaction))
                 if answer is not None:

@@ -116,7 +116,7 @@ class Rights:
 
     def may_use(self, owner: int) -> bool:
         """Tells whether the user may use a session or lease that belongs to `owner`."""
-        return self.owns(owner) or (owner == 0 and self.is_by_root)
+        return owner == self.number or self.administers or (owner == 0 and self.is_by_root)
 
     def may(self, right: Right) -> bool:
         """Tells whether the user may do all that this right allows."""

@@ -233,7 +233,7 @@ class Sessions:
                 self._forget(session, acknowledged_below)
         if sequence - session.floor >= MAX_UNACKNOWLEDGED:
             self._forget(session, sequence - MAX_UNACKNOWLEDGED + 1)
-        if more_bytes:
+        if more_bytes or self._remembered_bytes > self._max_remembered_bytes:
             self._grow(session, more_bytes)
         return True
 

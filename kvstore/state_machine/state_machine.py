@@ -28,7 +28,7 @@ from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_mark
-from kvstore.protocol_codes import CHANGE_USER, MARK, MARK_BYTES, RAISE_RESTORED
+from kvstore.protocol_codes import CHANGE_USER, DELETE, MARK, MARK_BYTES, RAISE_RESTORED, TXN
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
@@ -55,9 +55,11 @@ from kvstore.state_machine.transactions import (
     Writing,
     resolved_put,
 )
+from kvstore.state_machine.updates import SEVEN_ITEMS, apply_update, decode_update
 from kvstore.state_machine.users import Unchanged, Users
 from kvstore.store.change_history import MAX_SCANNED_VERSIONS
 from kvstore.store.store import Store
+from kvstore.store.versions import records_bytes
 from kvstore.watch.watch_plane import WatchPlane
 from raft.state_machine import BaseStateMachine, LongAnswer
 
@@ -66,6 +68,7 @@ SWEEP_VERSIONS: Final = 1024
 # A put takes 5 to 10 microseconds, and a microsecond for each kilobyte of its old and new value.
 UNASKED_PUTS: Final = 64  # applied before is_time_up() is called; fewer if there are many watchers
 UNASKED_BYTES: Final = 256 << 10  # that they may touch: requests, results and overwritten values
+_KEY_BYTES: Final = UNASKED_BYTES // UNASKED_PUTS  # a put, or a look at a key, counts as this many
 FEW_WATCHES: Final = 4  # of one key: notifying this many costs as much as a put
 MAX_RESULTS_BYTES: Final = 4 << 20  # of one call of apply_some(), and one result more
 
@@ -124,12 +127,13 @@ class StoreMachine(BaseStateMachine):
         )
         self._result_bytes = 0  # of all results of one call of apply_some()
         self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
+        self._put_bytes = 0  # the fixed cost of a put, counted in bytes; higher if there are many watchers
         self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are not
         commands: dict[int, Callable[[list[Any]], bytes]] = {
             PUT: self._put,
-            protocol.DELETE: self._delete,
+            DELETE: self._delete,
             protocol.COMPACT: self._compact,
-            protocol.TXN: self._transact,
+            TXN: self._transact,
             protocol.RAISE_REVISION: self._raise_revision,
             RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
             CHANGE_USER: self._change_user,
@@ -176,8 +180,9 @@ class StoreMachine(BaseStateMachine):
     ) -> list[bytes | None]:
         """Applies the first of these entries, until the time is up or the results have several megabytes.
 
-        is_time_up() is called after each command other than a put, after UNASKED_PUTS puts, and after
-        UNASKED_BYTES that they touched. The watchers are notified first, because that takes time, too.
+        is_time_up() is called after UNASKED_PUTS puts, deletes of one key or short transactions, after
+        UNASKED_BYTES that they touched, and after each other command. The watchers are notified first,
+        because that takes time, too.
         """
         assert first_index == self.applied_index + 1, f"entry {first_index} after {self.applied_index}"
         if self.numbering.awaits_raise:
@@ -211,8 +216,7 @@ class StoreMachine(BaseStateMachine):
     ) -> list[bytes | None]:
         results: list[bytes | None] = []
         self._result_bytes, self._unasked_bytes = 0, UNASKED_BYTES
-        # The fixed cost of a put, counted in bytes. It is higher if there are many watchers.
-        put_bytes = UNASKED_BYTES // UNASKED_PUTS * (1 + self.watch_plane.most_concerned // FEW_WATCHES)
+        put_bytes = self._put_bytes = _KEY_BYTES * (1 + self.watch_plane.most_concerned // FEW_WATCHES)
         while len(results) < len(bodies):
             some = bodies[len(results) : len(results) + UNASKED_PUTS]
             done = self._apply_puts(first_index + len(results), some, put_bytes)
@@ -266,7 +270,7 @@ class StoreMachine(BaseStateMachine):
         return results
 
     def _apply_one(self, index: int, body: bytes | None) -> bytes | None:
-        """Applies an entry. After any command other than a put, is_time_up() is due."""
+        """Applies an entry. Counts what it touched beside its body and result, or makes is_time_up() due."""
         if body is None:
             return None
         rights: Rights | None = None  # None: the command may do everything
@@ -276,6 +280,11 @@ class StoreMachine(BaseStateMachine):
             if rights is None:
                 return UNKNOWN
             self._mark = mark
+        if body[:1] == SEVEN_ITEMS and (update := decode_update(body)):
+            done = apply_update(update, rights, self._sessions, self._leases)
+            if done is not None:
+                self._unasked_bytes -= done[1]
+                return done[0]
         command = decode_write(body)
         if isinstance(command, bytes):
             self._unasked_bytes = -1
@@ -297,28 +306,31 @@ class StoreMachine(BaseStateMachine):
                     if previous is not None:
                         self._unasked_bytes -= len(previous[1])
                     return result
+        return self._apply_command(index, command, rights)
+
+    def _apply_command(self, index: int, command: list[Any], rights: Rights | None) -> bytes:
+        """Carries out a command if the user may do that. A retry is not checked: it gets its first result."""
         session_id, sequence, acknowledged_below, operation = command[:4]
         if operation != PUT:
-            self._unasked_bytes = -1
             self.other_commands += 1
+            if not (command[4].is_short() if operation == TXN else operation == DELETE and not command[5]):
+                self._unasked_bytes = -1
         execute = self._commands.get(operation)
         self._leases.index, self._leases.owner = index, 0 if rights is None else rights.number
         if execute is None:
             return self._change_session(command)
-        if rights is not None:
-            execute = partial(self._judged, rights, execute)
-        if session_id == 0:
-            return execute(command)  # without a session, a retry is carried out again
-        session = self._sessions.admit(session_id, sequence, acknowledged_below)
+        # Without a session, a retry is carried out again.
+        session = self._sessions.admit(session_id, sequence, acknowledged_below) if session_id else None
         if isinstance(session, bytes):
             return session
-        result = execute(command)
-        self._sessions.remember(session, sequence, result)
+        result = None if rights is None else self._judge.refusal(rights, command[3:])
+        if result is None:
+            result = execute(command)
+        else:
+            self._unasked_bytes = -1
+        if session is not None:
+            self._sessions.remember(session, sequence, result)
         return result
-
-    def _judged(self, rights: Rights, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
-        """Carries out a command if the user may do that. A retry is not checked: it gets its first result."""
-        return self._judge.refusal(rights, command[3:]) or execute(command)
 
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
         """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
@@ -360,17 +372,21 @@ class StoreMachine(BaseStateMachine):
         store = self._store
         if range_end and store.count(key, range_end) > MAX_DELETE_KEYS:
             return TOO_MANY_KEYS
-        if flags & PREV_KV:
-            size_bytes = sum(
-                len(record[0]) + len(record[1]) for record in store.range(key, range_end).records
-            )
-            if size_bytes > MAX_CHANGE_REPLY_BYTES:
-                return TOO_MUCH_PREVIOUS
+        if flags & PREV_KV and records_bytes(store.range(key, range_end).records) > MAX_CHANGE_REPLY_BYTES:
+            return TOO_MUCH_PREVIOUS
         removed = store.delete(key, range_end)
+        if len(removed) == 1:
+            self._unasked_bytes -= len(removed[0][1])
         return _pack((OK, store.revision, len(removed), removed if flags & PREV_KV else ()))
 
     def _transact(self, command: list[Any]) -> bytes:
-        return Writing(self._store, self._leases).run(command[4])
+        writing = Writing(self._store, self._leases)
+        result = writing.run(command[4])
+        changed = len(writing.puts) + len(writing.removed)
+        self._unasked_bytes -= (
+            writing.touched_bytes + writing.looked_at * _KEY_BYTES + changed * self._put_bytes
+        )
+        return result
 
     def _compact(self, command: list[Any]) -> bytes:
         revision, store = command[4], self._store

@@ -8,9 +8,8 @@ transaction. Only then is the store changed, in one revision.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Generator, Iterator
-from operator import eq, gt, lt, ne
+from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, Final, NamedTuple, Protocol
 
 import msgpack
@@ -52,6 +51,7 @@ from kvstore.state_machine.sorted_range_reads import (
 )
 from kvstore.store.change_history import range_filter
 from kvstore.store.store import SLICE_KEYS, Store
+from kvstore.store.versions import key_of, records_bytes
 
 FUTURE: Final = "required revision is a future revision"
 KEY_MISSING: Final = error_result(protocol.KEY_NOT_FOUND, "key not found")
@@ -75,6 +75,7 @@ _FEW_KEYS: Final = 8
 _KEY_BYTES: Final = 16 << 10
 _SORTED_BYTES: Final = 4 << 10
 
+_after: Final = itemgetter(1)
 _packer: Final = msgpack.Packer()
 _pack: Callable[[Any], bytes] = _packer.pack
 
@@ -163,6 +164,20 @@ class Writing:
     and deleted. So the record before a put is the one in the store.
     """
 
+    __slots__ = (
+        "_attached",
+        "_bytes_left",
+        "_kept_bytes_left",
+        "_keys_left",
+        "_leases",
+        "_results",
+        "_revision",
+        "_store",
+        "puts",
+        "removed",
+        "touched_bytes",
+    )
+
     def __init__(self, store: Store, leases: LeaseBook) -> None:
         self._store = store
         self._leases = leases
@@ -170,24 +185,31 @@ class Writing:
         self._keys_left = MAX_TXN_KEYS
         self._bytes_left = MAX_CHANGE_REPLY_BYTES
         self._kept_bytes_left = MAX_TXN_KEPT_BYTES
-        self._attached: Counter[int] = Counter()  # by lease, how many keys get attached to it
+        self._attached: dict[int, int] = {}  # by lease, how many keys get attached to it
         self._results: list[list[Any]] = []  # of all operations; each lacks the revision
         # The changes, by key: the record before the transaction (None if there was none) and the one after.
         self.puts: dict[bytes, tuple[KeyValue | None, KeyValue]] = {}
         self.removed: dict[bytes, KeyValue] = {}
+        self.touched_bytes = 0  # of the values that it has replaced or deleted
 
     def run(self, transaction: Transaction) -> bytes:
         """Carries out the transaction, and returns its result. An error result changes nothing."""
         try:
-            result = self._carry_out(self._choose(transaction))
+            result = self._carry_out(*self._choose(transaction))
         except Refused as refused:
+            self.touched_bytes += MAX_CHANGE_REPLY_BYTES - self._bytes_left
             self.puts, self.removed = {}, {}
             return refused.result
         revision = self._revision if self.puts or self.removed else self._store.revision
         for each in self._results:
             each[1] = revision
-        self._store.change_together((record for _, record in self.puts.values()), sorted(self.removed))
+        self._store.change_together(map(_after, self.puts.values()), sorted(self.removed))
         return _pack(result)
+
+    @property
+    def looked_at(self) -> int:
+        """How many keys it has looked at."""
+        return MAX_TXN_KEYS - self._keys_left
 
     def _look_at(self, keys: int) -> None:
         self._keys_left -= keys
@@ -195,18 +217,16 @@ class Writing:
             raise Refused(TOO_MUCH_WORK)
 
     def _answer_with(self, records: list[KeyValue]) -> list[KeyValue]:
-        self._bytes_left -= sum(len(record[0]) + len(record[1]) for record in records)
+        self._bytes_left -= records_bytes(records)
         if self._bytes_left < 0:
             raise Refused(TOO_LONG_REPLY)
         return records
 
-    def _choose(self, transaction: Transaction) -> Chosen:
+    def _choose(self, transaction: Transaction) -> tuple[bool, list[list[Any]]]:
+        """Returns what a Chosen has."""
         succeeded = all(map(self._holds, transaction.compares))
         operations = transaction.then if succeeded else transaction.otherwise
-        return Chosen(succeeded, [self._chosen(operation) for operation in operations])
-
-    def _chosen(self, operation: list[Any]) -> list[Any]:
-        return [TXN, self._choose(operation[1])] if operation[0] == TXN else operation
+        return succeeded, [[TXN, self._choose(each[1])] if each[0] == TXN else each for each in operations]
 
     def _holds(self, compare: list[Any]) -> bool:
         key, range_end = compare[2:4]
@@ -219,14 +239,14 @@ class Writing:
         records = self._store.range(key, range_end).records
         return all(record_holds(compare, each) for each in records) if records else absence_holds(compare)
 
-    def _carry_out(self, chosen: Chosen) -> list[Any]:
+    def _carry_out(self, succeeded: bool, operations: list[list[Any]]) -> list[Any]:
         results: list[Any] = []
-        whole = [OK, 0, chosen.succeeded, results]
+        whole = [OK, 0, succeeded, results]
         self._results.append(whole)
-        for operation in chosen.operations:
+        for operation in operations:
             kind = operation[0]
             if kind == TXN:
-                results.append(self._carry_out(operation[1]))
+                results.append(self._carry_out(*operation[1]))
                 continue
             self._look_at(1)
             if kind == PUT:
@@ -241,13 +261,17 @@ class Writing:
 
     def _put(self, key: bytes, value: bytes, lease: int, flags: int) -> list[Any]:
         previous = self._store.get(key)
-        others = self._attached[lease] if lease else 0
-        value, lease = resolved_put(self._leases, previous, key, value, lease, flags, others)
+        if lease or flags:
+            others = self._attached.get(lease, 0)
+            value, lease = resolved_put(self._leases, previous, key, value, lease, flags, others)
+        if previous is not None:
+            self.touched_bytes += len(previous[1])
         if flags & IGNORE_VALUE:  # other values come in the body, whose size is bounded
             self._kept_bytes_left -= len(value)
             if self._kept_bytes_left < 0:
                 raise Refused(TOO_MUCH_KEPT)
-        self._attached[lease] += previous is None or previous[5] != lease
+        if lease and (previous is None or previous[5] != lease):
+            self._attached[lease] = self._attached.get(lease, 0) + 1
         created, version = (self._revision, 0) if previous is None else (previous[2], previous[4])
         self.puts[key] = previous, (key, value, created, self._revision, version + 1, lease)
         if not flags & PREV_KV or previous is None:
@@ -255,9 +279,8 @@ class Writing:
         return [OK, 0, *self._answer_with([previous])]
 
     def _delete(self, key: bytes, range_end: bytes, flags: int) -> list[Any]:
-        self._look_at(self._store.count(key, range_end))
-        found = self._store.range(key, range_end).records
-        records = [record for record in found if record[0] not in self.removed]
+        records = self._not_removed(key, range_end)
+        self.touched_bytes += records_bytes(records)
         self.removed.update((record[0], record) for record in records)
         return [OK, 0, len(records), self._answer_with(records) if flags & PREV_KV else []]
 
@@ -279,7 +302,7 @@ class Writing:
     def _selected(self, operation: list[Any]) -> list[Any]:
         """Reads the long form of RANGE. Records that are filtered out are counted, but do not set `more`."""
         _, key, range_end, limit, _, flags = operation[:6]
-        selection = Selection(*operation[6:])
+        selection = Selection._make(operation[6:])
         seen = self._seen(key, range_end)
         if selection.sort_target == SORT_VALUE:
             self._look_at(sum(len(record[1]) for record in seen) // _SORTED_BYTES)
@@ -295,15 +318,21 @@ class Writing:
 
     def _seen(self, key: bytes, range_end: bytes) -> list[KeyValue]:
         """The records of a range, in order, as the operations so far leave them."""
-        self._look_at(self._store.count(key, range_end) + len(self.puts))
-        removed, concerns = self.removed, range_filter(key, range_end)
-        seen = {
-            record[0]: record
-            for record in self._store.range(key, range_end).records
-            if record[0] not in removed
-        }
-        seen.update((name, after) for name, (_, after) in self.puts.items() if concerns(name))
-        return [seen[name] for name in sorted(seen)]
+        records = self._not_removed(key, range_end, len(self.puts))
+        own = [*filter(range_filter(key, range_end), self.puts)]
+        if not own:
+            return records
+        seen = dict(zip(map(key_of, records), records))
+        for name in own:
+            seen[name] = self.puts[name][1]
+        return sorted(seen.values(), key=key_of)
+
+    def _not_removed(self, key: bytes, range_end: bytes, more_keys: int = 0) -> list[KeyValue]:
+        """The store's records of a range that no operation has deleted. Also looks at `more_keys`."""
+        names = self._store.keys(key, range_end, self._keys_left + 1)
+        self._look_at(len(names) + more_keys)
+        removed = self.removed
+        return self._store.records_of([name for name in names if name not in removed] if removed else names)
 
 
 # ---------------------------------------------------------------- reading only

@@ -1,4 +1,4 @@
-"""Fast ways to add keys to a SortedList when they come in order.
+"""Fast ways to add keys to a SortedList when they come in order, and to read a range of it.
 
 The store has a SortedList of its keys beside the dict of their records, because ranges need an order. With a
 million keys, a new key takes 5 µs there. `bisect.insort` on a list takes 132 µs, because it moves half of the
@@ -12,6 +12,7 @@ one, which takes three times as long as reading them.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import Any, Final
 
 RUN_KEYS: Final = 1000  # of one inner list, as the library fills them
@@ -50,3 +51,19 @@ def add_key(index: Any, key: bytes) -> None:
         index._lists.append([key])
         maxes.append(key)
     index._len += 1
+
+
+def keys_between(index: Any, start: bytes, end: bytes | None, most: int) -> list[bytes]:
+    """Returns the first `most` keys of [start, end). Unlike the library, this needs no index of positions."""
+    lists = index._lists
+    found: list[bytes] = []
+    at = bisect_left(index._maxes, start)
+    while at < len(lists) and len(found) < most:
+        run = lists[at]
+        low = 0 if found else bisect_left(run, start)
+        high = len(run) if end is None else bisect_left(run, end, low)
+        found += run[low : min(high, low + most - len(found))]
+        if high < len(run):
+            break
+        at += 1
+    return found

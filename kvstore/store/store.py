@@ -11,7 +11,6 @@ import hashlib
 import sys
 from collections.abc import Callable, Collection, Iterable
 from itertools import islice
-from operator import itemgetter
 from typing import Any, Final
 from weakref import WeakSet
 from zlib import crc32
@@ -23,7 +22,7 @@ from kvstore.protocol import KeyValue
 from kvstore.store.change_history import History, range_filter
 from kvstore.store.checksums import LARGE_VALUE_BYTES, LargeSums
 from kvstore.store.compaction import Compaction
-from kvstore.store.fast_sorted_inserts import add_key
+from kvstore.store.fast_sorted_inserts import add_key, keys_between
 from kvstore.store.frozen_view import FrozenView
 from kvstore.store.versions import (
     ALL_FROM_KEY,
@@ -34,6 +33,8 @@ from kvstore.store.versions import (
     RangeAnswer,
     change_versions,
     cut,
+    key_of,
+    mod_revision,
 )
 
 _MASK_64: Final = (1 << 64) - 1
@@ -41,7 +42,6 @@ _PLACE_BYTES: Final = 8  # of a change in the history
 SLICE_KEYS: Final = 2048  # keys that one step of a read looks at: a few milliseconds
 _QUICK_CHANGES: Final = 1024  # up to this many changes are undone to count keys as of a revision
 
-_key_of: Final[Callable[[KeyValue], bytes]] = itemgetter(0)
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
@@ -145,7 +145,7 @@ class Store:
 
         An empty range makes no revision.
         """
-        removed = self.range(key, range_end).records
+        removed = self.records_of(self.keys(key, range_end, len(self._records)))
         if len(removed) == 1:
             self._keys.remove(removed[0][0])
         elif removed:
@@ -159,8 +159,8 @@ class Store:
         All keys exist, and they are in order.
         """
         records, index = self._records, self._keys
-        low = index.bisect_left(keys[0]) if keys else 0
-        if keys and low + len(keys) == index.bisect_right(keys[-1]):
+        low = index.bisect_left(keys[0]) if len(keys) > 1 else 0
+        if len(keys) > 1 and low + len(keys) == index.bisect_right(keys[-1]):
             del index[low : low + len(keys)]  # no other key lies between them
         else:
             for key in keys:
@@ -192,7 +192,10 @@ class Store:
         self._checksum -= self._large_sums.remove_all(removed)
         self.data_bytes -= keys_bytes + size_bytes
         self._versions.size_bytes += size_bytes + 2 * (keys_bytes + VERSION_OVERHEAD_BYTES * len(removed))
-        self._versions.gone.update([record[0] for record in removed])
+        if len(removed) == 1:
+            self._versions.gone.add(removed[0][0])
+        else:
+            self._versions.gone.update([record[0] for record in removed])
         self.joined += len(tombstones)
         self._changes.append(tombstones[0] if len(tombstones) == 1 else (revision, tombstones))
         return removed
@@ -206,15 +209,16 @@ class Store:
         before, place = self.revision, len(self._changes)
         for key, value, _, _, _, lease in puts:
             self.revision = before
-            self.put(key, value, lease)
-        self.revision = before
-        self.delete_keys(deletes)
+            self.put_all(((key, value, lease),))
+        if deletes:
+            self.revision = before
+            self.delete_keys(deletes)
         made = self._changes[place:]
         self.revision = before + 1 if made else before
         if len(made) > 1:
             self.joined += len(made)
             versions = [version for change in made for version in change_versions(change)]
-            versions.sort(key=_key_of)
+            versions.sort(key=key_of)
             self._changes[place:] = [(self.revision, versions)]
 
     def take_changes(self) -> list[Change]:
@@ -262,15 +266,19 @@ class Store:
             if limit:
                 del found[limit:]
             return cut(total, found, max_bytes, keys_only)
-        records = self._records
+        names = self.keys(key, range_end, limit or len(self._records))
+        count = self.count(key, range_end) if limit and len(names) == limit else len(names)
+        return cut(count, self.records_of(names), max_bytes, keys_only)
+
+    def keys(self, key: bytes, range_end: bytes, most: int) -> list[bytes]:
+        """Returns the first `most` current keys of a range, in order."""
         if not range_end:
-            record = records.get(key)
-            return cut(int(record is not None), [] if record is None else [record], max_bytes, keys_only)
-        low, high = self._bounds(key, range_end)
-        count = max(0, high - low)
-        wanted = min(count, limit) if limit else count
-        found = [records[name] for name in islice(self._keys.islice(low), wanted)]
-        return cut(count, found, max_bytes, keys_only)
+            return [key] if key in self._records else []
+        return keys_between(self._keys, key, None if range_end == ALL_FROM_KEY else range_end, most)
+
+    def records_of(self, keys: list[bytes]) -> list[KeyValue]:
+        """Returns the current records of these keys, which exist."""
+        return [*map(self._records.__getitem__, keys)]
 
     def count(self, key: bytes, range_end: bytes, *, revision: int = 0) -> int:
         if revision and revision != self.revision:
@@ -313,9 +321,11 @@ class Store:
         assert self.oldest_revision <= revision <= self.revision, f"{revision} is not kept"
         names, following = self._names(start, range_end, max_keys)
         current, at = self._records, self._versions.at
+        present: list[Any] = [*map(current.get, names)]
+        if all(present) and max(map(mod_revision, present), default=0) <= revision:
+            return present, following
         found: list[KeyValue] = []
-        for name in names:
-            record = current.get(name)
+        for name, record in zip(names, present):
             if record is None or record[3] > revision:
                 record = at(name, revision)
                 if record is None:
@@ -374,10 +384,10 @@ class Store:
         high = None if range_end == ALL_FROM_KEY else range_end
         if high is not None and high <= start:
             return [], None
-        names: list[bytes] = []
-        for index in (self._keys, self._versions.gone):
-            names += islice(index.irange(start, high, (True, False)), max_keys + 1)
-        names.sort()
+        names = keys_between(self._keys, start, high, max_keys + 1)
+        if gone := keys_between(self._versions.gone, start, high, max_keys + 1):
+            names += gone
+            names.sort()
         return names[:max_keys], names[max_keys] if len(names) > max_keys else None
 
     # -- compaction ------------------------------------------------------------------------------------

@@ -28,6 +28,15 @@ VERSION_OVERHEAD_BYTES: Final = 200  # of an older version, beside its key and v
 PRUNED_BYTES: Final = 32 << 10  # freeing this many bytes of values takes as long as freeing a version
 
 mod_revision: Final = itemgetter(3)
+key_of: Final[Callable[[KeyValue], bytes]] = itemgetter(0)
+value_of: Final[Callable[[KeyValue], bytes]] = itemgetter(1)
+
+
+def records_bytes(records: Sequence[KeyValue]) -> int:
+    """Returns the size of keys and values."""
+    if len(records) == 1:
+        return len(records[0][0]) + len(records[0][1])
+    return sum(map(len, map(key_of, records))) + sum(map(len, map(value_of, records)))
 
 
 def event_of(version: KeyValue) -> Event:
@@ -180,7 +189,7 @@ class RangeAnswer(NamedTuple):
 
 def cut(total: int, records: list[KeyValue], max_bytes: int, keys_only: bool) -> RangeAnswer:
     """Cuts the records to `max_bytes`, but keeps the first. With `keys_only`, removes the values."""
-    if max_bytes:
+    if max_bytes and records_bytes(records) > max_bytes:
         size_bytes = 0
         for position, record in enumerate(records):
             size_bytes += len(record[0]) if keys_only else len(record[0]) + len(record[1])

@@ -17,6 +17,7 @@ from kvstore.protocol_codes import ADD_KEY, ADD_USER, CHANGE_USER, RAISE_RESTORE
 from kvstore.state_machine.state_machine import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
 from tests.kvstore.state_machine.machine_log import Log
 
+GET = (protocol.RANGE, b"k", b"", 0, 0, 0)
 MANY = 4096  # what is handed out at once
 LARGE = b"x" * (MAX_PUT_BYTES - len(b"k"))
 
@@ -46,13 +47,13 @@ def of(operation: int, *arguments: object) -> bytes:
     return body
 
 
-# Whatever is no put is asked behind: one a turn, be it carried out or refused.
+# Whatever may take long is asked behind: one a turn, be it carried out or refused.
 OTHERS: dict[int, bytes] = {
     protocol.DELETE: protocol.delete_body(0, 0, 0, b"\x00", b"\x00"),
     protocol.COMPACT: of(protocol.COMPACT, 2),
     protocol.RAISE_REVISION: of(protocol.RAISE_REVISION, 9),
     protocol.TXN: transaction_body(
-        0, 0, 0, b"", encode_list([(protocol.RANGE, b"\x00", b"\x00", 0, 0, 0)]), b""
+        0, 0, 0, b"", encode_list([(protocol.RANGE, b"\x00", b"\x00", 0, 0, 0)]), encode_list([GET] * 8)
     ),
     protocol.LEASE_GRANT: of(protocol.LEASE_GRANT, 0, 10),
     protocol.LEASE_REVOKE: of(protocol.LEASE_REVOKE, 1),
@@ -76,6 +77,18 @@ def test_the_time_is_asked_for_behind_each_command_that_is_no_put(body: bytes) -
     log = Log()
     log.put(b"k")
     assert set(turns_of(log, [body] * 50)) == {1}
+
+
+def test_short_transactions_and_single_deletes_count_by_the_keys_that_they_look_at() -> None:
+    log = Log()
+    log.apply(*[plain(b"k%d" % number) for number in range(UNASKED_PUTS)])
+    for body in (
+        transaction_body(0, 0, 0, b"", encode_list([GET]), b""),
+        protocol.delete_body(0, 0, 0, b"k", b""),
+    ):
+        assert UNASKED_PUTS // 4 < max(turns_of(log, [body] * 200)) <= UNASKED_PUTS
+    of_all = transaction_body(0, 0, 0, b"", encode_list([(protocol.RANGE, b"k", b"l", 0, 0, 0)]), b"")
+    assert set(turns_of(log, [of_all] * 20)) == {1}
 
 
 def test_the_time_is_asked_for_behind_what_a_user_may_not_do() -> None:
