@@ -25,6 +25,8 @@ MOST_AT_ONCE = 3
 BETWEEN_SECONDS = 0.7  # from one fault to the next, on average
 SHORTEST_SECONDS, LONGEST_SECONDS = 0.1, 4.0
 CUT_SECONDS = 2.0, 18.0  # of a cut from the nodes: long enough to see a watch that stays silent
+GREED_SECONDS = 2.0, 8.0  # the greedy client needs a second to start
+GREEDY = "greedy"  # the name of its process
 FRONT = "{} front"  # the name of the front of a host
 FEW_FILES = 128
 NOBODY = "10.77.0.250"
@@ -78,6 +80,7 @@ class Nemesis:
         servers: Sequence[str],
         clients: Sequence[str] = (),
         has_fronts: bool = False,
+        has_greedy_client: bool = False,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self.records: list[Fault] = []
@@ -108,6 +111,8 @@ class Nemesis:
                 "kill front": lambda name, rng: self._kill(FRONT.format(name), rng),
                 "pause front": lambda name, rng: self._pause(FRONT.format(name), rng),
             }
+        if has_greedy_client:
+            self._kinds["greedy client"] = self.greedy_client
         if has_fronts and lab.is_isolated:
             self._kinds["cut from nodes"] = self.cut_from_nodes
         if lab.is_isolated:
@@ -151,6 +156,8 @@ class Nemesis:
         lasts = SHORTEST_SECONDS * (LONGEST_SECONDS / SHORTEST_SECONDS) ** rng.random()
         if kind == "cut from nodes":
             lasts = rng.uniform(*CUT_SECONDS)
+        elif kind == "greedy client":
+            host, lasts = GREEDY, rng.uniform(*GREED_SECONDS)
         if is_for_leader and not is_for_client:
             host = self._processes.leader() or host
         claims = self._claims(kind, host)
@@ -193,6 +200,10 @@ class Nemesis:
     def _pause(self, name: str, _: Random) -> Undo:
         self._processes.pause(name)
         return lambda: self._processes.resume(name)
+
+    def greedy_client(self, _: str = GREEDY, __: Random | None = None) -> Undo:
+        self._processes.start(GREEDY)
+        return lambda: self._processes.kill(GREEDY)
 
     def _restart(self, name: str) -> None:
         self._processes.kill(name)
@@ -317,6 +328,7 @@ CLAIMS = {
     "hardened /proc": "process of {}",
     "kill front": "front of {}",
     "pause front": "front of {}",
+    "greedy client": "process of {}",
     "cut from nodes": "majority",
     "full disk": "disk of {}",
     "lost name": "name {}",

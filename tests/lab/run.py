@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from tests.lab import clients, witness
 from tests.lab.clients import HEARD, LISTEN, SETTLE, WRITE, WRITTEN, Orders
-from tests.lab.faults import MOST_AT_ONCE, Nemesis
+from tests.lab.faults import GREEDY, MOST_AT_ONCE, Nemesis
 from tests.lab.files import read_whole, write_whole
 from tests.lab.hosts import Host, Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Nodes, Supervised, Victims, front_of
@@ -77,9 +77,12 @@ class Run:
         self._clients = [self._client(lab.hosts[name], number) for number, name in enumerate(CLIENTS)]
         fronts = [front_of(host, directory, settings.fronts.get(host.name, "kvstore.cli")) for host in hosts]
         self._processes = [*self._nodes.by_name.values(), *fronts, *self._clients]
-        victims = Victims(self._nodes, [*fronts, *self._clients])
+        self._greedy = self._greedy_client()  # runs only as a fault
+        victims = Victims(self._nodes, [*fronts, *self._clients, self._greedy])
         random = Random(settings.seed)
-        self.nemesis = Nemesis(lab, victims, random, servers=NODES, clients=CLIENTS, has_fronts=True)
+        self.nemesis = Nemesis(
+            lab, victims, random, servers=NODES, clients=CLIENTS, has_fronts=True, has_greedy_client=True
+        )
         self._next_revision = 1
         for process in (*self._processes, self._witness("status")):
             process.start()
@@ -105,6 +108,11 @@ class Run:
             pause_seconds=self._settings.pause_seconds,
         )
         return self._python(host, self._settings.clients, asdict(plan))
+
+    def _greedy_client(self) -> Supervised:
+        fronts = ",".join(f"{self._lab.hosts[name].address}:{ETCD_PORT}" for name in NODES)
+        command = [sys.executable, "-m", "tests.lab.greedy", ",".join(self._nodes.endpoints.values()), fronts]
+        return Supervised(self._lab.hosts[GREEDY], command, self._directory / f"{GREEDY}.log")
 
     def _answer(self, name: str) -> Path:
         return self._directory / f"{name}.answer"
@@ -228,7 +236,7 @@ class Run:
 
     def _note_ends(self) -> None:
         """Processes that ended though nobody killed them. They are started again."""
-        for process in self._processes:
+        for process in (*self._processes, self._greedy):
             code = process.exit_code()
             if code is None:
                 continue
@@ -243,6 +251,6 @@ class Run:
 
 @contextmanager
 def lab_run(directory: Path, settings: Settings, say: Callable[[Report], None]) -> Iterator[Run]:
-    names = [*NODES, *CLIENTS, WITNESS]
+    names = [*NODES, *CLIENTS, WITNESS, GREEDY]
     with Lab(directory / "hosts", names, isolated=settings.isolated) as lab:
         yield Run(lab, directory, settings, say)

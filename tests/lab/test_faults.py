@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.lab.faults import FRONT, Nemesis, both
+from tests.lab.faults import FRONT, GREEDY, Nemesis, both
 from tests.lab.switch import USUAL, Settings
 
 SERVERS, CLIENTS = ["n1", "n2", "n3"], ["c1", "c2"]
@@ -36,6 +36,8 @@ class MadeUpLab:
     def __init__(self, *, is_isolated=True):
         self.is_isolated = is_isolated
         self.hosts = {name: MadeUpHost() for name in (*SERVERS, *CLIENTS, *map(FRONT.format, SERVERS))}
+        self.hosts[GREEDY] = MadeUpHost()
+        self.hosts[GREEDY].runs = False
         self.links = {}
         self.names = "speaks"
         self.switch = SimpleNamespace(change=self._change)
@@ -80,7 +82,14 @@ def suffer(lab, seed, seconds=600.0, rounds=10, spared=()):
     """The faults of some rounds, after each of which everything has to be as before."""
     clock = SimpleNamespace(now=0.0)
     nemesis = Nemesis(
-        lab, lab, Random(seed), servers=SERVERS, clients=CLIENTS, has_fronts=True, now=lambda: clock.now
+        lab,
+        lab,
+        Random(seed),
+        servers=SERVERS,
+        clients=CLIENTS,
+        has_fronts=True,
+        has_greedy_client=True,
+        now=lambda: clock.now,
     )
     nemesis.spared = list(spared)
     at_once = 0
@@ -99,7 +108,7 @@ def suffer(lab, seed, seconds=600.0, rounds=10, spared=()):
 def test_everything_is_as_before_when_all_faults_are_healed(seed):
     records = suffer(MadeUpLab(), seed)
     assert records == suffer(MadeUpLab(), seed), "the same seed brought other faults"
-    assert len({fault.kind for fault in records}) == 23
+    assert len({fault.kind for fault in records}) == 24
     assert all(fault.begun <= fault.ended for fault in records)
 
 
@@ -113,6 +122,7 @@ def test_without_isolation_only_processes_suffer():
         "few open files",
         "kill front",
         "pause front",
+        "greedy client",
     }
 
 
