@@ -45,3 +45,4 @@ class Second(NamedTuple):
     reads: float
     write_seconds: float | None = None  # 99 % were answered within this time; None: there were none
     read_seconds: float | None = None
+    refused: float = 0.0  # requests of any kind, other than those that were sent on to the leader

@@ -9,9 +9,9 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
     findings      what is wrong, the worst first: the fields of `Problem`
     nodes         one map for each: see `_node_rows`. A number that nobody knows is null
     happenings    leaders, silent nodes and alarms of the last hour: the fields of `Happening`
-    rates         began, step (seconds), and lists with one value for each step: writes, reads (a
-                  second), write_seconds, read_seconds (99 % took no longer). Null: nothing was seen.
-                  `newest` has these four of the newest second
+    rates         began, step (seconds), and lists with one value for each step: writes, reads, refused
+                  (a second), write_seconds, read_seconds (99 % took no longer). Null: nothing was seen.
+                  `newest` has these five of the newest second
     endpoints     for ASSENT_ENDPOINTS
     shows_store   the page may show keys, leases, locks and watches
     store_hint    why it may not, and how to see them; empty if it may
@@ -148,6 +148,7 @@ def _rates(seconds: Sequence[Second], now: float, span_seconds: int) -> dict[str
         "step": step,
         "writes": curve(lambda part: round(sum(each.writes for each in part) / len(part), 1)),
         "reads": curve(lambda part: round(sum(each.reads for each in part) / len(part), 1)),
+        "refused": curve(lambda part: round(sum(each.refused for each in part) / len(part), 1)),
         "write_seconds": curve(lambda part: max(filter(None, (x.write_seconds for x in part)), default=None)),
         "read_seconds": curve(lambda part: max(filter(None, (x.read_seconds for x in part)), default=None)),
     }

@@ -29,13 +29,14 @@ class Rates:
         seconds since the last call."""
         rates = {WRITES: 0.0, READS: 0.0}
         times: dict[tuple[str, ...], list[float]] = {WRITES: [], READS: []}
-        is_known = False
+        refused, is_known = 0.0, False
         for before, after in steps:
             elapsed_seconds = after.answered_at - before.answered_at
             is_told = "client_requests_total" in before.metrics  # earlier versions do not report it
             if not is_told or not 0 < elapsed_seconds <= MOST_GAP_SECONDS:
                 continue
             is_known = True
+            refused += increase(_refused(before.metrics), _refused(after.metrics))[0] / elapsed_seconds
             for kinds in rates:
                 for kind in kinds:
                     counts = [_answered(node.metrics, kind) for node in (before, after)]
@@ -48,7 +49,7 @@ class Rates:
         if is_known:
             # Refusals are timed, too. Where nothing was served, these quick times would mislead.
             write_seconds, read_seconds = (quantile(times[each]) if rates[each] else None for each in rates)
-            figures = rates[WRITES], rates[READS], write_seconds, read_seconds
+            figures = rates[WRITES], rates[READS], write_seconds, read_seconds, refused
             first = max(last + 1, at - MOST_GAP_SECONDS) if self.seconds else at
             self.seconds += [Second(second, *figures) for second in range(first, at + 1)]
         del self.seconds[:-KEPT_SECONDS]
@@ -122,6 +123,14 @@ def quantile(histogram: Sequence[float], share: float = MOST) -> float | None:
 def _answered(metrics: Any, kind: str) -> list[float]:
     """How many requests of this kind were served. With refusals, a cluster without a leader looks busy."""
     return [metrics.get("client_requests_total", {}).get(kind, {}).get("ok", 0)]
+
+
+def _refused(metrics: Any) -> list[float]:
+    """How many requests were refused. A client that is sent on to the leader has met no error."""
+    kinds = metrics.get("client_requests_total", {}).values()
+    return [
+        sum(count for codes in kinds for code, count in codes.items() if code not in ("ok", "not_leader"))
+    ]
 
 
 def _times(metrics: Any, kind: str) -> Sequence[float]:

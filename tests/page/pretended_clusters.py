@@ -60,7 +60,7 @@ def busy_hour(now: float, stops: tuple[tuple[float, float], ...] = ()) -> Iterat
         at = int(now) - ago
         wave = math.sin(at / 700) + 0.35 * math.sin(at / 97) + 0.15 * math.sin(at * 1.7)
         if any(begin >= ago > begin - length for begin, length in stops):
-            yield Second(at, 0.0, 900 + 60 * wave, None, 0.0011)
+            yield Second(at, 0.0, 900 + 60 * wave, None, 0.0011, refused=240 + 30 * wave)
             continue
         is_slow = any(begin - length >= ago > begin - length - 3 for begin, length in stops)
         yield Second(

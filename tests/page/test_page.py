@@ -19,7 +19,7 @@ from tests.page.pretended_clusters import (
     node,
 )
 
-DRAWN = "document.querySelectorAll('.curve').length == 4"
+DRAWN = "document.querySelectorAll('.curve').length == 5"
 FAINT = (Path(__file__).parent / "faint_texts.js").read_text()
 
 

@@ -117,6 +117,7 @@ function lately() {
       title: "99 % are answered within", unit: latency, scale: decadeScale,
       lines: { writes: "write_seconds", reads: "read_seconds" },
     },
+    { title: "Errors a second", unit: count, scale: linearScale, lines: { refused: "refused" } },
   ];
   const values = ({ lines, unit }) =>
     Object.entries(lines).map(([name, field]) =>

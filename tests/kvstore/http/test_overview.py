@@ -12,6 +12,7 @@ from kvstore.health.remedies import REMEDIES
 from kvstore.http.observation_types import Happening, Second, SeenNode
 from kvstore.http.overview_data import MAX_POINTS, overview
 from kvstore.http.problems import problems
+from kvstore.http.rates import Rates
 from tests.page.pretended_clusters import all_well, disk_full, leader_lost, member_down, node, silent
 
 NOW = 1_800_000_000.0
@@ -263,3 +264,14 @@ def test_a_voter_that_answers_but_takes_no_part_is_no_reserve():
     ):
         nodes = [node("n1", NOW), node("n2", NOW), node("n3", NOW, **changes)]
         assert overview(nodes, [], [], NOW)["summary"].endswith("3 nodes answer. None of them may fail.")
+
+
+def test_the_curve_of_errors_has_refusals_of_all_kinds_but_not_the_way_to_the_leader():
+    def seen(at: float, count: int) -> SeenNode:
+        codes = {"ok": 9 * count, "not_leader": 5 * count, "overloaded": count}
+        counted = {"client_requests_total": {"write": codes, "read": {"no_leader": 2 * count}}}
+        return SeenNode("n1", "", None, counted, at)
+
+    rates = Rates()
+    rates.note([(seen(NOW - 2, 10), seen(NOW, 30))], NOW)
+    assert overview([], [], rates.seconds, NOW + 1)["rates"]["refused"][-1] == 30
