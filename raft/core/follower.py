@@ -237,6 +237,10 @@ class Follower:
         contexts = self._asked_reads.pop(message.context, None) if sender == self._core.leader_id else None
         if contexts is not None:
             self._reads_waiting -= len(contexts)
+            # The index is committed, and this log is the leader's as far as it was acknowledged. So the reads
+            # wait neither for the next message that tells the commit index, nor for a larger batch.
+            self._core.apply_delay_entries = 0
+            self._core.commit_to(min(message.read_index, self._acknowledged_index))
             self._core.grant_reads(contexts, message.read_index)
 
     def on_read_index_refused(self, sender: NodeId, message: ReadIndexRefused) -> None:

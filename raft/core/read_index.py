@@ -44,16 +44,26 @@ class ReadRounds:
         self.waiting[(None, context)] = None
 
     def on_request(self, sender: NodeId, message: ReadIndexRequest) -> None:
+        """Answers at once if this leader and the sender are a quorum, as they are among three voters.
+
+        The request was sent in this term, after its reads began. So it proves as much as the sender's answer
+        to a round would: no later leader was elected with its vote before them.
+        """
         core = self._core
-        if len(self.waiting) >= core.config.max_waiting_reads:
+        if self._knows_commit() and core.configuration.has_quorum({core.node_id, sender}):
+            core.send(sender, ReadIndexResponse(core.term, message.context, core.commit_index))
+        elif len(self.waiting) >= core.config.max_waiting_reads:
             core.send(sender, ReadIndexRefused(core.term, message.context))
         else:
             self.waiting[(sender, message.context)] = None
 
     def may_begin(self) -> bool:
+        return not self._asked and self._knows_commit()
+
+    def _knows_commit(self) -> bool:
         """Step 1: a leader knows what is committed once an entry of its own term is."""
         core = self._core
-        return not self._asked and core.log.term_at(core.commit_index) == core.term
+        return core.log.term_at(core.commit_index) == core.term
 
     def begin(self) -> None:
         """Steps 2 and 3: note the commit index, then find out whether another node leads by now.
@@ -64,7 +74,10 @@ class ReadRounds:
         self._asked, self.waiting = self.waiting, {}
         self.round += 1
         self._read_index = core.commit_index
-        self._leader.heartbeat()
+        asked = (
+            core.configuration.voters | core.configuration.outgoing
+        )  # the answers of learners do not count
+        self._leader.heartbeat(filter(asked.__contains__, self._leader.progress))
         self.confirm()
 
     def confirm(self) -> None:

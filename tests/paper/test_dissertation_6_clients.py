@@ -70,12 +70,13 @@ def test_one_round_serves_all_that_wait_and_one_is_under_way_at_most() -> None:
 
 def test_the_leader_answers_followers_after_the_same_round() -> None:
     """Dissertation 6.4: a follower asks the leader for an index, which is confirmed by the same round."""
-    core = settled_leader()
+    core = settled_leader("abcde")
     core.step("b", ReadIndexRequest(1, 100))
     core.step("c", ReadIndexRequest(1, 100))
     core.read_index(7)
     ready = drain(core)
     assert not outgoing(ready, ReadIndexResponse)
+    core.step("d", HeartbeatResponse(1, 1))
     core.step("c", HeartbeatResponse(1, 1))
     ready = drain(core)
     assert ready.reads == [(7, 1)]

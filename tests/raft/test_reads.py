@@ -101,7 +101,7 @@ def test_a_single_voter_answers_at_once() -> None:
 
 @pytest.mark.parametrize("lost_by", ["higher term", "check_quorum"])
 def test_reads_that_wait_when_leadership_is_lost_are_refused(lost_by: str) -> None:
-    core = settled_leader()
+    core = settled_leader("abcde")
     core.read_index(1)
     core.step("b", ReadIndexRequest(1, 100))
     drain(core)
@@ -138,7 +138,7 @@ def test_c3_an_answer_of_an_earlier_leadership_confirms_nothing() -> None:
 
 
 def test_reads_that_wait_are_bounded() -> None:
-    core = settled_leader(config=RaftConfig(max_waiting_reads=2))
+    core = settled_leader("abcde", config=RaftConfig(max_waiting_reads=2))
     core.read_index(1)
     core.step("b", ReadIndexRequest(1, 100))
     with pytest.raises(Overloaded):
@@ -242,12 +242,44 @@ def test_a_request_that_was_lost_is_sent_again_after_a_heartbeat_or_two() -> Non
 
 
 def test_a_request_that_came_twice_is_answered_by_one_round() -> None:
-    core = settled_leader()
+    core = settled_leader("abcde")
     for _ in range(3):
         core.step("b", ReadIndexRequest(1, 100))
     drain(core)
     core.step("b", HeartbeatResponse(1, 1))
+    core.step("c", HeartbeatResponse(1, 1))
     assert outgoing(drain(core), ReadIndexResponse) == [ReadIndexResponse(1, 100, 1)]
+
+
+def test_a_follower_that_makes_a_quorum_with_the_leader_needs_no_round() -> None:
+    core = settled_leader()
+    core.step("b", ReadIndexRequest(1, 100))
+    assert drain(core).messages == [("b", ReadIndexResponse(1, 100, 1))]
+
+
+@pytest.mark.parametrize(("voters", "asker"), [("abcd", "b"), ("abc", "l")])
+def test_any_other_request_waits_for_a_round_that_spares_the_learners(voters: str, asker: str) -> None:
+    core = settled_leader(voters, learners="l")
+    core.step(asker, ReadIndexRequest(1, 100))
+    assert drain(core).messages == [(peer, Heartbeat(1, 1, 1)) for peer in voters[1:]]
+
+
+def test_a_new_leader_gives_no_index_before_it_knows_what_is_committed() -> None:
+    core = make_leader()
+    core.step("b", ReadIndexRequest(1, 100))
+    assert not outgoing(drain(core), ReadIndexResponse)
+
+
+@pytest.mark.parametrize(("read_index", "committed"), [(1, 1), (5, 2)])
+def test_the_index_commits_what_the_follower_has_acknowledged(read_index: int, committed: int) -> None:
+    core = follower_of_b()
+    core.step("b", AppendEntries(1, 0, 0, 0, batch(1, [1, 1])))
+    core.apply_delay_entries = 64
+    core.read_index(7)
+    (request,) = outgoing(drain(core), ReadIndexRequest)
+    core.step("b", ReadIndexResponse(1, request.context, read_index))
+    assert drain(core).reads == [(7, read_index)]
+    assert core.delivered_index == core.commit_index == committed
 
 
 def test_reads_of_a_follower_are_bounded_and_the_bound_is_released() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from kvstore import protocol
 from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.state_machine import StoreMachine
@@ -36,9 +34,14 @@ def news(world: Surroundings) -> list[bool]:
     return [message.is_attended for message in world.take(ApplierAttended)]
 
 
-@pytest.mark.parametrize("question", [LocalRead([1], [1], [READ]), ReadReady(0, [1], [1], [READ])])
-def test_who_reads_is_noticed_at_once_and_forgotten_a_tick_later(question: LocalRead | ReadReady) -> None:
+def test_a_linearizable_read_that_need_not_wait_changes_nothing() -> None:
     world = quiet_applier()
+    world.tell(ReadReady(0, [1], [1], [READ]))
+    assert news(world) == []
+
+
+def test_who_reads_is_noticed_at_once_and_forgotten_a_tick_later() -> None:
+    world, question = quiet_applier(), LocalRead([1], [1], [READ])
     world.tell(question)
     assert news(world) == [True]
     world.tell(question)
