@@ -256,6 +256,7 @@ PREVIOUS_TOPIC_PREFIX: Final = b"\x00P"  # streams whose events have the previou
 TREE_TOPIC_PREFIX: Final = b"\x00T"  # streams of a path and all keys below it; unknown to version 0.1.0
 PREVIOUS_TREE_TOPIC_PREFIX: Final = b"\x00U"
 CLUSTER_TOPIC: Final = b"\x00C"
+USERS_TOPIC: Final = b"\x00R"  # the revision of the users; unknown before version 0.3
 RESERVED_TOPIC_BYTE: Final = 0  # a topic that starts with it is never a path topic
 
 WATCH_HEARTBEAT_SECONDS: Final = 0.5

@@ -236,6 +236,11 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
+    found = globals()[name] = _import(name)  # so that the next use is as quick as that of any other name
+    return found
+
+
+def _import(name: str) -> object:
     if name in ("AsyncClient", "AsyncClusterWatch", "AsyncLease", "AsyncWatch"):
         from kvstore.client.aio import client, leases
 

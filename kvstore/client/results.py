@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from itertools import groupby
+from itertools import chain, groupby, repeat
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -233,6 +233,8 @@ def _integers(result: list[Any], least_length: int, *positions: int) -> None:
 
 
 _KEY_VALUE_TYPES = [bytes, bytes, int, int, int, int]
+_MANY_RECORDS = 16
+_new = tuple.__new__  # makes a named tuple without a call of Python code
 
 
 def decode_key_value(item: Any) -> KeyValue:
@@ -247,7 +249,20 @@ def decode_key_value(item: Any) -> KeyValue:
 def _key_values(items: Any) -> list[KeyValue]:
     if type(items) is not list:
         raise MalformedFrame("the key-values are not an array")
-    return [*map(decode_key_value, items)]
+    if len(items) < _MANY_RECORDS or not _are_records(items):
+        return [*map(decode_key_value, items)]
+    return [*map(_new, repeat(KeyValue), items)]
+
+
+def _are_records(items: list[Any]) -> bool:
+    """Whether decode_key_value() accepts all items. Checks them by column, which needs no call for each."""
+    if set(map(type, items)) != {list} or set(map(len, items)) != {len(_KEY_VALUE_TYPES)}:
+        return False
+    keys, values, *columns = zip(*items)
+    numbers = [*chain(*columns)]
+    if set(map(type, keys + values)) != {bytes} or set(map(type, numbers)) != {int}:
+        return False
+    return bool(min(numbers) >= 0 and max(numbers) <= MAX_INTEGER)
 
 
 def decode_put(result: list[Any]) -> PutResult:
@@ -297,14 +312,14 @@ def decode_close_session(result: list[Any]) -> SessionClosed:
 
 
 def make_batch(revision: int, events: list[protocol.Event]) -> WatchBatch:
-    return WatchBatch(revision, [Event(*event) for event in events])
+    return WatchBatch(revision, [_new(Event, (*event, None)) for event in events])
 
 
 def make_full_batch(revision: int, events: list[protocol.FullEvent]) -> WatchBatch:
     """As make_batch(), for events that include the key's previous state."""
     return WatchBatch(
         revision,
-        [Event(*event[:7], None if event[7] is None else KeyValue._make(event[7])) for event in events],
+        [_new(Event, (*event[:7], event[7] and _new(KeyValue, event[7]))) for event in events],
     )
 
 
@@ -315,7 +330,7 @@ def split_batch(batch: WatchBatch) -> list[WatchBatch]:
     """Splits events of several revisions into one batch for each revision."""
     if batch.events and batch.events[0].mod_revision == batch.revision:  # most messages have one
         return [batch]
-    return [WatchBatch(revision, list(some)) for revision, some in groupby(batch.events, _revision)]
+    return [_new(WatchBatch, (revision, [*some])) for revision, some in groupby(batch.events, _revision)]
 
 
 def decode_full_history(result: list[Any]) -> History:

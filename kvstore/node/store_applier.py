@@ -20,8 +20,10 @@ from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.metrics import total
 from kvstore.process.memory import YoungCollector
+from kvstore.protocol.watch import encode_users_note
+from kvstore.protocol_codes import USERS_TOPIC
 from kvstore.state_machine.state_machine import StoreMachine
-from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus, ReadReady
+from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreSnapshot
@@ -68,13 +70,12 @@ class StoreApplier(ApplierActor):
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         handlers = super()._all_handlers()
-        for read in (LocalRead, ReadReady):
-            handlers[read] = partial(self._on_read, handlers[read])
+        handlers[LocalRead] = partial(self._on_read, handlers[LocalRead])
         for part in (IncomingSlice, InstalledSlice):
             handlers[part] = partial(self._restore_slice, handlers[part])
         return handlers
 
-    def _on_read(self, handler: Callable[[Any], None], message: LocalRead | ReadReady) -> None:
+    def _on_read(self, handler: Callable[[Any], None], message: LocalRead) -> None:
         self._was_read = True
         self._tell_attended()
         handler(message)
@@ -89,6 +90,9 @@ class StoreApplier(ApplierActor):
 
     def on_turn_end(self) -> None:
         super().on_turn_end()
+        if self._waiting_reads:  # other linearizable reads bring the commit index with them
+            self._was_read = True
+            self._tell_attended()
         if self._store.other_commands != self._other_commands:
             self._collect_garbage()
         at, plane_at = self._raft_deadline, self._plane.due_at()
@@ -140,6 +144,10 @@ class StoreApplier(ApplierActor):
         self._was_read = False
 
     def _publish(self, frames: list[Frame]) -> None:
+        if frames and self._plane.has_users_watchers:
+            # A front then knows without asking that the rights of its watchers still hold for these events.
+            note = encode_users_note(self._store.users.revision, self._store.revision)
+            frames = [[USERS_TOPIC, note], *frames]
         self._published_count += len(frames)
         self._published_bytes += sum(map(len, chain.from_iterable(frames)))
         super()._publish(frames)

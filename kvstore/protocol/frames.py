@@ -373,7 +373,8 @@ def range_is_inverted(key: bytes, range_end: bytes) -> bool:
 # ---------------------------------------------------------------- events
 
 
-_EVENT_TYPES: Final = [int, bytes, bytes, int, int, int, int]
+_RECORD_TYPES: Final = [bytes, bytes, int, int, int, int]
+_EVENT_TYPES: Final = [int, *_RECORD_TYPES]
 
 
 def decode_events(items: Any) -> list[Event]:
@@ -387,12 +388,12 @@ def decode_events(items: Any) -> list[Event]:
         bits = item[3] | item[4] | item[5] | item[6]
         if item[0] not in (EVENT_PUT, EVENT_DELETE) or not 0 <= bits <= MAX_INTEGER:
             raise MalformedFrame("an event has type, key, value and four integers")
-    return [tuple(item) for item in items]
+    return [*map(tuple, items)]
 
 
 def decode_full_events(items: Any) -> list[FullEvent]:
     """Checks an unpacked list of events with previous records. Raises MalformedFrame."""
-    if type(items) is not list or any(type(item) is not list or len(item) != 8 for item in items):
+    if type(items) is not list or {*map(type, items)} - {list} or {*map(len, items)} - {8}:
         raise MalformedFrame("a full event has one item more than an event")
     events = decode_events([item[:7] for item in items])
     return [(*event, _record_or_none(item[7])) for event, item in zip(events, items, strict=True)]
@@ -401,9 +402,8 @@ def decode_full_events(items: Any) -> list[FullEvent]:
 def _record_or_none(item: Any) -> KeyValue | None:
     if item is None:
         return None
-    if type(item) is not list or len(item) != 6 or [type(item[0]), type(item[1])] != [bytes, bytes]:
-        raise MalformedFrame("a record has key, value and four integers")
-    if not all(map(is_integer, item[2:])):
-        raise MalformedFrame("a record has key, value and four integers")
-    key, value, create_revision, mod_revision, version, lease = item
-    return key, value, create_revision, mod_revision, version, lease
+    if type(item) is list and [*map(type, item)] == _RECORD_TYPES:
+        key, value, create_revision, mod_revision, version, lease = item
+        if 0 <= create_revision | mod_revision | version | lease <= MAX_INTEGER:
+            return key, value, create_revision, mod_revision, version, lease
+    raise MalformedFrame("a record has key, value and four integers")

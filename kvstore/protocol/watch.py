@@ -13,7 +13,13 @@ import msgpack
 
 from kvstore.protocol.frames import Event, FullEvent, decode_events, decode_full_events, is_integer
 from kvstore.protocol.key_paths import is_tree_range
-from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame, unpack_guarded
+from kvstore.protocol.unpacking import (
+    SMALL_FRAME_BYTES,
+    UNPACK_ERRORS,
+    MalformedFrame,
+    unpack_guarded,
+    unpack_small,
+)
 from kvstore.protocol_codes import (
     MAX_KEY_BYTES,
     MAX_TOPIC_BYTES,
@@ -114,6 +120,19 @@ def encode_cluster_event(name: str, term: int, node: str) -> bytes:
     return _pack((PROTOCOL_VERSION, name, term, node))
 
 
+def encode_users_note(users_revision: int, revision: int) -> bytes:
+    """Says that no user changed after `users_revision` and before this revision of the store."""
+    return _pack((PROTOCOL_VERSION, users_revision, revision))
+
+
+def decode_users_note(note: bytes) -> tuple[int, int]:
+    """Decodes part 1 of a message of USERS_TOPIC. Raises MalformedFrame."""
+    _, users_revision, revision = _unpack_header(note, 3)
+    if not (is_integer(users_revision) and is_integer(revision)):
+        raise MalformedFrame("a note about the users is three integers")
+    return users_revision, revision
+
+
 def decode_stream_message(header: bytes, events: bytes) -> tuple[StreamHeader, list[Event]]:
     """Decodes parts 1 and 2 of a stream's message. Raises MalformedFrame."""
     return _stream_header(header), decode_events(_unpack_events(events))
@@ -155,7 +174,8 @@ def decode_cluster_event(header: bytes) -> ClusterEvent:
 
 def _unpack_header(header: bytes, length: int) -> list[Any]:
     try:
-        fields = unpack_guarded(header, max_arrays=1)
+        is_small = len(header) <= SMALL_FRAME_BYTES
+        fields = unpack_small(memoryview(header)) if is_small else unpack_guarded(header, max_arrays=1)
     except UNPACK_ERRORS:
         raise MalformedFrame("a header is not one msgpack array") from None
     if type(fields) is not list or len(fields) != length or fields[0] != PROTOCOL_VERSION:

@@ -25,6 +25,7 @@ from kvstore.protocol import (
     watch,
 )
 from kvstore.protocol.watch import NO_EPOCH
+from kvstore.protocol_codes import USERS_TOPIC
 from kvstore.store.versions import (
     ALL_FROM_KEY,
     FIRST_REVISION,
@@ -105,6 +106,7 @@ class WatchPlane:
         self._members: dict[str, bool] | None = None  # name to whether it votes; None: not known yet
         self._unhealthy: set[str] = set()  # members that the leader does not hear from
         self._has_cluster_watchers = False
+        self.has_users_watchers = False  # the applier publishes that topic
 
     def __len__(self) -> int:
         return len(self._streams)
@@ -310,7 +312,9 @@ class WatchPlane:
         if topic == CLUSTER_TOPIC:
             self._has_cluster_watchers = True
             return True
-        if topic in self._streams:
+        if topic == USERS_TOPIC:
+            self.has_users_watchers = True
+        elif topic in self._streams:
             self._greet(self._streams[topic])
         elif topic[:1] == ALL_FROM_KEY:
             self._open_stream(topic)
@@ -347,6 +351,8 @@ class WatchPlane:
         if topic == CLUSTER_TOPIC:
             self._has_cluster_watchers = False
             return
+        if topic == USERS_TOPIC:
+            self.has_users_watchers = False
         stream = self._streams.pop(topic, None)
         if stream is not None:
             self._drop(stream)

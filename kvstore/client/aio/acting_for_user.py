@@ -8,7 +8,7 @@ from __future__ import annotations
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.leases import AsyncLeaseKeeper
 from kvstore.client.ops.call import ABOUT_NODES, Call
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import mark_of as mark_of
 
 
 class ActingClient(AsyncClient):

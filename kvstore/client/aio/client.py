@@ -89,8 +89,9 @@ class AsyncClient(AsyncRequester):
         timeout_seconds: float = 5.0,
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
+        reads: kv.Reads = "leader",
     ) -> None:
-        super().__init__(endpoints, timeout_seconds, max_outstanding, keys)
+        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads)
         self._lease_keeper: AsyncLeaseKeeper | None = None  # made with the first lease
 
     def _on_fork(self) -> None:
@@ -109,6 +110,7 @@ class AsyncClient(AsyncRequester):
             timeout_seconds=self._timeout_seconds,
             max_outstanding=self._max_outstanding,
             **keys_of_copy(self._keys),
+            **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
         return make, (self._engine.core.links.configured,)
 

@@ -43,10 +43,12 @@ class AsyncRequester:
         timeout_seconds: float,
         max_outstanding: int,
         keys: Keys | None,
+        reads: kv.Reads,
     ) -> None:
         check_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
+        self._reads = kv.checked_reads(reads)
         # This many calls leave at once. Further ones wait for the end of the loop's iteration. 0: all wait.
         self._most_unsent = 0
         self._listeners: list[StateListener] = []
@@ -60,6 +62,7 @@ class AsyncRequester:
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
         self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
+        self._engine.core.links.reads_near = self._reads == "near"
         self._engine.connections.on_descriptor = self._on_descriptor
         self._descriptors: set[int] = set()  # that the loop waits for
         self._is_pump_due = False

@@ -73,7 +73,8 @@ class Client(Requester):
     `endpoints` are one or more client endpoints, as a sequence or separated by commas. By default they are
     those of the environment's ASSENT_ENDPOINTS, of the key file, or else ports 7001 to 7003 of this machine.
     `keys` names the key file for a cluster with encrypted connections, by default the one in ASSENT_KEYS.
-    Each method ends within `timeout_seconds`, with a result or with an error of kvstore.errors.
+    With `reads="near"`, linearizable reads go to the first endpoint that serves, and the leader only
+    confirms. Each method ends within `timeout_seconds`, with a result or with an error of kvstore.errors.
     """
 
     def __init__(
@@ -83,8 +84,9 @@ class Client(Requester):
         timeout_seconds: float = 5.0,
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
+        reads: kv.Reads = "leader",
     ) -> None:
-        super().__init__(endpoints, timeout_seconds, max_outstanding, keys)
+        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads)
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         super()._begin_anew(endpoints)
@@ -102,6 +104,7 @@ class Client(Requester):
             timeout_seconds=self._timeout_seconds,
             max_outstanding=self._max_outstanding,
             **keys_of_copy(self._keys),
+            **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
         return make, (self._engine.core.links.configured,)
 

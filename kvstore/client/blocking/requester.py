@@ -64,10 +64,12 @@ class Requester:
         timeout_seconds: float,
         max_outstanding: int,
         keys: Keys | None,
+        reads: kv.Reads,
     ) -> None:
         check_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
+        self._reads = kv.checked_reads(reads)
         self._listeners: list[StateListener] = []
         self._is_closed = False
         self._why_closed = "the client was closed"
@@ -87,6 +89,7 @@ class Requester:
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
         self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
+        self._engine.core.links.reads_near = self._reads == "near"
         self._driver = WaitingThreads(self._engine)
         self._driving: Waiter | None = None  # of the thread that drives the sockets
         self._sleeping: deque[Waiter] = deque()  # of the threads that sleep while another one drives

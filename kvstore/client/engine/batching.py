@@ -6,6 +6,7 @@ May know: calls and the limits of the protocol.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
@@ -20,7 +21,14 @@ _NO_DEADLINE_MILLISECONDS: Final = 5000  # what the node is told for a call with
 
 
 def split_frames(calls: list[Call], acknowledged_below: int) -> Iterator[tuple[list[Call], list[bytes]]]:
-    """Yields the calls with their bodies, in as few frames as the limits allow."""
+    """Yields the calls with their bodies, in as few frames as the limits allow.
+
+    Calls for different users get frames of their own, because a node lets users take turns frame by frame.
+    """
+    if len(set(map(_mark_of, calls))) > 1:
+        for _, some in groupby(sorted(calls, key=_mark_of), _mark_of):
+            yield from split_frames(list(some), acknowledged_below)
+        return
     batch: list[Call] = []
     bodies: list[bytes] = []
     size_bytes = _ENVELOPE_BYTES
@@ -48,7 +56,7 @@ def encode_frame(
     return protocol.encode_request(kind, first, timeout_ms, bodies, next(iter(pending), first))
 
 
-_deadline_of = attrgetter("deadline")
+_deadline_of, _mark_of = attrgetter("deadline"), attrgetter("mark")
 
 
 def frame_timeout_milliseconds(batch: list[Call], now: float) -> int:

@@ -23,7 +23,7 @@ from kvstore.client.engine.batching import encode_frame, split_frames
 from kvstore.client.engine.links import Link, Links, LinkState, Verdict, Wire
 from kvstore.client.engine.pending import PendingCalls
 from kvstore.client.engine.session import Session
-from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SLOW_SECONDS
+from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SHUN_SECONDS, SLOW_SECONDS
 from kvstore.client.errors import KeyRefused, RevisionWentBack
 from kvstore.client.ops.call import (
     ALONE_IN_FRAME,
@@ -37,6 +37,7 @@ from kvstore.client.ops.call import (
 )
 from kvstore.client.ops.kv import close_session_call, open_session_call
 from kvstore.client.results import State, decode_status
+from kvstore.protocol_codes import LIMIT_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -158,7 +159,7 @@ class ClientCore:
         large."""
         if self._has_pinned:
             self._flush_pinned(now)
-        if now < self._paused_until:
+        if now < self._paused_until or not self._queues:
             return
         for kind, queue in list(self._queues.items()):
             link = self._route(kind, now)
@@ -179,6 +180,8 @@ class ClientCore:
 
     def _route(self, kind: int, now: float) -> Link | None:
         """Returns the link for calls of this kind, or None if they have to wait."""
+        if kind == protocol.READ and self.links.reads_near and (link := self.links.near(now)) is not None:
+            return link
         link = self.links.for_kind(kind)
         if link is None and kind == protocol.READ:
             # Any node may reach a leader of which this client has not heard.
@@ -295,7 +298,7 @@ class ClientCore:
                 else:
                     self.counters["late_replies"] += 1
             if len(pending) < pending_before:
-                link.has_served = True
+                link.has_served, link.served_at = True, now
             self._pause_seconds = FIRST_PAUSE_SECONDS
         except protocol.MalformedFrame:
             self.counters["malformed_frames"] += 1
@@ -343,16 +346,19 @@ class ClientCore:
             refused = [call for call in link.pending.values() if call.kind == protocol.METRICS]
         if code in OUT_OF_SERVICE:
             self.links.set_aside(link)
+        elif code == protocol.OVERLOADED and not refusal.message.startswith(LIMIT_TEXT):
+            link.shunned_until = now + SHUN_SECONDS  # it may lag behind the leader
         if not refused:
             return
         is_final = code == protocol.BAD_FRAME or code not in protocol.CODE_NAMES
         retried = []
         for call in refused:
             self._unlink(call)
-            call.refusal_code = code
+            call.refusal_code, call.refusal_text = code, refusal.message
             if code in UNKNOWN_OUTCOMES and call.kind in CHANGES:
                 call.may_be_applied = True
-            if call.pinned is not None or is_final:
+            is_put_off = call.is_paced and code == protocol.OVERLOADED and not call.may_be_applied
+            if call.pinned is not None or is_final or is_put_off:
                 self._finish(call, error=final_error(errors.error_of_refusal(refusal), call))
             else:
                 retried.append(call)

@@ -31,9 +31,11 @@ from kvstore.errors import (
     NotMember,
     OutcomeUnknown,
     Overloaded,
+    Throttled,
     Unreachable,
 )
 from kvstore.protocol.endpoints import parse_endpoint
+from kvstore.protocol_codes import LIMIT_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -94,9 +96,12 @@ class Link:
         "probed_at",
         "reclaim_at",
         "refused",
+        "served_at",
+        "shunned_until",
         "silence_factor",
         "silence_factor_until",
         "state",
+        "tells_users",
         "waiting",
         "watch_endpoint",
     )
@@ -115,6 +120,9 @@ class Link:
         self.watch_endpoint: str | None = None
         self.has_trees = False  # its watch plane has streams of trees
         self.has_served = False  # it has answered a call on this connection
+        self.tells_users = False  # its watch plane has the topic of the users' revision
+        self.served_at = 0.0  # when it last answered a call
+        self.shunned_until = float("-inf")  # it was slow, and so is not used as the near node
         self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on this connection
         self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
         self.greeting_seconds = 0.0  # how long its node took to first answer on this connection
@@ -169,6 +177,7 @@ class Links:
         self.leader_term = 0  # highest term in which a leader was reported
         self.lost_term = 0  # that of the last leader that was lost; nodes that follow that one are of no use
         self._follower: Link | None = None  # gets all reads while it follows the leader
+        self.reads_near = False  # linearizable reads go to near(), if there is one
         self.needs_leader = False  # a call needed the leader; the client stays connected to it from then on
         self.cluster_id: str | None = None  # that of the first node that answered
         self._mismatch: tuple[str, str, str] | None = None  # endpoint, expected and found cluster
@@ -184,6 +193,7 @@ class Links:
         self._foreseen: set[str] = set()
         self._next_connection = 1
         self._next_request_id = 1
+        self._near_due_at = 0.0  # when to ask the first endpoint again, if it does not serve
         self._rotation = 0  # position of the link to probe next
         self._search_began_at = 0.0
         self._interval_seconds = timeouts.SEARCH_SECONDS
@@ -213,6 +223,14 @@ class Links:
         if self._follower is None or not self._follows_leader(self._follower):
             self._follower = next(filter(self._follows_leader, self.all), None)
         return self._follower
+
+    def near(self, now: float) -> Link | None:
+        """The first of the client's own endpoints whose node follows the leader, and was not slow lately."""
+        if self.leader_term != self.lost_term:
+            for link in self.all[: len(self.configured)]:
+                if now >= link.shunned_until and self._follows_leader(link):
+                    return link
+        return None
 
     def _follows_leader(self, link: Link) -> bool:
         return link.state is LinkState.READY and link.is_member and link.leader_term == self.leader_term
@@ -389,6 +407,7 @@ class Links:
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint
         link.has_trees = status.watch_trees
+        link.tells_users = not status.version.startswith(("0.1.", "0.2."))
         link.leader_term = status.term if status.leader is not None else 0
         if status.role == "leader" and status.term >= self.leader_term:
             self.set_members(status.peers)
@@ -587,6 +606,8 @@ class Links:
         if call.may_be_applied:
             return OutcomeUnknown("the deadline passed before the outcome was known")
         if call.refusal_code == protocol.OVERLOADED:
+            if call.refusal_text.startswith(LIMIT_TEXT):
+                return Throttled(call.refusal_text)
             return Overloaded("the cluster had too much to do until the deadline passed")
         if was_in_flight:
             return DeadlineExceeded("no answer came before the deadline")
@@ -603,6 +624,13 @@ class Links:
         link = self.for_reads()
         if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and self.may_probe(link, now):
             self.probe(link, now)
+        first = self.all[0]
+        if self.reads_near and now >= self._near_due_at and not self._follows_leader(first):
+            self._near_due_at = now + timeouts.ASK_NEAR_SECONDS  # it may be back, or know the new leader
+            if first.state is LinkState.CLOSED and now >= first.barred_until:
+                self.open(first, now)
+            elif self.may_probe(first, now):
+                self.probe(first, now)
 
     def search_seconds(self, now: float) -> float:
         return now - self._search_began_at if self.search_at is not None else 0.0
@@ -672,6 +700,10 @@ class Links:
                 if silent_seconds > timeouts.SLOW_SECONDS
                 else timeouts.SLOW_PROBE_SECONDS,
             )
+            if self.reads_near and self.leader() not in (None, link):
+                link.shunned_until = now + timeouts.SHUN_SECONDS
+                if now - link.served_at > timeouts.SLOW_SECONDS:
+                    return Verdict.RECLAIM
         return Verdict.KEEP
 
     def _drop_for_silence(self, link: Link, silence_factor: int, now: float) -> Verdict:

@@ -88,6 +88,6 @@ class PendingCalls:
         if not call.is_internal:
             self.outstanding -= 1
             self.outstanding_bytes -= call.size_bytes
-        if error is not None:
+        if error is not None and not (call.is_paced and isinstance(error, Overloaded)):
             call.release()
         call.callback(call)

@@ -44,6 +44,8 @@ DEAD_SECONDS: Final = 3.0  # a link that is silent for longer is closed in any c
 # be silent for twice as long if it is used again within this time, up to the maximum factor.
 SILENCE_FACTOR_SECONDS: Final = 30.0
 MAX_SILENCE_FACTOR: Final = 8
+SHUN_SECONDS: Final = 3.0  # for how long the leader gets the reads after the near node was slow
+ASK_NEAR_SECONDS: Final = 1.0  # how often a near node that does not follow the leader is tried again
 RECLAIM_SECONDS: Final = 0.1  # how long a former leader may still take to answer
 REFRESH_SECONDS: Final = 5.0  # how often the leader is asked for the current members
 PROBE_TIMEOUT_MILLISECONDS: Final = 1000

@@ -74,6 +74,7 @@ class Watch:
         self.error: Exception | None = None  # why it ENDED; None if it was cancelled
         self.queue: deque[WatchBatch] = deque()
         self.queued_bytes = 0
+        self.is_rewound = False  # it lost its queue for lack of memory, and takes a page at a time
         # The lowest revision that is not queued yet. 0 means now, until the first page of history has come.
         self.next_revision = start_revision
         self.store_revision = 0  # the highest that a node has reported
@@ -121,6 +122,8 @@ class Watch:
 
     @property
     def has_enough(self) -> bool:
+        if self.is_rewound:
+            return bool(self.queue)
         return len(self.queue) >= MAX_BATCHES or self.queued_bytes >= MAX_WATCH_BYTES
 
 
@@ -260,11 +263,12 @@ class Stream:
 class Subscriber:
     """One connection to a node's watch plane. Owned by Watches, and closed with its last watch."""
 
-    __slots__ = ("connection", "has_ended", "link", "streams")
+    __slots__ = ("connection", "has_ended", "hears_users", "link", "streams")
 
     def __init__(self, connection: int, link: Link) -> None:
         self.connection = connection
         self.has_ended = False  # it takes no new watch
+        self.hears_users = False
         self.link = link
         self.streams: dict[bytes, Stream] = {}  # by topic; never one without watches
 

@@ -12,7 +12,7 @@ history itself is compacted.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from kvstore import errors, protocol
@@ -35,6 +35,7 @@ from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, 
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import NO_EPOCH, StreamHeader
+from kvstore.protocol_codes import USERS_TOPIC
 
 __all__ = ["MAX_BATCHES", "MAX_WATCH_BYTES", "Phase", "SubscriberWire", "Watch", "Watches"]
 
@@ -72,6 +73,9 @@ class Watches:
         self._subscribers: dict[int, Subscriber] = {}  # by connection
         self._answers: list[tuple[Watch, int, Call]] = []  # pages of history, to be taken by on_time()
         self._tick_at: float | None = None
+        # Called with a revision of the users and one of the store, before the events up to the latter. Only
+        # root may set it. Not all nodes tell this, and a message may be lost.
+        self.on_users: Callable[[int, int], None] | None = None
         self.counters = core.counters
         core.on_rejected = self._on_rejected
 
@@ -109,6 +113,17 @@ class Watches:
             watch.phase = Phase.PLACELESS
             watch.placeless_since = now
             self._place(watch, now)
+
+    def rewind(self, watch: Watch) -> None:
+        """Frees a watch's queue but for its first batch. The rest is read from the history when it is due."""
+        if len(watch.queue) > 1 and watch.phase is not Phase.ENDED:
+            first = watch.queue[0]
+            watch.queue.clear()
+            watch.queued_bytes, watch.next_revision = 0, first.revision + 1
+            self._queue(watch, first)
+            watch.attempt += 1  # a page that is on its way begins too late
+            watch.is_rewound = True
+            self._fill(watch)
 
     def leave_node(self, watch: Watch, now: float) -> None:
         """Moves a watch to another node, because its consumer knows that this one lags."""
@@ -157,6 +172,9 @@ class Watches:
             return
         subscriber = self._subscriber_of(link)
         watch.adapt_to(link)
+        if self.on_users is not None and link.tells_users and not subscriber.hears_users:
+            subscriber.hears_users = True
+            self._wire.subscribe(subscriber.connection, USERS_TOPIC)
         stream = subscriber.streams.get(watch.topic)
         if stream is None:
             stream = subscriber.streams[watch.topic] = Stream(now)
@@ -348,6 +366,7 @@ class Watches:
                 watch.next_revision = batch.revision + 1
                 self._queue_wanted(watch, batch)
         if not page.more:
+            watch.is_rewound = False
             has_news = page.revision >= watch.next_revision
             if has_news:
                 watch.next_revision = page.revision + 1
@@ -396,6 +415,8 @@ class Watches:
         subscriber = self._subscribers.get(connection)
         stream = subscriber.streams.get(parts[0]) if subscriber is not None else None
         if stream is None:
+            if parts[0] == USERS_TOPIC:
+                self._on_users_note(parts)
             return
         if parts[0] == CLUSTER_TOPIC:
             self._on_cluster_message(stream, parts, now)
@@ -427,6 +448,16 @@ class Watches:
             endpoint = watch.subscriber.link.endpoint
             watch.refused[endpoint] = errors.Overloaded(f"{endpoint} takes no more watches")
             self._move(watch, now)
+
+    def _on_users_note(self, parts: list[bytes]) -> None:
+        try:
+            _, note = parts
+            revisions = watch_frames.decode_users_note(note)
+        except (MalformedFrame, ValueError):
+            self.counters["malformed_stream_messages"] += 1
+            return
+        if self.on_users is not None:
+            self.on_users(*revisions)
 
     def _on_cluster_message(self, stream: Stream, parts: list[bytes], now: float) -> None:
         try:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.engine.keepalive import BaseLease, Flag, call_listener
@@ -24,8 +24,12 @@ from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, TxnResult, transaction_call
-from kvstore.client.steps import Ask, Steps
+from kvstore.client.steps import Ask, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound
+
+# A lock that is released sooner needs no watch of its key. A later watch misses nothing: it reads the
+# history.
+UNWATCHED_SECONDS: Final = 0.02
 
 
 class BaseLock(OfOneProcess, ABC):
@@ -190,6 +194,9 @@ class BaseLock(OfOneProcess, ABC):
 
     def _guard(self, place: Place) -> Steps[None]:
         """Watches the key of a held lock. The lock is lost when the key is gone, or when nobody can tell."""
+        yield Sleep(UNWATCHED_SECONDS)
+        if not self._is_held or self._place is not place:
+            return
         try:
             yield from place.keep()
         except AssentError as error:

@@ -50,6 +50,7 @@ class Call:
     pinned: Link | None = None  # the only link to send it on; None: the core chooses
     endpoint: str = ""  # in a series of calls: the only node to ask; empty: the core chooses
     is_internal: bool = False  # the client's own, and not counted against the limit of outstanding calls
+    is_paced: bool = False  # its maker backs off by itself: the call ends if a node is overloaded
     session_id: int = 0
     sequence: int = 0  # 0 until the first attempt; never changes after it
     link: Link | None = None  # of the attempt in flight; None: there is none
@@ -57,6 +58,7 @@ class Call:
     sent_at: float = 0.0  # of the attempt in flight
     may_be_applied: bool = False  # an earlier attempt ended without a known outcome
     refusal_code: int = 0  # of the last refusal
+    refusal_text: str = ""
     min_revision: int = 0  # a linearizable result of a lower revision is an error
     done: bool = False
     value: Any = None
@@ -83,6 +85,10 @@ class Call:
         """
         is_sure = self.kind in CHANGES and not self.may_be_applied
         return is_sure and self.deadline - now < LAST_ATTEMPT_SECONDS
+
+    def renew(self) -> None:
+        """Makes a paced call that ended as overloaded ready to be submitted again, as a new one."""
+        self.done, self.error, self.session_id, self.sequence, self.refusal_code = False, None, 0, 0, 0
 
     def release(self) -> None:
         """Frees the data needed only for sending: a call that ends without an answer may stay in a queue for

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
 
 Consistency = Literal["linearizable", "local"]
+Reads = Literal["leader", "near"]
 SortTarget = Literal["key", "version", "create", "mod", "value"]
 _SORT_TARGETS: Final = {name: number for number, name in enumerate(SortTarget.__args__, 1)}  # type: ignore[attr-defined]
 _CONSISTENCIES: Final = {"linearizable": protocol.READ, "local": protocol.STALE_READ}
@@ -249,6 +250,12 @@ def key_call(key: bytes, *, is_local: bool) -> Call:
     call = Call(protocol.STALE_READ if is_local else protocol.READ, results.decode_range, len(body))
     call.body = body
     return call
+
+
+def checked_reads(reads: Reads) -> Reads:
+    if reads not in ("leader", "near"):
+        raise ValueError(f"reads: {reads!r} is neither 'leader' nor 'near'")
+    return reads
 
 
 def read_kind(consistency: Consistency) -> int:

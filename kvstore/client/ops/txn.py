@@ -7,8 +7,9 @@ committed several times. `Answer` is the result for the blocking client, and a f
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar, Unpack
 
 from kvstore import protocol
@@ -32,6 +33,7 @@ _SIGNS: Final[dict[str, int]] = {
     "<": protocol.LESS,
 }
 _OVERHEAD_BYTES: Final = 64  # of a body, beside its three lists
+_item_of, _is_write = attrgetter("item"), attrgetter("is_write")
 
 
 class TxnResult(NamedTuple):
@@ -171,8 +173,7 @@ class Operation:
     @staticmethod
     def get(key: str | bytes, *, revision: int = 0) -> Operation:
         """Reads a key. A transaction can read a past `revision` only if it has no writes at all."""
-        found = _range(kv.one_key(key), revision=revision)
-        return replace(found, decode=kv.first_item)
+        return Operation(kv.range_item(kv.one_key(key), revision=revision), kv.first_item, is_write=False)
 
     @staticmethod
     def range(
@@ -249,13 +250,11 @@ class Tree(NamedTuple):
     @property
     def is_write(self) -> bool:
         """Whether any operation writes, including those of nested transactions."""
-        return any(operation.is_write for operation in (*self.operations, *self.alternatives))
+        return any(map(_is_write, self.operations + self.alternatives))
 
     def encode(self) -> tuple[bytes, bytes, bytes]:
-        then, otherwise = (
-            [operation.item for operation in branch] for branch in (self.operations, self.alternatives)
-        )
-        return encode_list(self.compares), encode_list(then), encode_list(otherwise)
+        compares, then, otherwise = self
+        return encode_list(compares), encode_list(map(_item_of, then)), encode_list(map(_item_of, otherwise))
 
 
 EMPTY: Final = Tree()
@@ -278,15 +277,18 @@ class Txn(Generic[Answer]):
         """Adds compares. If all of them hold, or if there are none, the operations of `then` are carried
         out."""
         _check_kind("when()", compares, Compare)
-        return Txn(self._ask, self.tree._replace(compares=self.tree.compares + compares))
+        earlier, then, otherwise = self.tree
+        return Txn(self._ask, Tree(earlier + compares, then, otherwise))
 
     def then(self, *operations: Operation) -> Txn[Answer]:
         _check_kind("then()", operations, Operation)
-        return Txn(self._ask, self.tree._replace(operations=self.tree.operations + operations))
+        compares, earlier, otherwise = self.tree
+        return Txn(self._ask, Tree(compares, earlier + operations, otherwise))
 
     def otherwise(self, *operations: Operation) -> Txn[Answer]:
         _check_kind("otherwise()", operations, Operation)
-        return Txn(self._ask, self.tree._replace(alternatives=self.tree.alternatives + operations))
+        compares, then, earlier = self.tree
+        return Txn(self._ask, Tree(compares, then, earlier + operations))
 
     def commit(
         self, *, consistency: Consistency = "linearizable", timeout_seconds: float | None = None
@@ -316,7 +318,7 @@ def transaction_call(tree: Tree, consistency: Consistency = "linearizable") -> C
     if size_bytes > protocol.MAX_BODY_BYTES:
         raise TooLarge(f"the transaction has {size_bytes} bytes, more than {protocol.MAX_BODY_BYTES}")
     call = Call(kind, partial(_decode, tree), size_bytes)
-    if tree.is_write:
+    if kind == protocol.WRITE:
         call.encode = partial(_encode, lists)
     else:
         call.body = read_transaction_body(*lists)
