@@ -24,7 +24,7 @@ from kvstore.etcd.proto.messages import (
 
 PREFIX: Final = b"etcd/alarm/"  # followed by the member's number in 16 hex digits, a slash and the type
 MOST_ALARMS: Final = 1000
-AGAIN_SECONDS: Final = 1.0  # retry delay after a request to the cluster failed
+AGAIN_SECONDS: Final = 0.5  # between two reads: an alarm of another front counts here this much later
 
 _CHANGES: Final = (
     PutRequest,
@@ -45,23 +45,26 @@ class Alarms:
     def __init__(self, client: assent.AsyncClient) -> None:
         self.active: frozenset[Alarm] = frozenset()
         self._client = client
+        self._revision = 0  # of the store, when `active` was read
 
     async def follow(self) -> None:
-        """Keeps `active` up to date. Ends only if this front has no right to read these keys."""
+        """Keeps `active` up to date. Ends only if this front has no right to read these keys.
+
+        It does not watch them: a node with a watcher applies each entry at once, and not in batches."""
         while True:
             try:
-                async with self._client.watch(PREFIX, prefix=True) as changes:
-                    await self._read()
-                    async for _ in changes:
-                        await self._read()
+                await self._read()
             except assent.PermissionDenied:
                 return
             except assent.AssentError:
-                await asyncio.sleep(AGAIN_SECONDS)
+                pass
+            await asyncio.sleep(AGAIN_SECONDS)
 
     async def _read(self) -> None:
         found = await self._client.prefix(PREFIX, keys_only=True, limit=MOST_ALARMS)
-        self.active = frozenset(alarm for item in found.items if (alarm := _alarm_at(item.key)) is not None)
+        if found.revision >= self._revision:  # two reads may be under way
+            self._revision = found.revision
+            self.active = frozenset(filter(None, (_alarm_at(item.key) for item in found.items)))
 
     async def activate(self, alarm: Alarm) -> None:
         if len(self.active) < MOST_ALARMS:

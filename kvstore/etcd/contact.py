@@ -93,10 +93,10 @@ class Contact:
                 raise Refusal(*NO_LEADER) from None
             raise
 
-    def tie(self, watching: assent.AsyncWatch, caller: Caller) -> assent.AsyncWatch:
-        """Lets the caller's stream end if it requires a leader, and no node serves this watch."""
-        if caller.guard is not None:
-            self._guard_of[watching._watch] = caller.guard
+    def tie(self, watching: assent.AsyncWatch, guard: asyncio.Timeout | None) -> assent.AsyncWatch:
+        """Lets the block of a guard() end, too, if no node serves this watch."""
+        if guard is not None:
+            self._guard_of[watching._watch] = guard
         return watching
 
     def other_cluster(self) -> assent.ClusterMismatch | None:

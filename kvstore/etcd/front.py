@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, nullcontext, suppress
+from operator import attrgetter
 from time import monotonic
 from typing import Any, Final
 
@@ -15,11 +16,14 @@ from kvstore.etcd.alarms import Alarms
 from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.counters import CallCounters
 from kvstore.etcd.errors import NO_LEADER, Refusal
+from kvstore.etcd.feeds import Taps
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.passwords import PasswordThreads
-from kvstore.etcd.proto.encoders import EventWriter, HeaderWriter
+from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
+from kvstore.etcd.turns import Turns
+from kvstore.etcd.unread import LOOK_SECONDS, Unread
 from kvstore.protocol_codes import MAX_INTEGER, READ
 
 # Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
@@ -32,6 +36,9 @@ SILENT_NODE_SECONDS: Final = 2.0  # until a node that has never answered is aske
 ASK_AGAIN_SECONDS: Final = 0.2  # after no node has answered, or the cluster was overloaded
 OVERLOAD_SECONDS: Final = 60.0  # how long to retry during overload, if the client set no deadline
 MOST_UNSENT: Final = 128  # calls that are batched before they are sent: the node works while more are read
+RECORD_BYTES: Final = 512  # bytes of a value that are as much work as a record without one
+
+_value_of = attrgetter("value")
 
 
 def member_number(name: str) -> int:
@@ -76,8 +83,12 @@ class Front:
         """
         self.client = client  # has all rights, so only calls that are open to everybody use it
         client.lowlevel.flush_after(MOST_UNSENT)
+        client.lowlevel.links.reads_near = True
         self.logins = Logins(client, needs_login=needs_login)
         self.contact = Contact(client)
+        self.turns = Turns(client)
+        self.taps = Taps(client, self.contact)
+        self.unread = Unread()
         self.passwords = PasswordThreads()
         self.node = node
         self.is_beside_node = bool(node)
@@ -115,6 +126,7 @@ class Front:
             asyncio.create_task(self._follow_terms()),
             asyncio.create_task(self._hear_each_node()),
             asyncio.create_task(self.alarms.follow()),
+            asyncio.create_task(self._tidy()),
         ]
         self._has_started.set()
 
@@ -125,6 +137,12 @@ class Front:
                 await self._has_started.wait()
         except TimeoutError:
             raise Refusal(*NO_LEADER) from None
+
+    async def _tidy(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            self.unread.look(self.client.lowlevel.watches)
+            self.taps.sweep()
 
     async def _follow_terms(self) -> None:
         while True:
@@ -176,15 +194,17 @@ class Front:
         for following in self._following:
             following.cancel()
         await asyncio.gather(*self._following, return_exceptions=True)
+        await self.taps.close()
         await self.logins.close()
         self.passwords.close()
 
     def answer(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any]:
         """Calls a method, once its user is known. Raises Refusal."""
-        return self.awaitable(self.begin(method, request, caller), caller)
+        return self._awaitable(self.begin(method, request, caller), method, request, caller)
 
     def begin(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any] | Call:
-        """As answer(), but may return a call that is not sent yet: see submit()."""
+        """As answer(), but may return a call that is not sent yet. That is for the caller's share of
+        `turns`."""
         assert method.answer is not None
         method.check(request)
         self.contact.check(caller)
@@ -218,10 +238,21 @@ class Front:
     async def _answer_later(self, method: Method, request: Any, caller: Caller) -> Any:
         assert method.answer is not None
         await self.identify(caller)
-        return await self.awaitable(method.answer(self, request, caller), caller)
+        return await self._awaitable(method.answer(self, request, caller), method, request, caller)
 
-    def awaitable(self, answer: Awaitable[Any] | Call, caller: Caller) -> Awaitable[Any]:
-        return self.ask(answer, caller) if isinstance(answer, Call) else answer
+    def _awaitable(
+        self, answer: Awaitable[Any] | Call, method: Method, request: Any, caller: Caller
+    ) -> Awaitable[Any]:
+        if not isinstance(answer, Call):
+            return answer
+        asked = self.ask(answer, caller)
+        return asked if method.in_pieces is None else self._or_in_pieces(asked, method, request, caller)
+
+    async def _or_in_pieces(self, asked: Awaitable[Any], method: Method, request: Any, caller: Caller) -> Any:
+        assert method.in_pieces is not None
+        with suppress(assent.TooLarge):
+            return await asked
+        return await method.in_pieces(self, request, caller)
 
     async def converse(
         self,
@@ -263,24 +294,28 @@ class Front:
         return self.logins.client_of(caller)
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
-        """Sends any Call through the client: the services need some calls that it has no methods for."""
+        """Sends any Call for the caller's user, when the caller has its turn."""
+        return self.turns.of(caller).ask(call, caller.wait_seconds)
+
+    def ask_at_once(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
+        """Like ask(), for a call that must not wait behind the caller's others."""
         return self.logins.client_of(caller).lowlevel.ask(call, caller.wait_seconds)
 
-    async def ask_page(self, call: Call, caller: Caller) -> Any:
+    async def ask_page(self, call: Call, caller: Caller) -> assent.RangeResult:
         """Like ask(), for a read that may wait behind other large ones: it has the client's whole deadline,
         as long as a leader is in reach."""
+        share = self.turns.of(caller)
         if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
-            page = await self.ask(call, caller)
+            page: assent.RangeResult = await share.ask(call, caller.wait_seconds, share.page_bytes)
         else:
             async with self.contact.guard():
-                page = await self.client_of(caller).lowlevel.ask(call, caller.timeout_seconds)
+                page = await share.ask(call, caller.timeout_seconds, share.page_bytes)
         if call.kind == READ:
             self.contact.confirm()
+        share.page_bytes = sum(map(len, map(_value_of, page.items))) + RECORD_BYTES * len(page.items)
+        if share.page_bytes > PART_BYTES:
+            await self.turns.give_way()
         return page
-
-    def submit(self, call: Call, caller: Caller) -> None:
-        """Like ask(), for a call that has a callback. If this raises, the callback is not called."""
-        self.logins.client_of(caller).lowlevel.submit(call, caller.wait_seconds)
 
     async def newest_revision(self) -> int:
         """Asks the cluster for its revision, because clients may have seen a newer one at another front.

@@ -91,7 +91,7 @@ class Logins:
             caller.user, caller.user_name = 0, ""
             return True
         text = caller.token
-        token = self._genuine.get(text) or Token.parse(text)
+        token = (self._genuine.get(text) or Token.parse(text)) if text else None
         if text and token is None:
             raise Refusal(*INVALID_TOKEN)
         name = caller.certified_name if token is None else token.name
@@ -237,6 +237,11 @@ class Logins:
         return Refusal(*WRONG_PASSWORD)
 
     # -- changes -----------------------------------------------------------------------------------------
+
+    def hear(self, users_revision: int, store_revision: int) -> None:
+        """Takes a node's note of the users' revision, which saves the question of learn_up_to()."""
+        if users_revision <= self.revision:
+            self.store_revision = max(self.store_revision, store_revision)
 
     async def learn_up_to(self, store_revision: int) -> None:
         """Returns when all changes of users are known that the log has before this revision of the store."""

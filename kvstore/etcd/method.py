@@ -88,4 +88,6 @@ class Method:
     may_be_old: Callable[[Any], bool] = lambda request: False
     # The call is one request to the cluster. If that was overloaded, nothing was done, and a retry is safe.
     is_one_step: bool = False
+    # Answers instead, if `answer` has returned a Call and that ended as too large.
+    in_pieces: Callable[[Front, Any, Caller], Awaitable[Any]] | None = None
     may_wait_long: bool = False  # the answer may take days, so the call ends when its client disconnects

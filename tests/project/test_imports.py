@@ -171,7 +171,7 @@ TABLE = {
         ),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
     ),
-    "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING),
+    "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING | {"uvloop"}),
     "kvstore/node": Room(
         (
             "actors",

@@ -46,7 +46,9 @@ def test_every_dependency_is_imported_and_the_other_way_round() -> None:
     distributions = {"pyzmq": "zmq", "msgpack": "msgpack", "click": "click", "psutil": "psutil"}
     distributions |= {"sortedcontainers": "sortedcontainers", "pyyaml": "yaml", "python-dotenv": "dotenv"}
     distributions |= {"javaproperties": "javaproperties", "json5": "json5", "hpack": "hpack", "h11": "h11"}
-    named = [re.split(r"[<>=!~]", line)[0] for line in _list("options", "install_requires")]
+    distributions["uvloop"] = "uvloop"
+    lines = setup.get("options", "install_requires").strip().splitlines()
+    named = [re.split(r"[<>=!~]", line)[0] for line in lines]
     assert sorted(named) == sorted(distributions)
     code = "\n".join(map(source, python_files(*PACKAGES, "tests", "bench")))
     for module in distributions.values():

@@ -101,6 +101,7 @@ def etcd(
     from kvstore.etcd.server.workers import Processes
     from kvstore.etcd.services.table import BY_PATH
     from kvstore.process.logs import configure
+    from kvstore.process.loop import new_loop
     from kvstore.process.open_files import connections_of_front
 
     invocation: Invocation = ctx.obj
@@ -120,7 +121,8 @@ def etcd(
 
     def serve(number: int, lifeline: int | None) -> None:
         traffic.take_row(number)
-        asyncio.run(_serve(invocation, make_server, listeners[number], lifeline, ending))
+        with asyncio.Runner(loop_factory=new_loop) as runner:
+            runner.run(_serve(invocation, make_server, listeners[number], lifeline, ending))
 
     def make_server(client: AsyncClient, listener: socket.socket) -> Server:
         front = Front(client, beside or "", url, needs_login=needs_login, traffic=traffic)
@@ -228,7 +230,7 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
     A front beside a node listens only once that node has answered. While the node loads its store, clients
     are better off at another address that they know.
     """
-    from kvstore.process.memory import collect_and_freeze, use_large_pages
+    from kvstore.process.memory import collect_and_freeze, keep_freed_memory, use_large_pages
 
     async def listen() -> None:
         await server.start()
@@ -246,4 +248,5 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
     if front.is_beside_node:
         await listen()
     collect_and_freeze()
+    keep_freed_memory()
     use_large_pages()

@@ -157,6 +157,11 @@ class Responder:
     def has_streams(self) -> bool:
         return bool(self._streams)
 
+    @property
+    def has_only_pongs(self) -> bool:
+        """Whether `take` would return nothing but a few replies to pings and settings, if anything."""
+        return len(self._output) == self._unread_replies < 4 and not self._waiting
+
     def has_stream(self, stream_id: int) -> bool:
         return stream_id in self._streams
 

@@ -185,7 +185,11 @@ def _fill(message: Message, data: bytes, at: int, end: int, bounds: _Bounds) -> 
         number = data[at]
         at += 1
         if number > 127:
-            number, at = _read_varint(data, at - 1)
+            if data[at] < 128:  # most lengths
+                number += (data[at] - 1) << 7
+                at += 1
+            else:
+                number, at = _read_varint(data, at - 1)
         if rivals:
             for rival in rivals:
                 values.pop(rival, None)
@@ -294,9 +298,9 @@ def _number_reader(kind: Kind) -> _Reader:
     if isinstance(kind, type) and issubclass(kind, IntEnum):
         members = {member.value: member for member in kind}
         # A number without a name stays a number: newer clients may know its name.
-        return lambda number, _: members.get(number, _signed(number & 0xFFFF_FFFF, 32))
+        return lambda number, _: members[number] if number in members else _signed(number & 0xFFFF_FFFF, 32)
     if kind is INT64:
-        return lambda number, _: _signed(number, 64)
+        return lambda number, _: _signed(number, 64) if number >> 63 else number
     if kind is BOOL:
         return lambda number, _: number != 0
     if kind is UINT32:

@@ -5,17 +5,22 @@ The bytes are the same as `protobuf.encode()` produces for these messages.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable
-from itertools import starmap
+from functools import lru_cache
+from itertools import accumulate, chain, islice, starmap
+from operator import add
 from typing import Final
 
 from kvstore.client import Event, KeyValue, WatchBatch
 from kvstore.etcd.proto.codec import encode, varint
 from kvstore.etcd.proto.messages import ResponseHeader
 
-RECENT_BATCHES: Final = 16
+RECENT_BYTES: Final = 1 << 20  # of the encoded batches that are kept for other watches
 PART_BYTES: Final = 256 << 10  # a long list is encoded in parts of about this size
 MAX_SHARED_BYTES: Final = 64 << 10  # nodes publish no more at once; larger batches arrive once per watch
+_NUMBERS_BYTES: Final = 16  # about what a record takes beside key and value
+_BATCH_BYTES: Final = 512  # what a kept batch takes beside its events
 
 # Each tag is the number of a field and its wire type.
 _HEADER: Final = b"\x0a"
@@ -51,19 +56,41 @@ def records(tag: bytes, items: Iterable[KeyValue]) -> bytes:
 
 
 def record_parts(items: Iterable[KeyValue]) -> list[bytes]:
-    """Encodes each record as the second field, as records() does, but in parts of about PART_BYTES."""
+    """Encodes each record as the second field, as records() does, but in parts of about PART_BYTES.
+
+    It works by column, which needs no call for a record and copies a value only once."""
     parts: list[bytes] = []
-    part: list[bytes] = []
-    size = 0
-    for record in starmap(_record, items):
-        length = len(record)
-        part += (SECOND + varint(length), record)
-        size += length
-        if size >= PART_BYTES:
-            parts.append(b"".join(part))
-            part.clear()
-            size = 0
-    return [*parts, b"".join(part)] if part else parts
+    left = iter(items)
+    for first in left:
+        some = [first, *islice(left, PART_BYTES // (len(first.key) + len(first.value) + _NUMBERS_BYTES))]
+        keys, values, created, changed, versions, leases = zip(*some)
+        numbers = map(varint, created), map(varint, changed), map(varint, versions)
+        fields = zip(map(varint, map(len, keys)), keys, *numbers, map(_value_head, map(len, values)))
+        heads = [*map(b"\x0a%b%b\x10%b\x18%b\x20%b%b".__mod__, fields)]
+        tails = [*map(_lease_field, leases)]
+        sizes = [*map(add, map(len, heads), map(add, map(len, values), map(len, tails)))]
+        pieces = zip(map(_second_head, sizes), heads, values, tails)
+        ends, done = [0, *accumulate(sizes)], 0
+        while done < len(some):
+            count = bisect_left(ends, ends[done] + PART_BYTES) - done
+            parts.append(b"".join(chain.from_iterable(islice(pieces, count))))
+            done += count
+    return parts
+
+
+@lru_cache(1 << 12)
+def _second_head(size: int) -> bytes:
+    return SECOND + varint(size)
+
+
+@lru_cache(1 << 12)
+def _value_head(size: int) -> bytes:
+    return b"\x2a" + varint(size) if size else b""
+
+
+@lru_cache(1 << 12)
+def _lease_field(lease: int) -> bytes:
+    return b"\x30" + varint(lease) if lease else b""
 
 
 def _record(
@@ -84,6 +111,11 @@ def response_of_one(header: bytes, item: KeyValue) -> bytes:
     return b"%b\x12%b%b\x20\x01" % (header, varint(len(record)), record)
 
 
+def sized(tag: bytes, body: bytes) -> bytes:
+    """Encodes a field that holds a message."""
+    return b"%b%b%b" % (tag, varint(len(body)), body)
+
+
 def range_response(header: bytes, kvs: list[bytes], *, more: bool, count: int) -> list[bytes]:
     """Encodes a RangeResponse in parts. `kvs` holds its encoded records."""
     return [header, *kvs, (b"\x18\x01" if more else b"") + (b"\x20" + varint(count) if count else b"")]
@@ -95,7 +127,8 @@ class EventWriter:
 
     def __init__(self) -> None:
         # The batches are kept too, so that their id() cannot be reused while they are cached.
-        self._recent: dict[int, tuple[WatchBatch, list[bytes]]] = {}
+        self._recent: dict[int, tuple[WatchBatch, list[bytes], int]] = {}
+        self._recent_bytes = 0
 
     def events(self, batch: WatchBatch) -> list[bytes]:
         """Encodes each event as a field of a WatchResponse."""
@@ -103,10 +136,13 @@ class EventWriter:
         if known is not None:
             return known[1]
         events = list(map(_event, batch.events))
-        if sum(map(len, events)) <= MAX_SHARED_BYTES:
-            if len(self._recent) == RECENT_BATCHES:
-                del self._recent[next(iter(self._recent))]
-            self._recent[id(batch)] = batch, events
+        size_bytes = sum(map(len, events))
+        if size_bytes <= MAX_SHARED_BYTES:
+            size_bytes += _BATCH_BYTES
+            self._recent[id(batch)] = batch, events, size_bytes
+            self._recent_bytes += size_bytes
+            while self._recent_bytes > RECENT_BYTES:
+                self._recent_bytes -= self._recent.pop(next(iter(self._recent)))[2]
         return events
 
 

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
-from typing import Any, Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final, cast
+
+from kvstore.etcd.method import LONG_ANSWER_BYTES
 
 SILENCE_SECONDS: Final = 60.0  # how long a client may pause within a request
 
@@ -15,19 +19,43 @@ class Connection(asyncio.Protocol):
     transport: asyncio.Transport
     certified_name: str = ""  # the common name in the client's certificate, if clients need one
     address: str = ""  # of the client
+    is_backed_up = False  # these two are for `unread.py`
+    stuck_looks = 0
+    _long_answers = 0  # that are being sent
 
     def __init__(self, others: set[Connection]) -> None:
         self._others = others
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self.transport = transport
+        self.transport = cast(asyncio.Transport, transport)  # those of uvloop only behave like it
         self.certified_name = _common_name(transport.get_extra_info("peercert"))
         self.address = address_text(transport.get_extra_info("peername"))
         self._others.add(self)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._others.discard(self)
+
+    @property
+    def holder(self) -> str:
+        """Who the client is, for people."""
+        return f"user {self.certified_name}" if self.certified_name else self.address
+
+    def unread_bytes(self) -> int:
+        """Returns about how much is held for the client until it reads."""
+        return self.transport.get_write_buffer_size() + self._long_answers * LONG_ANSWER_BYTES
+
+    @contextmanager
+    def long_answer(self) -> Iterator[None]:
+        """Counts a long answer as unread while the block sends it."""
+        self._long_answers += 1
+        try:
+            yield
+        finally:
+            self._long_answers -= 1
+
+    def abort(self) -> None:
+        self.is_backed_up = False
+        self.transport.abort()
 
     @abstractmethod
     def stop(self) -> None:

@@ -29,7 +29,7 @@ class Http1Exchange(Exchange):
         self.verb = request.method.decode("ascii")
         self.path = request.target.decode("ascii")
         self.headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
-        self._connection = connection
+        self.connection = self._connection = connection
 
     async def receive(self, kept_bytes: int) -> bytes:
         event = await self._connection.next_event()
@@ -88,9 +88,11 @@ class Http1Protocol(Connection):
 
     def pause_writing(self) -> None:
         self._room.clear()
+        self.is_backed_up = True
 
     def resume_writing(self) -> None:
         self._room.set()
+        self.is_backed_up, self.stuck_looks = False, 0
 
     # -- called by the server ----------------------------------------------------------------------------
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncGenerator, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Mapping
 from contextlib import aclosing
 from functools import partial
 from typing import Any, Final
 
-from kvstore.client import Overloaded
+from kvstore.client import Overloaded, TooLarge
 from kvstore.client.ops.call import Call
 from kvstore.etcd.counters import RECEIVED_BYTES, SENT_BYTES
 from kvstore.etcd.errors import (
@@ -48,6 +48,7 @@ MOST_EXPECTED_BYTES: Final = 32 << 20
 FIRST_EXPECTED_BYTES: Final = 1 << 19  # the estimated size of an answer, until there has been one
 LEAST_EXPECTED_BYTES: Final = 1 << 13
 MOST_WAITING_BYTES: Final = 1 << 20  # of one stream, before its method has to wait for the client
+PONG_SECONDS: Final = 0.05  # how long the answer to a ping may wait on a busy connection
 AROUND_ANSWER: Final = envelope(grpc.HEADERS, grpc.TRAILERS)
 
 # The method, the encoding of the client's messages, and the client's timeout in seconds.
@@ -80,6 +81,9 @@ class Http2Protocol(Connection):
         self._is_flush_due = False
         self._slow: dict[int, asyncio.Event] = {}  # streams whose client reads slowly
         self._heard_at = self._loop.time()
+        self._busy_until = 0.0  # a call has begun a moment ago, so more are likely
+        self._pong: asyncio.TimerHandle | None = None  # sends what no answer has taken along
+        self._caller = Caller()  # of the last call
 
     # -- called by the transport -------------------------------------------------------------------------
 
@@ -99,8 +103,16 @@ class Http2Protocol(Connection):
                 self._give_up(event.stream_id)
         if self._http2.has_failed:
             self._hang_up()
+        elif self._http2.has_only_pongs and self._heard_at < self._busy_until and not self._held:
+            # gRPC pings after each answer, to size its windows. The pong can leave with the next answer.
+            if self._pong is None:
+                self._pong = self._loop.call_later(PONG_SECONDS, self._send_pong)
         else:
             self._flush()
+
+    def _send_pong(self) -> None:
+        self._pong = None
+        self._flush()
 
     def connection_lost(self, error: Exception | None) -> None:
         super().connection_lost(error)
@@ -116,6 +128,13 @@ class Http2Protocol(Connection):
         self._flush()
 
     # -- called by the server ----------------------------------------------------------------------------
+
+    @property
+    def holder(self) -> str:
+        return f"user {self._caller.user_name}" if self._caller.user_name else super().holder
+
+    def unread_bytes(self) -> int:
+        return super().unread_bytes() + self._http2.waiting_bytes()
 
     def stop(self) -> None:
         """Ends the streams now, and the connection when the other calls are answered."""
@@ -148,7 +167,8 @@ class Http2Protocol(Connection):
                 return
             self._last_headers = headers
         method, encoding, timeout_seconds = self._last_opening
-        caller = Caller(timeout_seconds, headers, self.certified_name, self.address)
+        self._busy_until = self._heard_at + 2 * PONG_SECONDS
+        caller = self._caller = Caller(timeout_seconds, headers, self.certified_name, self.address)
         if method.answer is None:
             stream = _Stream(self, stream_id)
             self._begin(stream, event.is_last, self._converse(stream, method, caller, encoding))
@@ -275,19 +295,24 @@ class Http2Protocol(Connection):
             answer = self._front.begin(call.method, call.request, call.caller)
             if isinstance(answer, Call):
                 answer.token = stream_id, call
-                answer.callback = self._on_call_end
-                self._front.submit(answer, call.caller)
+                self._front.turns.of(call.caller).submit(answer, self._on_call_end, call.caller.wait_seconds)
                 return
         except Exception as error:
             self._flush_soon()  # and not now: more requests may have come with this one
             self._answer(stream_id, call, None, error)
             return
+        self._await(stream_id, call, answer)
+
+    def _await(self, stream_id: int, call: _Unary, answer: Awaitable[Any]) -> None:
         self._work[stream_id] = answering = asyncio.ensure_future(answer)
         answering.add_done_callback(partial(self._on_task_end, stream_id, call))
 
     def _on_call_end(self, ended: Call) -> None:
         stream_id, call = ended.token
-        self._answer(stream_id, call, ended.value, ended.error)
+        if isinstance(ended.error, TooLarge) and call.method.in_pieces and self._is_awaited(stream_id):
+            self._await(stream_id, call, call.method.in_pieces(self._front, call.request, call.caller))
+        else:
+            self._answer(stream_id, call, ended.value, ended.error)
 
     def _on_task_end(self, stream_id: int, call: _Unary, task: asyncio.Future[Any]) -> None:
         if self._work.pop(stream_id, None) is not None and not task.cancelled():
@@ -310,9 +335,7 @@ class Http2Protocol(Connection):
         if error is None:
             self._respond(stream_id, message)
         elif isinstance(error, Overloaded) and method.is_one_step and self._may_repeat(stream_id, call):
-            retry = self._front.answer_when_possible(method, call.request, call.caller)
-            self._work[stream_id] = again = self._loop.create_task(retry)
-            again.add_done_callback(partial(self._on_task_end, stream_id, call))
+            self._await(stream_id, call, self._front.answer_when_possible(method, call.request, call.caller))
             return
         else:
             refusal = _refusal(method.path, error)
@@ -329,7 +352,10 @@ class Http2Protocol(Connection):
     def _may_repeat(self, stream_id: int, call: _Unary) -> bool:
         """True once for each call, if its client still waits."""
         was_repeated, call.is_repeated = call.is_repeated, True
-        return not was_repeated and self._http2.has_stream(stream_id) and not self.transport.is_closing()
+        return not was_repeated and self._is_awaited(stream_id)
+
+    def _is_awaited(self, stream_id: int) -> bool:
+        return self._http2.has_stream(stream_id) and not self.transport.is_closing()
 
     def _respond(self, stream_id: int, message: Any) -> None:
         if type(message) is list:
@@ -355,10 +381,11 @@ class Http2Protocol(Connection):
         self._http2.send_headers(stream_id, grpc.HEADERS)
         await self.send(stream_id, grpc.frame_head(answer.size))
         left = answer.size
-        async with aclosing(answer.parts):
-            async for part in answer.parts:
-                left -= len(part)
-                await self.send(stream_id, part)
+        with self.long_answer():
+            async with aclosing(answer.parts):
+                async for part in answer.parts:
+                    left -= len(part)
+                    await self.send(stream_id, part)
         if left:
             raise ValueError(
                 f"an answer of {answer.size} bytes had {answer.size - left} when it was read again"
@@ -473,6 +500,8 @@ class Http2Protocol(Connection):
         while not self._is_full and (data := self._http2.take()):
             self._traffic.row[SENT_BYTES] += len(data)
             self.transport.write(data)
+            self.stuck_looks = 0
+        self.is_backed_up = self._is_full or self._http2.waiting_bytes() > 0
         if self._held:
             self._begin_held()
         if self._slow:
@@ -569,6 +598,7 @@ class _Http2Exchange(Exchange):
     def __init__(self, stream: _Stream, headers: Mapping[str, str], connection: Connection) -> None:
         self.certified_name = connection.certified_name
         self.address = connection.address
+        self.connection = connection
         self.verb = headers[":method"]
         self.path = headers.get(":path", "")
         self.headers = headers

@@ -10,7 +10,7 @@ import asyncio
 import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -22,7 +22,7 @@ from kvstore.etcd.proto.codec import MAX_MESSAGES, Malformed, decode
 from kvstore.etcd.proto.fields import Message
 from kvstore.etcd.proto.json_mapping import Unfinished, first_value, from_json, to_json
 from kvstore.etcd.server import health, metrics
-from kvstore.etcd.server.connection import SILENCE_SECONDS
+from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.grpc import timeout_seconds
 
 Headers = list[tuple[str, str]]
@@ -58,6 +58,7 @@ class Exchange(ABC):
     headers: Mapping[str, str]  # names in lower case
     certified_name: str  # as in Caller
     address = ""  # of the client
+    connection: Connection | None = None
     is_stream = False  # the call ends when the client disconnects, and may never end by itself
 
     @abstractmethod
@@ -125,13 +126,16 @@ class Gateway:
             await exchange.respond(HTTPStatus.OK, answer, _JSON, metadata)
             return OK
         await exchange.begin(HTTPStatus.OK, [_JSON, metadata])
-        async with aclosing(
-            response.parts if isinstance(response, LongAnswer) else _taken(response)
-        ) as parts:
+        with nullcontext() if exchange.connection is None else exchange.connection.long_answer():
+            parts = response.parts if isinstance(response, LongAnswer) else _taken(response)
+            return await self._send_parts(exchange, method, parts)
+
+    async def _send_parts(self, exchange: Exchange, method: Method, parts: AsyncGenerator[bytes]) -> int:
+        async with aclosing(parts):
             try:
                 async for piece in _pieces(method.response, parts):
                     await exchange.send(piece)
-                    await asyncio.sleep(0)  # other clients have their turn
+                    await self._front.turns.give_way()
             except Exception as error:  # the rest could not be read
                 refusal = refusal_of(error)
                 await exchange.send(last_line(refusal))

@@ -11,15 +11,16 @@ import errno
 import logging
 import socket
 from contextlib import suppress
+from contextvars import copy_context
 from time import monotonic
-from typing import Any, Final
+from typing import Final
 
 from kvstore.etcd.front import Front
 from kvstore.etcd.server.connection import Connection, address_text
 from kvstore.etcd.server.http1 import Http1Protocol
 from kvstore.etcd.server.http2 import Http2Protocol
 from kvstore.etcd.server.json_gateway import Gateway
-from kvstore.etcd.server.tls import Certificate, Handshake
+from kvstore.etcd.server.tls import ON_FAILURE, Certificate
 from kvstore.etcd.services import table
 from kvstore.process.listen import AddressUnusable, explain
 
@@ -84,6 +85,7 @@ class Server:
             host, port, *_ = self._listener.getsockname()
             raise AddressUnusable(explain(host, port, error)) from None
         self._listener.setblocking(False)
+        self.front.unread.readers = self.connections
         self._await_connections()
         if self._certificate is not None:
             self._renewing = asyncio.create_task(self._renew(self._certificate))
@@ -140,8 +142,11 @@ class Server:
             self._log_failure(address, reason)
             loop.call_later(ALERT_SECONDS, task.cancel)
 
-        context: Any = None if self._certificate is None else Handshake(self._certificate.context, on_failure)
-        task = loop.create_task(loop.connect_accepted_socket(lambda: protocol, connection, ssl=context))
+        variables = copy_context()
+        variables.run(ON_FAILURE.set, on_failure)
+        context = None if self._certificate is None else self._certificate.context
+        accepting = loop.connect_accepted_socket(lambda: protocol, connection, ssl=context)
+        task = loop.create_task(accepting, context=variables)
 
         def on_end(_: object) -> None:
             self._shaking_hands.discard(task)

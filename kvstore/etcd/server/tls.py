@@ -7,13 +7,17 @@ import os
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 log = logging.getLogger("assent.etcd")
 
 _OUT_OF_DATE: Final = (9, 10)  # OpenSSL's codes for a certificate that is not valid yet, and no longer
 _LAST_READS: Final = 4  # a client may send its first requests before it reads that it was refused
+# Is told why a handshake has failed. The task that accepts a connection sets it: the loop makes the
+# SSLObject.
+ON_FAILURE: Final[ContextVar[Callable[[str], None]]] = ContextVar("on_failure")
 
 
 class CertificateUnusable(Exception):
@@ -116,34 +120,22 @@ class _Explaining(ssl.SSLObject):
     """After a failed handshake, asyncio would hang up without sending the alert that tells the client why.
     So this pretends to wait for the client."""
 
-    on_failure: Callable[[str], None] | None = None
+    _on_failure: Callable[[str], None] | None = None
     _reads_left: int | None = None  # None: the handshake has not failed
 
     def do_handshake(self) -> None:
         if self._reads_left is None:
+            self._on_failure = self._on_failure or ON_FAILURE.get(None)
             try:
                 return super().do_handshake()
             except ssl.SSLError as error:
-                if self.on_failure is None or isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
+                is_waiting = isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError)
+                if self._on_failure is None or is_waiting:
                     raise
                 self._reads_left = _LAST_READS
-                self.on_failure(_why_failed(error))
+                self._on_failure(_why_failed(error))
         self._reads_left -= 1
         raise ssl.SSLWantReadError if self._reads_left else ssl.SSLError("the handshake has failed")
-
-
-class Handshake:
-    """Stands for the context of one connection, and tells `on_failure` why its handshake has failed."""
-
-    def __init__(self, context: ssl.SSLContext, on_failure: Callable[[str], None]) -> None:
-        self._context = context
-        self._on_failure = on_failure
-
-    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
-        wrapped = self._context.wrap_bio(*arguments, **options)
-        assert isinstance(wrapped, _Explaining), "the context is that of a Certificate"
-        wrapped.on_failure = self._on_failure
-        return wrapped
 
 
 def _why_failed(error: ssl.SSLError) -> str:

@@ -38,8 +38,10 @@ def check_put(request: PutRequest) -> None:
 
 def check_transaction(request: TxnRequest) -> None:
     _check_lists(request, MAX_TXN_OPERATIONS)
-    if has_duplicate_key(_writes(request.success)) or has_duplicate_key(_writes(request.failure)):
-        raise client.DuplicateKey("duplicate key given in txn request")
+    for branch in (request.success, request.failure):
+        has_several = len(branch) > 1 or (branch and branch[0].request_txn is not None)
+        if has_several and has_duplicate_key(_writes(branch)):
+            raise client.DuplicateKey("duplicate key given in txn request")
 
 
 def _check_lists(request: TxnRequest, limit: int) -> None:

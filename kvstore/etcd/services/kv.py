@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
+from functools import partial
 from operator import attrgetter
 from time import monotonic
 from typing import Any, Final, TypeVar
@@ -18,26 +19,25 @@ from kvstore.client.ops.call import Call
 from kvstore.client.results import (
     CompactResult,
     DeleteResult,
-    PutResult,
     RangeResult,
+    decode_delete,
     decode_put,
     decode_range,
 )
-from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, Refusal
+from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, TOO_LARGE, Refusal
 from kvstore.etcd.front import (
     ASK_AGAIN_SECONDS,
     OVERLOAD_SECONDS,
     Front,
     lease_number,
-    record,
 )
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
 from kvstore.etcd.proto import messages
+from kvstore.etcd.proto.codec import varint
 from kvstore.etcd.proto.encoders import SECOND, range_response, record_parts, records, response_of_one
 from kvstore.etcd.proto.messages import (
     RangeRequest,
     RangeResponse,
-    ResponseHeader,
     SortOrder,
     SortTarget,
 )
@@ -60,14 +60,19 @@ Item = TypeVar("Item")
 def range_keys(
     front: Front, request: RangeRequest, caller: Caller
 ) -> Awaitable[bytes | list[bytes] | LongAnswer] | Call:
-    if request.range_end:
+    if request.range_end and request.limit != 1:  # one record always fits into an answer
         return _range_of_many(front, request, caller)
     if request.__dict__.keys() <= _PLAIN_FIELDS:  # as most are
         call = kv.key_call(request.key, is_local=request.serializable)
     else:
         call = _first_page(request)  # and the only one
-    call.decode = lambda result: _range_response(front, decode_range(result))
+    call.decode = partial(_decode_range, front)
     return call
+
+
+def _decode_range(front: Front, result: list[Any]) -> bytes:
+    found = decode_range(result)
+    return range_answer(front.encoded_header(found.revision), found)
 
 
 async def _range_of_many(
@@ -142,9 +147,8 @@ def _response_in_parts(front: Front, found: RangeResult, kvs: list[bytes]) -> by
     return response if len(kvs) > 1 else b"".join(response)
 
 
-def _range_response(front: Front, found: RangeResult) -> bytes:
-    header = front.encoded_header(found.revision)
-    if found.count == len(found.items) == 1:
+def range_answer(header: bytes, found: RangeResult) -> bytes:
+    if found.count == len(found.items) == 1 and not found.more:
         return response_of_one(header, found.items[0])
     kvs = records(SECOND, found.items)
     return b"".join(range_response(header, [kvs], more=found.more, count=found.count))
@@ -157,7 +161,7 @@ async def _pages(
 
     All pages carry the first page's count and revision. `has_begun`: part of the answer is already sent."""
     first = _next_page(front, request, caller, has_begun=True) if has_begun else None
-    page: RangeResult = await (first or front.ask_page(_first_page(request), caller))
+    page = await (first or front.ask_page(_first_page(request), caller))
     revision, count = page.revision, page.count
     while True:
         page.revision, page.count = revision, count
@@ -176,8 +180,7 @@ async def _next_page(front: Front, request: RangeRequest, caller: Caller, *, has
     until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
     while True:
         try:
-            page: RangeResult = await front.ask_page(_first_page(request, uncounted=True), caller)
-            return page
+            return await front.ask_page(_first_page(request, uncounted=True), caller)
         except passing:
             if monotonic() > until:
                 raise
@@ -249,7 +252,7 @@ async def read_whole(front: Front, request: RangeRequest, caller: Caller) -> Ran
 async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
     """Reads a sorted range. The node sorts what fits into one answer; larger results are sorted here."""
     try:
-        found: RangeResult = await front.ask_page(_first_page(request), caller)
+        found = await front.ask_page(_first_page(request), caller)
         if not found.more or 0 < request.limit <= len(found.items):
             return found
     except client.TooLarge:
@@ -283,35 +286,41 @@ def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
         ignore_value=request.ignore_value,
         ignore_lease=request.ignore_lease,
     )
-    call.decode = lambda result: _put_response(front, decode_put(result))
+    call.decode = partial(_decode_put, front)
     return call
 
 
-def _put_response(front: Front, done: PutResult) -> bytes:
+def _decode_put(front: Front, result: list[Any]) -> bytes:
+    done = decode_put(result)
     header = front.encoded_header(done.revision)
     if done.previous is None:
         return header
     return header + records(SECOND, [done.previous])
 
 
-async def delete_range(
-    front: Front, request: messages.DeleteRangeRequest, caller: Caller
-) -> messages.DeleteRangeResponse:
-    """A range that is too large for one command is deleted in pieces, each in a revision of its own."""
-    span = kv.key_range(request.key, request.range_end)
-    try:
-        done: DeleteResult = await front.ask(kv.delete_call(*span, request.prev_kv), caller)
-    except client.TooLarge:
-        if request.prev_kv:
-            raise
-        gone = await front.client_of(caller).lowlevel.run(tree.delete_steps([span]), caller.wait_seconds)
-        done = DeleteResult(gone.revision, gone.deleted, [])
-    return delete_response(done, front.header(done.revision))
+def delete_range(front: Front, request: messages.DeleteRangeRequest, caller: Caller) -> Call:
+    call = kv.delete_call(*kv.key_range(request.key, request.range_end), request.prev_kv)
+    call.decode = partial(_decode_delete, front)
+    return call
 
 
-def delete_response(done: DeleteResult, header: ResponseHeader) -> messages.DeleteRangeResponse:
-    return messages.DeleteRangeResponse(
-        header=header, deleted=done.deleted, prev_kvs=list(map(record, done.previous))
+def _decode_delete(front: Front, result: list[Any]) -> bytes:
+    done = decode_delete(result)
+    return delete_answer(front.encoded_header(done.revision), done)
+
+
+async def _delete_in_pieces(front: Front, request: messages.DeleteRangeRequest, caller: Caller) -> bytes:
+    """Deletes a range that is too large for one command, each piece in a revision of its own."""
+    if request.prev_kv:
+        raise Refusal(*TOO_LARGE)
+    steps = tree.delete_steps([(request.key, request.range_end)])
+    gone = await front.client_of(caller).lowlevel.run(steps, caller.wait_seconds)
+    return delete_answer(front.encoded_header(gone.revision), DeleteResult(gone.revision, gone.deleted, []))
+
+
+def delete_answer(header: bytes, done: DeleteResult) -> bytes:
+    return (
+        header + (b"\x10" + varint(done.deleted) if done.deleted else b"") + records(b"\x1a", done.previous)
     )
 
 
@@ -331,6 +340,7 @@ METHODS: Final = (
         RangeRequest,
         RangeResponse,
         range_keys,
+        in_pieces=_range_of_many,
         check=check_key,
         may_be_old=attrgetter("serializable"),
         is_one_step=True,
@@ -350,6 +360,7 @@ METHODS: Final = (
         messages.DeleteRangeRequest,
         messages.DeleteRangeResponse,
         delete_range,
+        in_pieces=_delete_in_pieces,
         check=check_key,
     ),
     Method(

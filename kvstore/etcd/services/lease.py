@@ -112,7 +112,7 @@ async def keep_alive(
 
 def _renewal(front: Front, number: int, caller: Caller) -> asyncio.Future[LeasesRenewed]:
     if number:
-        return front.ask(lease_calls.keep_alive_call([lease_number(number)]), caller)
+        return front.ask_at_once(lease_calls.keep_alive_call([lease_number(number)]), caller)
     no_such_lease: asyncio.Future[LeasesRenewed] = asyncio.get_running_loop().create_future()
     no_such_lease.set_result(LeasesRenewed(front.revision, [0]))
     return no_such_lease

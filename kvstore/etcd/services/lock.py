@@ -52,13 +52,13 @@ NO_LEADER: Final = UNKNOWN, "election: no leader"
 LEADER_MISSING: Final = UNKNOWN, '"leader" field must be provided'
 
 
-def _with_unknown_code(answer: Answer) -> Answer:
+def _with_unknown_code(answer: Callable[[Front, Any, Caller], Awaitable[Any]]) -> Answer:
     """Keeps an error's text but not its code, as in etcd, where these services are clients of the others."""
 
     @wraps(answer)
     async def answer_or_refuse(front: Front, request: Any, caller: Caller) -> Any:
         try:
-            return await front.awaitable(answer(front, request, caller), caller)
+            return await answer(front, request, caller)
         except Exception as error:
             refusal = refusal_of(error)
             if refusal.code in (UNAVAILABLE, DEADLINE_EXCEEDED):

@@ -7,46 +7,66 @@ read page by page, as of that revision.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import starmap
+from collections.abc import Awaitable, Iterable, Iterator
+from contextlib import suppress
+from itertools import repeat, starmap
 from typing import Final
 
 from kvstore import client
+from kvstore import protocol_codes as codes
 from kvstore.client.ops import kv
 from kvstore.client.ops import txn as transactions
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import TxnResult
-from kvstore.client.results import DeleteResult, PutResult, RangeResult
-from kvstore.etcd.errors import INVALID_ARGUMENT, TIMED_OUT, Refusal
-from kvstore.etcd.front import Front, lease_number, record
+from kvstore.client.results import DeleteResult, PutResult, RangeResult, decode_put, decode_range
+from kvstore.etcd.errors import INVALID_ARGUMENT, TIMED_OUT, TOO_LARGE, Refusal
+from kvstore.etcd.front import Front, lease_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto import messages
-from kvstore.etcd.proto.messages import RangeRequest, RangeResponse, ResponseHeader, ResponseOp
+from kvstore.etcd.proto.codec import varint
+from kvstore.etcd.proto.encoders import SECOND, records, sized
+from kvstore.etcd.proto.messages import RangeRequest
 from kvstore.etcd.services.checks import check_transaction
-from kvstore.etcd.services.kv import ATTEMPTS, delete_response, range_options, read_whole
-from kvstore.protocol_codes import MAX_INTEGER, WRITE
+from kvstore.etcd.services.kv import ATTEMPTS, delete_answer, range_answer, range_options, read_whole
 
 # The ranges that are read after the transaction, by the id() of their request. True: with its changes.
 Later = dict[int, bool]
 
-# By the numbers of etcd's CompareTarget and CompareResult.
-_COMPARED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
-_SIGNS: Final[tuple[transactions.Sign, ...]] = ("=", ">", "<", "!=")
+# By the numbers of etcd's CompareTarget: the field with the operand, and Assent's number.
+_COMPARED: Final = (
+    ("version", codes.COMPARE_VERSION),
+    ("create_revision", codes.COMPARE_CREATE),
+    ("mod_revision", codes.COMPARE_MOD),
+    ("value", codes.COMPARE_VALUE),
+    ("lease", codes.COMPARE_LEASE),
+)
+_SIGNS: Final = (codes.EQUAL, codes.GREATER, codes.LESS, codes.NOT_EQUAL)  # by CompareResult
+_NO_HEADER: Final = b"\x0a\x00"
 
 
-async def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> messages.TxnResponse:
-    call = transactions.transaction_call(_tree(request, {}), _consistency(request))
-    try:
+def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> Awaitable[bytes] | Call:
+    tree = _tree(request, {})
+    if not tree.is_write:
+        return _read(front, request, caller, transactions.transaction_call(tree, _consistency(request)))
+    call = transactions.transaction_call(tree)
+    decode = call.decode
+    call.decode = lambda result: _answer(front, decode(result))
+    return call
+
+
+async def _read(front: Front, request: messages.TxnRequest, caller: Caller, call: Call) -> bytes:
+    with suppress(client.TooLarge):
         done: TxnResult = await front.ask(call, caller)
-    except client.TooLarge:  # so nothing was changed
-        if not (later := _readable_later(request)):
-            raise
-        done = await _run_and_read(front, request, caller, later)
-    else:
-        if call.kind != WRITE and any(starmap(_is_cut, _ranges(request, done))):
-            done = await _run_and_read(front, request, caller, _readable_later(request))
-    after = ResponseHeader(revision=done.revision)
-    before = ResponseHeader(revision=done.revision - 1) if _has_changes(done) else after
-    return _txn_response(done, front.header(done.revision), before, after)
+        if not any(starmap(_is_cut, _ranges(request, done))):
+            return _answer(front, done)
+    return await _in_pieces(front, request, caller)
+
+
+async def _in_pieces(front: Front, request: messages.TxnRequest, caller: Caller) -> bytes:
+    """Answers a transaction that was too large, and so has changed nothing."""
+    if not (later := _readable_later(request)):
+        raise Refusal(*TOO_LARGE)
+    return _answer(front, await _run_and_read(front, request, caller, later))
 
 
 def _consistency(request: messages.TxnRequest) -> kv.Consistency:
@@ -62,84 +82,74 @@ def _is_serializable(request: messages.TxnRequest) -> bool:
 
 
 def _tree(request: messages.TxnRequest, later: Later) -> transactions.Tree:
+    """Leaves the sizes of keys and values to the node, which checks them anyway."""
     return transactions.Tree(
         tuple(map(_compare, request.compare)),
-        tuple(_operation(each, later) for each in request.success),
-        tuple(_operation(each, later) for each in request.failure),
+        tuple(map(_operation, request.success, repeat(later))),
+        tuple(map(_operation, request.failure, repeat(later))),
     )
 
 
 def _compare(request: messages.Compare) -> client.Compare:
     if not (0 <= request.target < len(_COMPARED) and 0 <= request.result < len(_SIGNS)):
         raise Refusal(INVALID_ARGUMENT, "etcdserver: invalid compare")
-    name, sign = _COMPARED[request.target], _SIGNS[request.result]
-    make = getattr(client.Compare, name)
+    (name, target), sign = _COMPARED[request.target], _SIGNS[request.result]
     operand = getattr(request, name) or (b"" if name == "value" else 0)
     if name == "lease":
         operand = lease_number(request.lease or 0)
     if isinstance(operand, int) and operand < 0:  # the numbers of all records are greater
-        sign, operand = ("<", 0) if sign in ("=", "<") else ("!=", MAX_INTEGER)
-    compare: client.Compare = make(request.key, sign, operand)
-    return compare._replace(range_end=request.range_end) if request.range_end else compare
+        is_false = sign in (codes.EQUAL, codes.LESS)
+        sign, operand = (codes.LESS, 0) if is_false else (codes.NOT_EQUAL, codes.MAX_INTEGER)
+    return client.Compare(target, sign, request.key, request.range_end, operand)
 
 
 def _operation(request: messages.RequestOp, later: Later) -> client.Operation:
-    if (read := request.request_range) is not None:
-        if id(read) in later:
-            revision = max(read.revision, 0)
-            return client.Operation.range(read.key, read.range_end, count_only=True, revision=revision)
-        return client.Operation.range(read.key, read.range_end, **range_options(read))
     if (write := request.request_put) is not None:
-        return client.Operation.put(
-            write.key,
-            write.value,
-            previous=write.prev_kv,
-            lease=lease_number(write.lease),
-            ignore_value=write.ignore_value,
-            ignore_lease=write.ignore_lease,
-        )
+        flags = kv.put_flags(write.prev_kv, ignore_value=write.ignore_value, ignore_lease=write.ignore_lease)
+        put = (codes.PUT, write.key, write.value, lease_number(write.lease), flags)
+        return client.Operation(put, decode_put, is_write=True)
+    if (read := request.request_range) is not None:
+        is_later = id(read) in later
+        options = {"count_only": True, "revision": max(read.revision, 0)} if is_later else range_options(read)
+        item = kv.range_item((read.key, read.range_end), **options)
+        return client.Operation(item, decode_range, is_write=False)
     if (deletion := request.request_delete_range) is not None:
         return client.Operation.delete_range(deletion.key, deletion.range_end, previous=deletion.prev_kv)
     assert request.request_txn is not None, "check_transaction() refuses an operation that is none"
     return client.Operation.nested(*_tree(request.request_txn, later))
 
 
-def _txn_response(
-    done: TxnResult, header: ResponseHeader, before: ResponseHeader, after: ResponseHeader
-) -> messages.TxnResponse:
-    responses = list(_responses(done.results, before, after))
-    return messages.TxnResponse(header=header, succeeded=done.succeeded, responses=responses)
+def _answer(front: Front, done: TxnResult) -> bytes:
+    return _txn_answer(front.encoded_header(done.revision), done, done.revision - _has_changes(done))
+
+
+def _txn_answer(header: bytes, done: TxnResult, revision: int) -> bytes:
+    """Encodes a TxnResponse. As in etcd, the headers inside it hold only the revision, or nothing.
+
+    That is `revision` until the first change, and from there on the transaction's."""
+    parts = [header, b"\x10\x01" if done.succeeded else b""]
+    for result in done.results:
+        former = revision
+        if revision != done.revision and _has_changes(result):
+            revision = done.revision
+        inner = sized(b"\x0a", b"\x18" + varint(revision))
+        if isinstance(result, PutResult):
+            tag, answer = b"\x12", inner + (records(SECOND, [result.previous]) if result.previous else b"")
+        elif isinstance(result, RangeResult):
+            tag, answer = b"\x0a", range_answer(inner, result)
+        elif isinstance(result, DeleteResult):
+            tag, answer = b"\x1a", delete_answer(inner, result)
+        else:
+            assert isinstance(result, TxnResult), f"{result!r} of no operation that was asked for"
+            tag, answer = b"\x22", _txn_answer(_NO_HEADER, result, former)
+        parts.append(sized(b"\x1a", sized(tag, answer)))
+    return b"".join(parts)
 
 
 def _has_changes(result: object) -> bool:
     if isinstance(result, TxnResult):
         return any(map(_has_changes, result.results))
     return isinstance(result, PutResult) or (isinstance(result, DeleteResult) and result.deleted > 0)
-
-
-def _responses(
-    results: Iterable[object], before: ResponseHeader, after: ResponseHeader
-) -> Iterable[ResponseOp]:
-    """Yields the responses inside a transaction. As in etcd, their headers hold only the revision, or
-    nothing. From the first change on, it is the new revision."""
-    header = before
-    for result in results:
-        former = header
-        if header is not after and _has_changes(result):
-            header = after
-        if isinstance(result, RangeResult):
-            kvs = list(map(record, result.items))
-            read = RangeResponse(header=header, kvs=kvs, more=result.more, count=result.count)
-            yield ResponseOp(response_range=read)
-        elif isinstance(result, PutResult):
-            previous = None if result.previous is None else record(result.previous)
-            yield ResponseOp(response_put=messages.PutResponse(header=header, prev_kv=previous))
-        elif isinstance(result, DeleteResult):
-            yield ResponseOp(response_delete_range=delete_response(result, header))
-        elif isinstance(result, TxnResult):
-            yield ResponseOp(response_txn=_txn_response(result, ResponseHeader(), former, after))
-        else:
-            raise AssertionError(f"{result!r} of no operation that was asked for")
 
 
 # ---------------------------------------------------------------- ranges that do not fit
@@ -230,6 +240,7 @@ METHODS: Final = (
         messages.TxnRequest,
         messages.TxnResponse,
         txn,
+        in_pieces=_in_pieces,
         check=check_transaction,
         may_be_old=_is_serializable,
         is_one_step=True,

@@ -15,11 +15,20 @@ from typing import Any, Final
 from kvstore import client
 from kvstore.etcd.counters import WATCHES
 from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, UNAVAILABLE, Refusal
+from kvstore.etcd.feeds import Feed
 from kvstore.etcd.front import Front
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
-from kvstore.etcd.services.watcher import ALL_FROM_KEY, Outlet, Send, Watcher, cancel_reason, check_right
+from kvstore.etcd.services.watcher import (
+    ALL_FROM_KEY,
+    Outlet,
+    Send,
+    Watcher,
+    cancel_reason,
+    check_right,
+    tapped_feed,
+)
 
 NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream
 HOLD_SECONDS: Final = 2.0  # how long events may wait for the answer to a progress request
@@ -63,14 +72,22 @@ class _Stream:
     async def create(self, request: WatchCreateRequest) -> None:
         """Creates a watch, and answers once it can miss no event. So answers are in request order."""
         front = self._front
-        known_revision = front.revision
+        known_revision, feed, is_wider = front.revision, None, False
         try:
             await front.identify(self._caller, may_wait_long=True)
             users_revision = front.logins.revision
-            await check_right(front, self._caller, request)
+            if self._caller.user:
+                front.client.lowlevel.watches.on_users = front.logins.hear
+            feed = await tapped_feed(front, self._caller, request)
+            if feed is None:
+                await check_right(front, self._caller, request)
             number = self._take_id(request.watch_id)
-            watching, is_wider = await _begin(front, request, self._caller)
+            if feed is None:
+                watching, is_wider = await _begin(front, request, self._caller)
+                feed = Feed(watching)
         except (client.RequestFailed, Refusal, ValueError) as error:
+            if feed is not None:
+                feed.cancel()
             await self._outlet.send(
                 WatchResponse(
                     header=front.header(),
@@ -86,9 +103,9 @@ class _Stream:
             header = front.header()
         else:
             # The watch begins after all that this front has answered, even if the watch's node lags behind.
-            begins_after = max(watching.revision, known_revision)
+            begins_after = max(feed.revision, known_revision)
             header = front.header(begins_after)
-        created = Watcher(self._outlet, number, watching, request, begins_after, users_revision)
+        created = Watcher(self._outlet, number, feed, request, begins_after, users_revision)
         created.is_wider = is_wider
         self._watches[number] = created
         await self._outlet.send(WatchResponse(header=header, watch_id=number, created=True))
@@ -205,7 +222,7 @@ async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> t
         "deletes": FilterType.NODELETE not in request.filters or not wants_puts,
         "timeout_seconds": NO_DEADLINE,  # an error would end all watches of the stream
     }
-    watching = front.contact.tie(front.client.watch(key, end=end, **options), caller)
+    watching = front.contact.tie(front.client.watch(key, end=end, **options), caller.guard)
     try:
         with suppress(client.Compacted):  # follow() reports it, after the "created" response
             await watching
@@ -214,7 +231,7 @@ async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> t
             raise
         common = takewhile(lambda pair: pair[0] == pair[1], zip(key, end))
         prefix = b"" if end == ALL_FROM_KEY else bytes(byte for byte, _ in common)
-        return await front.contact.tie(front.client.watch(prefix, prefix=True, **options), caller), True
+        return await front.contact.tie(front.client.watch(prefix, prefix=True, **options), caller.guard), True
     return watching, False
 
 

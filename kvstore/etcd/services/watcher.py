@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from itertools import chain
+from operator import attrgetter
 from time import monotonic
 from typing import Any, Final
 
@@ -16,18 +18,23 @@ from kvstore.client import WatchBatch
 from kvstore.client.engine.watch import size_bytes_of
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
+from kvstore.client.results import History
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of
+from kvstore.etcd.feeds import Feed, TappedFeed
 from kvstore.etcd.front import Front
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller
 from kvstore.etcd.proto.encoders import events_response
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
+from kvstore.protocol_codes import MAX_KEY_BYTES, READ
 
 ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
 PROGRESS_SECONDS: Final = 5.0  # between two progress notifications of an idle watch
 LAG_SECONDS: Final = 0.01  # until a node is asked again that does not have a revision yet
 FRAGMENT_BYTES: Final = 3 << 19  # of a fragment, and of a response with several revisions
 MOST_REVISIONS: Final = 1000  # in one response, as in etcd
+MANY_WAITING: Final = 4  # revisions; fewer are sent in a response each, as etcd does while a watch keeps up
+PAST_BYTES: Final = 64 << 10  # a watch with a longer past is not for a tap
 PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
 # For these refusals, the cancel reason of a watch includes the status code.
 _CODE_NAMES: Final = {
@@ -37,6 +44,7 @@ _CODE_NAMES: Final = {
 }
 
 Send = Callable[[WatchResponse | bytes], Awaitable[None]]
+_events_of = attrgetter("events")
 
 
 class Outlet:
@@ -65,6 +73,38 @@ async def check_right(front: Front, caller: Caller, request: WatchCreateRequest)
     await _ask(front.client_of(caller), call)
 
 
+async def tapped_feed(front: Front, caller: Caller, request: WatchCreateRequest) -> Feed | None:
+    """Returns a feed from a tap if the request is for the plain events of one key, and a tap has them.
+
+    Raises PermissionDenied: the caller reads the past itself, which checks its right."""
+    key, start_revision = request.key, request.start_revision
+    is_plain = not (request.range_end or request.prev_kv or request.progress_notify or request.filters)
+    if not (is_plain and start_revision > 0) or front.logins.needs_login is False:  # it may lack the right
+        return None
+    if len(key) > MAX_KEY_BYTES or (tap := front.taps.serving(key)) is None:
+        return None
+
+    def watch_from(revision: int) -> client.AsyncWatch:
+        watching = front.client.watch(key, start_revision=revision, timeout_seconds=NO_DEADLINE)
+        return front.contact.tie(watching, caller.guard)
+
+    feed, call = (
+        TappedFeed(tap, key, start_revision, watch_from),
+        kv.history_call(key, b"", start_revision, PAST_BYTES),
+    )
+    call.kind, is_begun = READ, False
+    try:
+        with suppress(client.Compacted, client.FutureRevision, client.TooLarge):  # it meets these again
+            past: History = await _ask(front.client_of(caller), call)
+            if not past.more:
+                feed.begin(past)
+                is_begun = True
+    finally:
+        if not is_begun:
+            feed.cancel()
+    return feed if is_begun else None
+
+
 def _ask(asking: client.AsyncClient, call: Call) -> Awaitable[Any]:
     """Waits through an outage or an overload, since an error would end all watches of the stream."""
     call.is_internal = True
@@ -85,7 +125,7 @@ class Watcher:
         self,
         outlet: Outlet,
         number: int,
-        watching: client.AsyncWatch,
+        feed: Feed,
         request: WatchCreateRequest,
         begins_after: int,
         users_revision: int,
@@ -98,11 +138,10 @@ class Watcher:
         self.revision = begins_after  # all events up to here were sent
         self._outlet = outlet
         self._front = outlet.front
-        self._watching = watching
+        self._feed = feed
         self._request = request
         self._users_revision = users_revision
         self._wants_nothing = {FilterType.NOPUT, FilterType.NODELETE} <= {*request.filters}
-        self._past = watching._watch.store_revision  # events up to here were missed, and come together
         self._has_moved = asyncio.Event()
         self._cancel_reason: str | None = None  # set once it is cancelled
         self._has_ended = False
@@ -114,7 +153,7 @@ class Watcher:
         """Sends all events until the watch is cancelled or cannot go on."""
         end = WatchResponse(watch_id=self.number, canceled=True)
         try:
-            async for batch in self._watching:
+            while (batch := await self._feed.next()) is not None:
                 await self._pass_on(batch)
             end.cancel_reason = self._cancel_reason or ""
         except client.Compacted as error:
@@ -124,7 +163,7 @@ class Watcher:
         except client.PermissionDenied as error:  # the user in this front's key file has lost the right
             end.cancel_reason = cancel_reason(error)
         finally:
-            self._watching.cancel()
+            self._feed.cancel()
             for pending in (self._reminder, self._telling):
                 if pending is not None:
                     pending.cancel()
@@ -136,7 +175,7 @@ class Watcher:
     def cancel(self, reason: str = "") -> None:
         if self._cancel_reason is None:
             self._cancel_reason = reason
-        self._watching.cancel()
+        self._feed.cancel()
 
     async def judge(self) -> None:
         """Cancels the watch if its user may no longer read the range, or has got another password."""
@@ -160,32 +199,33 @@ class Watcher:
         if batch.revision < self.taken or (batch.revision == self.taken and batch.events):
             self._has_moved.set()
             return  # from before the watch's beginning, at a node that lags
-        if batch.revision < self._past:
-            batch = self._with_missed(batch)
+        batches = self._with_waiting(batch) if self._feed.waiting and batch.events else [batch]
+        revision = self.taken = batches[-1].revision
         if self.is_wider or self._wants_nothing:
-            batch = self._requested(batch)
-        self.taken = batch.revision
-        if batch.events:
-            await self._send_events(batch)
-        self._reach(batch.revision)
-        if self._request.progress_notify and not batch.events:
-            self._tell_progress()
+            batches = [*map(self._requested, batches)]
+        if any(map(_events_of, batches)):
+            await self._send_events(batches)
+            self._reach(revision)
+        else:
+            self._reach(revision)
+            if self._request.progress_notify:
+                self._tell_progress()
 
-    def _with_missed(self, batch: WatchBatch) -> WatchBatch:
-        """Joins the revisions of the past that are waiting, as etcd does."""
-        queue, last = self._watching._watch.queue, min(self._past, self._outlet.limit)
-        revision, events, size_bytes = batch.revision, list(batch.events), size_bytes_of(batch)
-        for _ in range(MOST_REVISIONS - 1):
-            if not (queue and queue[0].events and queue[0].revision <= last):
-                break
+    def _with_waiting(self, batch: WatchBatch) -> list[WatchBatch]:
+        """Adds the revisions that go into the same response: those of the past, as in etcd, or all that wait
+        if the watch is behind."""
+        feed, batches, size_bytes = self._feed, [batch], size_bytes_of(batch)
+        queue, last = feed.waiting, self._outlet.limit
+        if len(queue) < MANY_WAITING:
+            last = min(feed.past_revision, last)
+        while queue and queue[0].events and queue[0].revision <= last and len(batches) < MOST_REVISIONS:
             size_bytes += size_bytes_of(queue[0])
             if size_bytes > FRAGMENT_BYTES:
                 break
-            revision = queue[0].revision
-            events += queue[0].events
-            self._watching._take()
+            batches.append(queue[0])
+            feed.take()
         self._front.client.lowlevel.pump_soon()  # a watch that was full asks for more
-        return WatchBatch(revision, events)
+        return batches
 
     def _requested(self, batch: WatchBatch) -> WatchBatch:
         key, end = self._request.key, self._request.range_end
@@ -195,15 +235,17 @@ class Watcher:
             batch.revision, [event for event in events if key <= event.key and (is_open or event.key < end)]
         )
 
-    async def _send_events(self, batch: WatchBatch) -> None:
-        outlet = self._outlet
-        if self._request.prev_kv and any(map(_lacks_previous, batch.events)):
-            batch = await self._with_previous(batch)
-        if outlet.caller.user:
-            await self._front.logins.learn_up_to(batch.revision)
+    async def _send_events(self, batches: list[WatchBatch]) -> None:
+        outlet, logins, revision = self._outlet, self._front.logins, batches[-1].revision
+        if self._request.prev_kv and any(map(_lacks_previous, chain(*map(_events_of, batches)))):
+            batches = [await self._with_previous(WatchBatch(revision, [*chain(*map(_events_of, batches))]))]
+        if outlet.caller.user and (
+            logins.store_revision < revision or logins.revision != self._users_revision
+        ):
+            await logins.learn_up_to(revision)
             await self.judge()
-        header = self._front.encoded_header(batch.revision)
-        events = self._front.event_writer.events(batch)
+        header = self._front.encoded_header(revision)
+        events = [*chain(*map(self._front.event_writer.events, batches))]
         if self._request.fragment or outlet.turn.locked():
             async with outlet.turn:
                 for response in self._responses(header, events) if self._cancel_reason is None else ():
@@ -253,7 +295,7 @@ class Watcher:
         """Returns when all events up to this revision were sent, or the watch has ended."""
         while self.is_behind(revision):
             self._has_moved.clear()
-            self._watching.request_progress()
+            self._feed.request_progress()
             await self._has_moved.wait()
             if self.is_behind(revision):
                 await asyncio.sleep(LAG_SECONDS)

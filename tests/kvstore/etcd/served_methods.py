@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any
 
 import h2.config
@@ -39,6 +40,7 @@ class Desk:
         self.may_answer = asyncio.Event()
         self.has_time = False  # for "busy"
         self.traffic = CallCounters()
+        self.turns = SimpleNamespace(give_way=lambda: asyncio.sleep(0))
         self.on_long: Callable[[], None] = lambda: None  # before a long answer begins
 
     def answer(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any]:

@@ -140,7 +140,7 @@ def test_a_range_is_whole_though_a_node_cuts_its_answer(monkeypatch: pytest.Monk
 
 def test_a_long_range_is_read_again_if_its_revision_is_compacted(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(front: CalledFront) -> None:
-        client, ask = front.front.client, front.front.ask
+        client, ask = front.front.client, front.front.ask_page
         for number in range(9):
             await front.call("KV/Put", PutRequest(key=b"%d" % number, value=b"x" * 1_000_000))
         pages: list[Call] = []
@@ -152,7 +152,7 @@ def test_a_long_range_is_read_again_if_its_revision_is_compacted(monkeypatch: py
                 await client.compact((await client.put("8", "new")).revision)
             return await ask(call, caller)
 
-        monkeypatch.setattr(front.front, "ask", ask_in_a_busy_store)
+        monkeypatch.setattr(front.front, "ask_page", ask_in_a_busy_store)
         found = await front.call("KV/Range", RangeRequest(key=ALL, range_end=ALL))
         assert len(pages) > 3
         assert [item.key for item in found.kvs] == [b"%d" % number for number in range(9)]

@@ -219,9 +219,13 @@ def test_progress_is_answered_after_all_events_of_all_watches_of_the_stream(
         stream.ask(WatchRequest(progress_request=WatchProgressRequest()))
         await is_known.wait()
         stream.can_read.set()
-        answers = [await stream.next() for _ in range(41)]
-        assert sorted(shown(answer)[1] for answer in answers[:40]) == list(range(2, last + 1))
-        assert shown(answers[40]) == (-1, last, [])
+        revisions = []
+        while (answer := await stream.next()).events:
+            assert answer.header.revision == answer.events[-1].kv.mod_revision
+            revisions.append([event.kv.mod_revision for event in answer.events])
+        assert sorted(revision for some in revisions for revision in some) == list(range(2, last + 1))
+        assert len(revisions) < 10, "what waits goes into one response"
+        assert shown(answer) == (-1, last, [])
         stream.running.cancel()
 
     with_front(scenario)
@@ -306,9 +310,7 @@ def test_equal_watches_of_many_streams_share_one_subscription() -> None:
         for stream in streams:
             await created(stream, key=b"a", range_end=b"b")
         status = await front.front.client.status()
-        assert (
-            len(front.cluster.nodes[status.node]._topics) == 3
-        )  # theirs, and those of the front: cluster and alarms
+        assert len(front.cluster.nodes[status.node]._topics) == 2  # theirs, and the topic of the cluster
         await put(front, b"a")
         for stream in streams:
             assert shown(await stream.next()) == (0, 2, ["put a@2"])

@@ -1,0 +1,245 @@
+"""Where a watch of a client of etcd gets its batches: from a watch of its own at a node, or from a tap.
+
+A contender for a lock watches one key for one event. To begin and end a stream at the node for that would
+cost more than all else that the lock does. So a front keeps a tap on a directory in which such watches come
+and go: one standing watch, whose events it hands out by key. A short watch then costs one read, of its past.
+
+A tap that carries far more events than its watches want is closed, and they get watches of their own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from time import monotonic
+from typing import Final
+
+from kvstore import client as assent
+from kvstore.client import AsyncWatch, WatchBatch
+from kvstore.client.engine.watch import size_bytes_of
+from kvstore.client.results import History
+from kvstore.etcd.contact import Contact
+from kvstore.etcd.errors import Refusal
+
+MAX_TAPS: Final = 64  # open or barred
+MAX_TAPPED_BATCHES: Final = 8  # that a watch has not taken; then it gets a watch of its own
+IDLE_SECONDS: Final = 10.0  # without a watch, until a tap is closed
+BARRED_SECONDS: Final = 60.0  # until a directory is tapped again
+# A tap pays for the events that it carries with credit, which each new watch adds to.
+FIRST_CREDIT_BYTES: Final = 128 << 10
+WATCH_CREDIT_BYTES: Final = 8 << 10
+MAX_CREDIT_BYTES: Final = 1 << 20
+
+
+class Feed:
+    """The batches of one watch. Owned by its Watcher."""
+
+    def __init__(self, own: AsyncWatch | None) -> None:
+        self._own = own
+        # Events up to here happened before the watch began.
+        self.past_revision = 0 if own is None else own._watch.store_revision
+
+    @property
+    def revision(self) -> int:
+        """All events up to this revision were taken."""
+        assert self._own is not None
+        return self._own.revision
+
+    async def next(self) -> WatchBatch | None:
+        """Returns None after cancel(). Raises what ends the watch."""
+        assert self._own is not None
+        return await anext(self._own, None)
+
+    @property
+    def waiting(self) -> deque[WatchBatch]:
+        """The batches that are there already. take() removes the first one."""
+        assert self._own is not None
+        return self._own._watch.queue
+
+    def take(self) -> None:
+        assert self._own is not None
+        self._own._take()
+
+    def request_progress(self) -> None:
+        assert self._own is not None
+        self._own.request_progress()
+
+    def cancel(self) -> None:
+        if self._own is not None:
+            self._own.cancel()
+
+
+class TappedFeed(Feed):
+    """The batches of one key, from a tap for as long as that lasts. Call begin() or cancel()."""
+
+    def __init__(self, tap: Tap, key: bytes, start_revision: int, watch_from: Callable[[int], AsyncWatch]):
+        super().__init__(None)
+        self.key = key
+        self._tap: Tap | None = tap
+        self._next_revision = start_revision  # the lowest that is not queued yet
+        self._watch_from = watch_from
+        self._queue: deque[WatchBatch] = deque()
+        self._news = asyncio.Event()
+        self._is_cancelled = False
+        self._wants_progress = False
+        tap.attach(self)
+
+    def begin(self, past: History) -> None:
+        """Takes all of the key's history, read linearizably after this feed was made. So the tap has handed
+        out all later events to this feed."""
+        later = [batch for batch in self._queue if batch.revision > past.revision]
+        self._queue = deque([*past.batches, *later])
+        self._next_revision = max(self._next_revision, past.revision + 1)
+        self.past_revision = past.revision
+
+    def add(self, batch: WatchBatch) -> None:
+        if batch.revision >= self._next_revision:
+            self._queue.append(batch)
+            self._next_revision = batch.revision + 1
+            self._news.set()
+            if len(self._queue) >= MAX_TAPPED_BATCHES:
+                self.leave_tap(batch.revision)
+
+    def leave_tap(self, revision: int = 0) -> None:
+        """The tap has handed out all events up to `revision`, by default up to its own."""
+        if self._tap is not None:
+            self._next_revision = max(self._next_revision, (revision or self._tap.revision) + 1)
+            self._tap.detach(self)
+            self._tap = None
+            self._news.set()
+
+    async def next(self) -> WatchBatch | None:
+        while self._tap is not None and not self._queue:
+            self._news.clear()
+            await self._news.wait()
+        if self._is_cancelled:
+            return None
+        if self._queue:
+            return self._queue.popleft()
+        if self._own is None:
+            self._own = self._watch_from(self._next_revision)
+            await self._own
+            if self._wants_progress:
+                self._own.request_progress()
+        return await super().next()
+
+    @property
+    def waiting(self) -> deque[WatchBatch]:
+        return self._queue if self._own is None else super().waiting
+
+    def take(self) -> None:
+        if self._own is None:
+            self._queue.popleft()
+        else:
+            super().take()
+
+    def request_progress(self) -> None:
+        self._wants_progress = True
+        self.leave_tap()
+        if self._own is not None:
+            super().request_progress()
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self._queue.clear()
+        self.leave_tap()
+        super().cancel()
+
+
+class Tap:
+    """A standing watch of one directory. Owned by Taps."""
+
+    def __init__(self, directory: bytes, client: assent.AsyncClient, contact: Contact) -> None:
+        self.used_at = monotonic()  # when it last had a feed, or ended
+        self._watch: AsyncWatch | None = None  # while it is established
+        self._feeds: dict[bytes, dict[TappedFeed, None]] = {}  # by key
+        self._credit_bytes = FIRST_CREDIT_BYTES
+        self.running = asyncio.create_task(self._run(directory, client, contact))
+
+    @property
+    def serves(self) -> bool:
+        return self._watch is not None
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._feeds and monotonic() - self.used_at > IDLE_SECONDS
+
+    @property
+    def revision(self) -> int:
+        assert self._watch is not None, "it has a feed"
+        return self._watch.revision
+
+    def attach(self, feed: TappedFeed) -> None:
+        self._feeds.setdefault(feed.key, {})[feed] = None
+        self._credit_bytes = min(self._credit_bytes + WATCH_CREDIT_BYTES, MAX_CREDIT_BYTES)
+
+    def detach(self, feed: TappedFeed) -> None:
+        self.used_at = monotonic()
+        del self._feeds[feed.key][feed]
+        if not self._feeds[feed.key]:
+            del self._feeds[feed.key]
+
+    async def _run(self, directory: bytes, client: assent.AsyncClient, contact: Contact) -> None:
+        """Whatever ends the tap, its feeds meet the same at a watch of their own, and report it."""
+        try:
+            with suppress(assent.AssentError, Refusal):
+                async with (
+                    contact.guard() as guard,
+                    contact.tie(client.watch(directory, prefix=True), guard) as self._watch,
+                ):
+                    async for batch in self._watch:
+                        self._hand_out(batch)
+                        if self._credit_bytes < 0:
+                            break
+        finally:
+            for feed in [feed for feeds in self._feeds.values() for feed in feeds]:
+                feed.leave_tap()
+            self._watch, self.used_at = None, monotonic()
+
+    def _hand_out(self, batch: WatchBatch) -> None:
+        self._credit_bytes -= size_bytes_of(batch)
+        for event in batch.events:  # a revision changes a key once
+            if event.key in self._feeds:
+                alone = WatchBatch(batch.revision, [event])
+                for feed in list(self._feeds[event.key]):
+                    feed.add(alone)
+
+
+class Taps:
+    """Owned by the front, which calls sweep() now and then."""
+
+    def __init__(self, client: assent.AsyncClient, contact: Contact) -> None:
+        self._client = client
+        self._contact = contact
+        self._taps: dict[bytes, Tap] = {}  # by directory; one that has ended bars its directory
+
+    def serving(self, key: bytes) -> Tap | None:
+        """Returns a tap that has the events of this key. If there is none, the next watch may find one."""
+        for directory in _directories(key):
+            tap = self._taps.get(directory)
+            if tap is None and len(self._taps) < MAX_TAPS:
+                tap = self._taps[directory] = Tap(directory, self._client, self._contact)
+            if tap is not None and not tap.running.done():
+                return tap if tap.serves else None
+        return None
+
+    def sweep(self) -> None:
+        for directory, tap in list(self._taps.items()):
+            if monotonic() - tap.used_at > BARRED_SECONDS if tap.running.done() else tap.is_idle:
+                tap.running.cancel()
+                del self._taps[directory]
+
+    async def close(self) -> None:
+        running = [tap.running for tap in self._taps.values()]
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
+
+def _directories(key: bytes) -> Iterator[bytes]:
+    """Yields the top directory of a key, whose one stream serves many locks, and then the key's own."""
+    for end in (key.find(b"/", 1), key.rfind(b"/", 1)):
+        if end > 0:
+            yield key[: end + 1]
