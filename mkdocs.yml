@@ -84,6 +84,7 @@ nav:
       - docs/operations.md
       - docs/membership.md
       - docs/security.md
+      - docs/limits.md
       - docs/disk.md
       - docs/performance.md
       - bench/README.md

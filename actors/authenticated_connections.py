@@ -15,13 +15,14 @@ from collections import Counter
 from collections.abc import Iterator, Set
 from typing import Final
 
-from actors.connection_permissions import EVERYTHING, Extent, Guard
+from actors.connection_permissions import EVERYTHING, DetailedGuard, Extent, Guard
 
 # These two numbers begin the name by which the owner of a port knows a connection.
 HANDLE: Final = struct.Struct(">QQ")
 HANDLE_BYTES: Final = HANDLE.size
 # The most topics of one connection. libzmq keeps each of them in memory.
 MOST_TOPICS: Final = 16_384
+MOST_TOPIC_BYTES: Final = 32 << 20  # of all connections of one key, unless it may do everything
 # When rights shrink, this many topics are judged at once, in about 15 milliseconds.
 MOST_JUDGED_TOPICS: Final = 2048
 
@@ -62,6 +63,7 @@ class KeyedConnections:
         "_shares",
         "_silent",
         "_subscribers",
+        "_topic_bytes",
         "_trusted_from",
         "by_user_id",
         "handles",
@@ -88,6 +90,7 @@ class KeyedConnections:
         self._subscribers: dict[bytes, int] = {}  # by topic: how many connections have it
         # By key that has topics: its extent at the last judge_again(), or when it subscribed first.
         self._extents: dict[int, Extent] = {}
+        self._topic_bytes: Counter[int] = Counter()  # by key: of the topics of its open connections
         self.left_topics: list[bytes] = []  # of connections that ended; still counted in `_subscribers`
 
     def open(self, descriptor: int) -> None:
@@ -103,12 +106,15 @@ class KeyedConnections:
             self.close(descriptor)
         self._forget_silent(self._next_number)
 
-    def admit(self, public_key: bytes, asked_at: float) -> str | None:
+    def admit(self, public_key: bytes, asked_at: float, address: str = "") -> str | None:
         """Returns the User-Id of a new connection, or None if this key may not connect.
 
         Raises AskLater and NoRoom.
         """
-        key_number = self._guard.admit(self._port, public_key, asked_at)
+        if isinstance(self._guard, DetailedGuard):
+            key_number = self._guard.admit_from(address, self._port, public_key, asked_at)
+        else:
+            key_number = self._guard.admit(self._port, public_key, asked_at)
         if key_number is None:
             return None
         if key_number != EVERYTHING and not self._has_room(key_number):
@@ -122,11 +128,24 @@ class KeyedConnections:
         return f"{key_number}#{number}"
 
     def _has_room(self, key_number: int) -> bool:
-        if self._shares[key_number] >= self._most_of_key:
+        if self._is_full(key_number):
             # Any silent connection may have ended. Those older than the oldest open one certainly have.
             open_ones = (least for number, least in self._opened.items() if number not in self._by_descriptor)
             self._forget_silent(next(open_ones, self._next_number))
-        return self._shares[key_number] < self._most_of_key
+        return not self._is_full(key_number)
+
+    def _is_full(self, key_number: int) -> bool:
+        """All keys of one owner together have three quarters more than one key, so some room always stays."""
+        if self._shares[key_number] >= self._most_of_key:
+            return True
+        keys = self._guard.keys_of_owner(key_number) if isinstance(self._guard, DetailedGuard) else ()
+        return sum(self._shares[key] for key in keys) >= self._most_of_key * 7 // 4
+
+    def descriptor_of(self, name: bytes) -> int | None:
+        """Returns the descriptor of the open connection whose name begins with this handle."""
+        if name[:HANDLE_BYTES] not in self.handles:
+            return None
+        return self.by_user_id["{}#{}".format(*HANDLE.unpack_from(name))].descriptor
 
     def _forget_silent(self, below: int) -> None:
         for number in [number for number in self._silent if number < below]:
@@ -203,6 +222,7 @@ class KeyedConnections:
             self.handles.discard(connection.handle)
             self._shares[connection.key_number] -= 1
             self.left_topics += connection.topics
+            self._topic_bytes[connection.key_number] -= sum(map(len, connection.topics))
 
     # Subscriptions.
 
@@ -215,6 +235,12 @@ class KeyedConnections:
         if topic not in connection.topics:
             if len(connection.topics) >= MOST_TOPICS:
                 return False
+            if (
+                connection.key_number != EVERYTHING
+                and self._topic_bytes[connection.key_number] > MOST_TOPIC_BYTES
+            ):
+                return False
+            self._topic_bytes[connection.key_number] += len(topic)
             if connection.key_number not in self._extents:
                 self._extents[connection.key_number] = self._guard.extent_of(connection.key_number)
             connection.topics.add(topic)
@@ -226,6 +252,7 @@ class KeyedConnections:
         if topic not in connection.topics:
             return False
         connection.topics.remove(topic)
+        self._topic_bytes[connection.key_number] -= len(topic)
         return self._lose_subscriber(topic)
 
     def take_gone_topics(self, most: int) -> list[bytes]:

@@ -26,6 +26,7 @@ from zmq.utils import z85
 from actors.authenticated_connections import KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
 from actors.drop_counters import Counters
+from actors.origins import Origins
 from actors.sockets import Socket, cut, descriptor
 from actors.transport import PEER_PORT, TransportLimits
 
@@ -68,6 +69,9 @@ class Connections:
         """Returns the number of connections, including refused ones."""
         return len(self._young) + len(self._old)
 
+    def __contains__(self, number: object) -> bool:
+        return number in self._young or number in self._old
+
     def add(self, number: int, now: float) -> bool:
         """Counts a new connection, or returns False if it has to be cut."""
         self.discard(number)
@@ -108,12 +112,13 @@ class _Question(NamedTuple):
     port: str
     public_key: bytes  # empty without keys
     asked_at: float
+    address: str  # the host that it comes from
 
 
 class _LimitedPort:
     """One port; owned by the ConnectionLimit."""
 
-    __slots__ = ("connections", "excess", "keyed", "monitor", "name")
+    __slots__ = ("connections", "excess", "keyed", "monitor", "name", "origins")
 
     def __init__(
         self,
@@ -126,6 +131,7 @@ class _LimitedPort:
         self.monitor = monitor
         self.connections = connections
         self.keyed = keyed  # None: there are no keys
+        self.origins = Origins(connections)  # filled only without keys
         self.excess: set[int] = set()  # descriptors of connections to cut
 
 
@@ -172,6 +178,9 @@ class ConnectionLimit:
     def connections(self, port: str) -> int:
         return len(self._ports[port].connections)
 
+    def origins(self, port: str) -> Origins:
+        return self._ports[port].origins
+
     def serve(self, counters: Counters) -> bool:
         """Handle the reports, and then answer the questions.
 
@@ -202,8 +211,9 @@ class ConnectionLimit:
             return None
         # Two parts for the ROUTER. Then: version, request id, domain, address, routing id, mechanism, and
         # what the mechanism adds, which is the public key.
-        connection, _, _, request_id, port, _, _, _, *key = self._questions.recv_multipart(zmq.DONTWAIT)
-        return _Question(connection, request_id, port.decode(), b"".join(key), time.monotonic())
+        connection, _, _, request_id, port, host, _, _, *key = self._questions.recv_multipart(zmq.DONTWAIT)
+        address = host.decode(errors="replace")
+        return _Question(connection, request_id, port.decode(), b"".join(key), time.monotonic(), address)
 
     def close(self) -> None:
         self._questions.close()
@@ -219,6 +229,7 @@ class ConnectionLimit:
             event, number = _EVENT.unpack(port.monitor.recv_multipart(zmq.DONTWAIT)[0])
             if port.keyed is not None:
                 self._pass_on(port, port.keyed, event, number)
+            port.origins.close(number)
             if event != zmq.EVENT_ACCEPTED:
                 connections.discard(number)
                 port.excess.discard(number)
@@ -239,7 +250,7 @@ class ConnectionLimit:
         self._cut_excess(port, counters)
         if port.keyed is not None:
             try:
-                user_id = port.keyed.admit(question.public_key, question.asked_at)
+                user_id = port.keyed.admit(question.public_key, question.asked_at, question.address)
             except AskLater:
                 self._waiting.append(question)
                 return

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, Protocol
 
 KEY_BYTES: Final = 32
@@ -74,3 +75,15 @@ class Guard(Protocol):
     def may_subscribe(self, number: int, topic: bytes) -> bool:
         """Tells whether the owner of the key with this number may have the messages of a topic."""
         ...
+
+
+class DetailedGuard(ABC):
+    """A Guard that derives from this class learns where a key comes from, and can group keys by owner."""
+
+    @abstractmethod
+    def admit_from(self, address: str, port: str, public_key: bytes, asked_at: float) -> int | None:
+        """Replaces admit() for a new connection, which comes from the host `address`."""
+
+    @abstractmethod
+    def keys_of_owner(self, number: int) -> Iterable[int]:
+        """Returns the numbers of all keys of the owner of this key. They share a limit of connections."""

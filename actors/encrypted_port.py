@@ -20,7 +20,7 @@ from actors.authenticated_connections import KeyedConnection, KeyedConnections
 from actors.connection_permissions import Guard, KeyPair
 from actors.drop_counters import Counters
 from actors.sockets import Socket
-from actors.transport import TransportLimits, is_subscription
+from actors.transport import ONE_LEFT, TransportLimits, is_subscription
 
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)
@@ -33,7 +33,7 @@ Frames = list[tuple[bytes, bytes]]
 class KeyedPort:
     """Owned by a transport with a guard. The ConnectionLimit fills `connections`."""
 
-    __slots__ = ("_is_ahead", "_listener", "_pair", "connections", "name", "socket")
+    __slots__ = ("_is_ahead", "_listener", "_pair", "connections", "name", "names_subscribers", "socket")
 
     def __init__(
         self, name: str, socket: Socket, listener: posix.socket, guard: Guard, most_of_key: int
@@ -42,6 +42,7 @@ class KeyedPort:
         self.name = name
         self.socket = socket
         self.connections = KeyedConnections(name, guard, most_of_key)
+        self.names_subscribers = False  # see ZeroMqTransport.track_origins()
         self._listener = listener
         self._is_ahead = False  # libzmq would apply a judgement to a wrong connection
         if socket.type == zmq.XPUB:
@@ -127,7 +128,9 @@ class KeyedPort:
                 if connection.handle in connections.handles:
                     sockets.cut(connection.descriptor)
             elif self._judge(connection, payload, counters):
-                taken.append((b"", payload))
+                taken.append((connection.handle if self.names_subscribers else b"", payload))
+            elif self.names_subscribers and payload[0] == 0:
+                taken.append((connection.handle, ONE_LEFT + payload[1:]))
         return taken, True
 
     def _judge(self, connection: KeyedConnection, payload: bytes, counters: Counters) -> bool:

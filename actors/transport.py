@@ -15,6 +15,7 @@ from typing import NamedTuple, Protocol
 from actors.drop_counters import Counters
 
 PEER_PORT = "peer"  # the name under which `endpoint` gives the address that other nodes connect to
+ONE_LEFT = b"\x02"  # before a topic that one subscriber has left: see ZeroMqTransport.track_origins()
 
 
 @dataclass(frozen=True, slots=True)

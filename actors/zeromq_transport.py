@@ -31,6 +31,7 @@ from actors.drop_counters import Counters
 from actors.encrypted_port import Frames, KeyedPort
 from actors.errors import EndpointUnusable
 from actors.host_lookup import NamedEndpoint, Names
+from actors.origins import Origins, address_at
 from actors.peer_link import PeerLink, Sender
 from actors.peer_public_key_search import PeerKeys
 from actors.sockets import Socket
@@ -48,7 +49,7 @@ _AWAKE_SECONDS = 0.0009  # less than the shortest timeout of a poll
 class Port:
     """A bound outward socket; owned by its transport."""
 
-    __slots__ = ("drain", "endpoint", "has_head", "name", "send", "socket", "wrong_parts")
+    __slots__ = ("drain", "endpoint", "has_head", "name", "origins", "send", "socket", "wrong_parts")
 
     def __init__(
         self,
@@ -67,6 +68,7 @@ class Port:
         self.wrong_parts = wrong_parts  # the counter for frames with too many or too few parts
         # Frames have one more part, between the name of the connection and the payload: it names the sender.
         self.has_head = has_head
+        self.origins: Origins | None = None  # None: they are not tracked, or there are keys
 
 
 class ZeroMqTransport:
@@ -256,6 +258,30 @@ class ZeroMqTransport:
 
     def connections(self, port: str) -> int:
         return self._connection_limit.connections(port)
+
+    def track_origins(self, port: str) -> None:
+        """Makes is_open() and address_of() work for this open port of clients or subscribers.
+
+        A publisher then gives each subscription frame with the name of its connection, if that is known. With
+        keys, it also gives ONE_LEFT and the topic when a subscriber leaves while others stay.
+        """
+        if port in self._keyed:
+            self._keyed[port].names_subscribers = True
+        else:
+            self._ports[port].origins = self._connection_limit.origins(port)
+
+    def is_open(self, port: str, connection: bytes) -> bool:
+        if port in self._keyed:
+            return connection[:HANDLE_BYTES] in self._keyed[port].connections.handles
+        return connection in self._connection_limit.origins(port).descriptors
+
+    def address_of(self, port: str, connection: bytes) -> str:
+        """Returns host and port of a connection's other end, or nothing if the connection has ended."""
+        if port in self._keyed:
+            descriptor = self._keyed[port].connections.descriptor_of(connection)
+        else:
+            descriptor = self._connection_limit.origins(port).descriptors.get(connection)
+        return "" if descriptor is None else address_at(descriptor)
 
     # Waiting.
 
@@ -447,7 +473,7 @@ class ZeroMqTransport:
         self.ready_ports.discard(port)
         taken: list[tuple[bytes, bytes]] = []
         taken_bytes = 0
-        receive, has_head = found.socket.recv, found.has_head
+        receive, has_head, origins = found.socket.recv, found.has_head, found.origins
         for number in range(self.limits.drain_frames):
             try:
                 before = receive(_DONTWAIT)
@@ -462,6 +488,8 @@ class ZeroMqTransport:
                 has_all_parts = not (has_head or last.more)
             if has_all_parts:
                 taken.append((before, last.bytes))
+                if origins is not None and before not in origins.descriptors:
+                    origins.meet(before, last)
             else:
                 sockets.skip_parts(found.socket, last.more)
                 self._counters.report(found.wrong_parts, f"port={port}")
@@ -486,7 +514,7 @@ class ZeroMqTransport:
                 sockets.skip_parts(port.socket, frame.more)
                 self._counters.report("publisher_bad_subscription", f"port={port.name} bytes={len(payload)}")
             else:
-                taken.append((b"", payload))
+                taken.append((b"" if port.origins is None else port.origins.name_of(frame), payload))
         return taken
 
     def _drain_keyed(self, port: Port) -> list[tuple[bytes, bytes]]:

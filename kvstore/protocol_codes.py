@@ -18,6 +18,7 @@ STATUS: Final = 4
 ADMIN: Final = 5  # bodies: protocol/admin.py
 SNAPSHOT: Final = 6  # bodies: protocol/snapshot_requests.py
 METRICS: Final = 7  # the names in its answer: protocol/metric_names.py. Unknown to version 0.1.0
+CLIENTS: Final = 8  # bodies: protocol/clients.py. Unknown before version 0.3
 REQUEST_KINDS: Final = {
     WRITE: "write",
     READ: "read",
@@ -26,8 +27,9 @@ REQUEST_KINDS: Final = {
     ADMIN: "admin",
     SNAPSHOT: "snapshot",
     METRICS: "metrics",
+    CLIENTS: "clients",
 }
-SINGLE_KINDS: Final = frozenset({ADMIN, SNAPSHOT})  # a frame has exactly one body
+SINGLE_KINDS: Final = frozenset({ADMIN, SNAPSHOT, CLIENTS})  # a frame has exactly one body
 
 # Kinds of a reply frame.
 RESULTS: Final = 129
@@ -257,6 +259,7 @@ TREE_TOPIC_PREFIX: Final = b"\x00T"  # streams of a path and all keys below it; 
 PREVIOUS_TREE_TOPIC_PREFIX: Final = b"\x00U"
 CLUSTER_TOPIC: Final = b"\x00C"
 USERS_TOPIC: Final = b"\x00R"  # the revision of the users; unknown before version 0.3
+NAME_TOPIC_PREFIX: Final = b"\x00N"  # a subscriber names itself; unknown before version 0.3
 RESERVED_TOPIC_BYTE: Final = 0  # a topic that starts with it is never a path topic
 
 WATCH_HEARTBEAT_SECONDS: Final = 0.5

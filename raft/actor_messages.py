@@ -8,7 +8,7 @@ no actor has to look anything up by log index. None of these types is accepted f
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from raft.core.ready import Forgotten
@@ -68,6 +68,7 @@ class Read:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
+    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
 
 
 @dataclass(slots=True)
@@ -77,6 +78,7 @@ class LocalRead:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
+    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
 
 
 @dataclass(slots=True)
@@ -102,6 +104,7 @@ class ReadReady:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
+    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
 
 
 @dataclass(slots=True)

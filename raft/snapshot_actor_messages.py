@@ -6,7 +6,7 @@ May know the core's values. A snapshot travels in slices within a node, and in c
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 # Length of a slice, unless it is the last one or the state machine ends it earlier. Encoding a slice from
 # small records takes one to two milliseconds, and a command may have to wait for that.
@@ -101,6 +101,7 @@ class OpenSnapshot:
     ticket: int
     stream: bytes
     purges: bool = False
+    owner: int = field(default=0, compare=False)  # who asks; one owner cannot take all streams
 
     @property
     def tickets(self) -> list[int]:

@@ -51,8 +51,25 @@ groups:
           summary: "Prometheus finds no address for {{ $value }} of the members"
           runbook: docs/operations.md#member_silent
 
+      - alert: AssentLimitNear
+        # A burst may reach a limit for a moment. `assent doctor` and the node's log name the user.
+        expr: max by (job, subject) (assent_alarm{name="limit_near"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The limit {{ $labels.subject }} is nearly used up; assent doctor names the user"
+          runbook: docs/operations.md#limit_near
+
+      - alert: AssentUserRefused
+        expr: sum by (job, user) (rate(assent_user_refused_total[5m])) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The user {{ $labels.user }} sends more than its share or its limit allows"
+          runbook: docs/operations.md#one-program-floods-the-cluster
+
       - alert: AssentAlarm
-        expr: max by (job, name, subject) (assent_alarm{name!="quorum_at_risk"}) == 1
+        expr: max by (job, name, subject) (assent_alarm{name!~"quorum_at_risk|limit_near"}) == 1
         labels: {severity: warning}
         annotations:
           summary: "Alarm {{ $labels.name }} {{ $labels.subject }}"

@@ -64,6 +64,7 @@ COMMANDS = {
     "status": ("kvstore.cli.admin.status", "status", "Show the state of every node."),
     "health": ("kvstore.cli.admin.health", "health", "Say whether the cluster serves."),
     "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
+    "clients": ("kvstore.cli.admin.clients", "clients", "Show who uses the cluster, the busiest first."),
     "top": ("kvstore.cli.admin.health", "top", "Show what all nodes do, again and again."),
     "cluster": ("kvstore.cli.admin.members", "cluster", "Form a new cluster."),
     "member": ("kvstore.cli.admin.members", "member", "List, add, remove and replace members."),

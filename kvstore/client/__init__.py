@@ -105,6 +105,7 @@ from kvstore.errors import (
     WatchRangeEmpty,
 )
 from kvstore.protocol.admin import Member, Membership
+from kvstore.protocol.clients import ClientLoad, NodeClients, PathLoad, UserLoad
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
@@ -143,6 +144,7 @@ __all__ = [
     "ChildrenResult",
     "Client",
     "ClientClosed",
+    "ClientLoad",
     "Cluster",
     "ClusterEvent",
     "ClusterMismatch",
@@ -182,6 +184,7 @@ __all__ = [
     "Member",
     "Membership",
     "NoLeader",
+    "NodeClients",
     "NodeStatus",
     "NotApplied",
     "NotHeld",
@@ -190,6 +193,7 @@ __all__ = [
     "Operation",
     "OutcomeUnknown",
     "Overloaded",
+    "PathLoad",
     "PermissionDenied",
     "PutResult",
     "QuotaExceeded",
@@ -226,6 +230,7 @@ __all__ = [
     "UserExists",
     "UserKey",
     "UserList",
+    "UserLoad",
     "UserNotFound",
     "Users",
     "UsersUnsupported",

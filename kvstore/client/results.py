@@ -194,6 +194,7 @@ class NodeStatus(NamedTuple):
     peer_endpoints: Mapping[str, str] = MappingProxyType({})  # of all members, by name; empty: not reported
     nearly_full: tuple[Bound, ...] = ()  # limits and quotas that are nearly used up, the fullest first
     rules: int = 0  # 3 once the rules of version 0.3 are in force, and 2 until then. 0: it is older than 0.3
+    lists_clients: bool = False  # it tells who uses it, as all versions from 0.3 on
 
 
 class State(Enum):
@@ -388,6 +389,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["etcd"] = str(fields.get("etcd", ""))
     known["quota_exceeded"] = bool(fields.get("quota_exceeded", False))
     known["is_joint"] = bool(fields.get("is_joint", False))
+    known["lists_clients"] = bool(fields.get("lists_clients", False))
     known["watch_trees"] = bool(fields.get("watch_trees", False))
     for name in ("members", "refused_by", "waiting", "peer_endpoints"):
         known[name] = _strings(fields.get(name))

@@ -11,10 +11,11 @@ the others report the same of it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.protocol.limits import Bound
 from raft import Configuration
 
 log = logging.getLogger("assent.alarms")
@@ -30,14 +31,16 @@ ALARMS: Final = {
     "divergence": 30.0,  # a third node decides within seconds which of two is wrong
     "refused": 10.0,
     "insecure": 0.0,
+    "limit_near": 0.0,
 }
+MOST_HOLDERS: Final = 3  # that one alarm about a limit names
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
 # The gateway checks every second. After a longer gap than this, the process was not running, and knows
 # nothing of the time in between.
 MOST_BETWEEN_SECONDS: Final = 2.0
 
 Key: TypeAlias = tuple[str, str]
-"""The name of an alarm, and its subject: the node that it is about, or "" if it is about the cluster."""
+"""The name of an alarm, and its subject: the node or limit that it is about, or "" for the cluster."""
 
 
 class View(NamedTuple):
@@ -57,6 +60,7 @@ class View(NamedTuple):
     exceeded_quota_bytes: int = 0  # 0: the store has no quota, or is below it
     is_open: bool = False  # other machines reach the node, and need no key
     has_keys: bool = False  # then only the port for clients of etcd can be open, and it asks for passwords
+    nearly_full: Sequence[Bound] = ()  # the fullest first
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -86,6 +90,9 @@ def causes(view: View) -> dict[Key, str]:
         )
     elif view.is_open:
         found["insecure", node] = f"everyone who reaches {node} can read and change all data"
+    for kind in {bound.kind for bound in view.nearly_full}:
+        texts = [bound.text() for bound in view.nearly_full if bound.kind == kind]
+        found["limit_near", kind] = "; ".join(texts[:MOST_HOLDERS])
     return found
 
 

@@ -10,13 +10,13 @@ was committed before.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import msgpack
 
-from kvstore.protocol.users import User, users_body
+from kvstore.protocol.users import Limits, User, users_body
 from kvstore.protocol_codes import OK
 from raft.actor_messages import Applied, Read
 
@@ -34,6 +34,8 @@ class KnownKeys:
     users_revision: int  # position in the log of the last change; 0: there never was a user
     keys: list[tuple[int, str, bytes]]  # number, name such as "web/host-a", and public key
     users: list[tuple[int, str]]  # number and name: root may act for a user who has no key
+    owners: list[int] = field(default_factory=list, compare=False)  # the number of the user of each key
+    rates: list[tuple[int, int, int]] = field(default_factory=list)  # user, requests and bytes a second
 
     def names(self) -> dict[int, str]:
         """Returns what the audit log calls each number."""
@@ -55,12 +57,14 @@ class UserGuard(Protocol):
         ...
 
 
-def known_keys(users_revision: int, users: Iterable[User]) -> KnownKeys:
+def known_keys(users_revision: int, users: Iterable[User], limits: Mapping[int, Limits]) -> KnownKeys:
     """Returns the message about all these users."""
     found = KnownKeys(users_revision, [], [])
     for user in users:
         found.users.append((user.number, user.name))
         found.keys += [(key.number, f"{user.name}/{key.label}", key.public_key) for key in user.keys]
+        found.owners += [user.number] * len(user.keys)
+    found.rates = [(user, *limit[:2]) for user, limit in limits.items() if any(limit[:2])]
     return found
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgpack
 
 from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.callers import Caller
 from kvstore.protocol import CODE_NAMES, split_results
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.rights_in_words import change_fields
@@ -26,6 +27,11 @@ ROOT: Final = "root"
 # How the result of a refused request begins: a msgpack array of code and text.
 _DENIED: Final = bytes((0x92, PERMISSION_DENIED))
 _TINY_BYTES: Final = 64  # results of this size are searched faster than they are stepped over
+
+
+def origin(address: str) -> str:
+    """Returns the end of a line about a client at this address, if that is known."""
+    return f" address={address}" if address else ""
 
 
 class RefusalLog:
@@ -53,7 +59,7 @@ class Audit:
     def __init__(self) -> None:
         self._names: dict[int, str] = {}  # of users and their keys, by number
         self._refusals = RefusalLog()
-        self._begun: dict[int, tuple[str, object]] = {}  # by ticket: who asked for what
+        self._begun: dict[int, tuple[str, object, str]] = {}  # by ticket: who asked for what, from where
         self.denied_count = 0  # requests of clients whose user lacks a right
 
     def follow(self, known: KnownKeys) -> None:
@@ -63,21 +69,21 @@ class Audit:
         """Returns the name for the number of a key, or of a user in whose place root acts."""
         return self._names.get(number, f"number {number}") if number else ROOT
 
-    def begin(self, ticket: int, number: int, request: object) -> None:
+    def begin(self, ticket: int, number: int, request: object, address: str) -> None:
         """Notes that an operator's request begins. It is logged later, together with its outcome."""
-        self._begun[ticket] = self.name_of(number), request
+        self._begun[ticket] = self.name_of(number), request, address
 
     def end(self, ticket: int, result: bytes | None) -> None:
         """Logs the request with its outcome. `result` is None if the outcome is unknown."""
         begun = self._begun.pop(ticket, None)
         if begun is not None:
             outcome = "unknown" if result is None else CODE_NAMES[split_results(result, 1)[0][0]]
-            log.info("event=operated who=%r request=%r outcome=%s", *begun, outcome)
+            log.info("event=operated who=%r request=%r outcome=%s%s", *begun[:2], outcome, origin(begun[2]))
 
-    def note(self, index: int, number: int, command: list[Any], result: bytes) -> None:
+    def note(self, index: int, number: int, command: list[Any], result: bytes, address: str = "") -> None:
         """Logs the command of an operator or administrator in the entry at `index`: [op, argument, …].
 
-        A command that changed nothing is not logged.
+        A command that changed nothing is not logged. Only the node that took it knows its `address`.
         """
         code, *about = split_results(result, 1)[0]
         operation, *arguments = command
@@ -86,16 +92,20 @@ class Audit:
             return
         if operation != CHANGE_USER:
             request = f"{WRITES[operation].name}({arguments[0]})"
-            log.info("event=operated who=%r index=%d request=%s outcome=ok", who, index, request)
+            log.info(
+                "event=operated who=%r index=%d request=%s outcome=ok%s", who, index, request, origin(address)
+            )
         elif about[-1]:
             what = " ".join(f"{name}={value!r}" for name, value in change_fields(arguments).items())
-            log.info("event=user_changed who=%r index=%d %s", who, index, what)
+            log.info("event=user_changed who=%r index=%d %s%s", who, index, what, origin(address))
 
-    def look_at(self, results: bytes, count: int, now: float) -> None:
+    def look_at(self, results: bytes, count: int, caller: Caller, now: float) -> None:
         """Writes the first refusal among the results of a client. Its text names the user."""
         if texts := _refusals(results, count):
             self.denied_count += len(texts)
-            self._refusals.write(now, "event=refused count=%d reason=%r", len(texts), texts[0])
+            who = caller.user if caller.is_acting else self.name_of(caller.key_number)
+            line = "event=refused count=%d reason=%r who=%r%s"
+            self._refusals.write(now, line, len(texts), texts[0], who, origin(caller.address))
 
 
 def _refusals(results: bytes, count: int) -> list[str]:

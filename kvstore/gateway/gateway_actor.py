@@ -1,6 +1,7 @@
 """The gateway: takes requests from clients, passes them on in batches, and sends the answers.
 
-Owns the client connections, the pending requests and their limits, and the hint to the leader. Knows frames
+Owns the client connections, the pending requests and their limits, and the hint to the leader. `intake.py`
+decides which requests wait, and `overview.py` tells who sends them. Knows frames
 and the clock, but neither terms nor log positions. It does not decode bodies, except while space is low: that
 is done by the state machine, once they are committed. It hears what other nodes announce, and
 `node_gateway.py` adds what a node tells them.
@@ -12,9 +13,12 @@ puts that number as a mark before each body, and the state machine judges by it.
 from __future__ import annotations
 
 import logging
-from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 import msgpack
@@ -23,14 +27,15 @@ from actors import Actor, Address
 from kvstore import protocol
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
-from kvstore.gateway.lease_renewals import LeaseRenewals, is_renewal
+from kvstore.gateway.callers import Callers
+from kvstore.gateway.intake import Intake
+from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.metrics import RequestMeter, series_of_status, total
+from kvstore.gateway.overview import LIMIT_ALARM, Overview, Sources, without_names
 from kvstore.gateway.peers import Announce, Peers, StorageRefused
 from kvstore.gateway.pending_requests import (
-    MAX_REQUESTS,
     STORAGE_IDS_TICKET,
-    Batch,
     PendingFrame,
     PendingFrames,
 )
@@ -38,21 +43,24 @@ from kvstore.gateway.permission_queries import OPERATION, READS_ALL, Permissions
 from kvstore.gateway.refusals import (
     CAUSES,
     FOR_ROOT,
+    NO_TURN,
     NO_USERS,
     READ_TIMED_OUT,
+    UNCONFIRMED,
     WRITE_AT_STOP,
     WRITE_TIMED_OUT,
     Cause,
+    limit_cause,
     out_of_service,
     remedy_for,
 )
 from kvstore.gateway.snapshot_requests import SnapshotRequests
-from kvstore.gateway.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, SpaceNotice, split_frame
+from kvstore.gateway.space_alarm import SpaceAlarm, SpaceNotice
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET, error_result
 from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
-from kvstore.protocol_codes import MARK, MARK_BYTES
+from kvstore.protocol_codes import CLIENTS, MARK, MARK_BYTES
 from raft import Configuration
 from raft.actor_messages import (
     Abandoned,
@@ -80,8 +88,16 @@ CLIENT_PORT = "client"
 SWEEP_SECONDS = 0.1
 _CHANGES = (protocol.WRITE, protocol.ADMIN)
 _ABOUT_NODE = (protocol.STATUS, protocol.METRICS)  # answered even by a node that serves nobody
-KEY_NUMBER_BYTES = MARK_BYTES - len(MARK)
-_ROOT = bytes(KEY_NUMBER_BYTES)  # the number of root's key
+_OF_STORE = (protocol.WRITE, protocol.READ, protocol.STALE_READ)
+_mark_of = itemgetter(slice(MARK_BYTES))
+
+
+@dataclass(slots=True)
+class Spent:
+    """applier to gateway, before the result: one write of this ticket took unusually long to apply."""
+
+    ticket: int
+    seconds: float
 
 
 class GatewayActor(Actor):
@@ -91,6 +107,7 @@ class GatewayActor(Actor):
 
     # These are made in on_start, when the node's name is known.
     membership: MembershipRequests
+    _intake: Intake
     _permissions: Permissions
     _snapshot_requests: SnapshotRequests
     _space_alarm: SpaceAlarm
@@ -105,6 +122,7 @@ class GatewayActor(Actor):
         measure_loop: Callable[[], dict[str, object]] = dict,
         quota_bytes: int = 0,
         guard: UserGuard | None = None,
+        sources: Sources | None = None,
     ) -> None:
         """`about` and `vitals()` are fields for the status: constants, and figures of the process.
         `measure_loop()` returns series for METRICS.
@@ -121,8 +139,12 @@ class GatewayActor(Actor):
         self._quota_bytes = quota_bytes
         self._pending = PendingFrames()
         self._same_status: dict[int, list[int]] = {}  # further tickets for the answer to the first one
-        self._unread_replies = UnreadReplies()
-        self._renewals = LeaseRenewals()
+        sources = sources or Sources()
+        self._callers = Callers(
+            has_keys=guard is not None, address_of=sources.address_of, is_open=sources.is_open
+        )
+        self._overview = Overview(self._callers, self._pending, sources)
+        self._unread_replies = UnreadReplies(sources.is_open)
         self._guard = guard
         self._key_check = KeyCheck()
         self._audit = Audit() if guard is not None else None
@@ -139,6 +161,7 @@ class GatewayActor(Actor):
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         return {
             Applied: self._on_applied,
+            Spent: self._on_spent,
             Refused: self._on_refused,
             Abandoned: self._on_abandoned,
             StatusReport: self._on_status_report,
@@ -172,6 +195,14 @@ class GatewayActor(Actor):
         )
         self._permissions = Permissions(self.send_local)
         self._space_alarm = SpaceAlarm(self.node, self._quota_bytes)
+        self._intake = Intake(
+            self._pending,
+            self._overview,
+            self._space_alarm,
+            refuse=self._refuse_overloaded,
+            count=lambda name, count: self.counters.update({name: count}),
+            now=self.now,
+        )
         self._handlers[StateSize] = self._space_alarm.note_size
         self._snapshot_requests = SnapshotRequests(self.node, cluster_id, send=send, answer=answer)
         self._handlers.update(self._snapshot_requests.handlers)
@@ -185,126 +216,140 @@ class GatewayActor(Actor):
 
     def on_deadline(self) -> None:
         now = self.now()
-        self._propose(Batch(), now)
+        self._intake.release_due(now)
         self._check_keys(now)
         if now >= self._tend_at:
             self._tend_at = now + self._peers.pause_seconds(now)
             self._tend(now)
         self.membership.sweep(now)
         self._refuse_overdue(now)
+        self._pass_on(now)
         self._schedule(now)
 
     def _tend(self, now: float) -> None:
         """Called about once a second. Forgets what other nodes no longer say."""
+        if self._callers.tend(now):
+            self._intake.turns.next_period()
+            self._overview.paths.next_period()
         self._peers.sweep(now)
         self._space_alarm.sweep(self.membership.configuration.members, now)
 
     def _schedule(self, now: float) -> None:
         due = min(self._tend_at, now + SWEEP_SECONDS) if self._pending else self._tend_at
-        others = self.membership.next_deadline(), self._renewals.due_at(), self._key_check.due_at
+        others = self.membership.next_deadline(), self._intake.due_at(now), self._key_check.due_at
         self._due_at = min(due, *(at or due for at in others))
         self.set_deadline(self._due_at)
 
     # -- requests come in ------------------------------------------------------------------------------
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
-        batches: defaultdict[int, Batch] = defaultdict(Batch)  # by kind of request
         status_frames: list[PendingFrame] = []
-        now = self.now()
+        now, caller_of = self.now(), self._callers.get
         received_bytes = 0
         for connection, payload in frames:
-            received_bytes += len(payload)
+            size_bytes = len(payload)
+            received_bytes += size_bytes
             try:
                 request = protocol.decode_request(payload)
             except protocol.MalformedFrame as error:
                 self.counters["malformed_client_frame"] += 1
                 self._send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, error.reason), 0)
                 continue
-            kind, first_request_id, timeout_ms, bodies, confirmed_below = request
-            if self._guard is not None:
-                bodies = marked_by_key(bodies, connection)
+            kind, first, timeout_ms, bodies, confirmed_below = request
+            caller = caller_of(connection) or self._callers.meet(connection)
+            if caller.mark:
+                bodies = marked(bodies, caller.mark)
             if confirmed_below:
-                self._unread_replies.confirm(connection, confirmed_below)
+                self._unread_replies.confirm(connection, confirmed_below, now)
+            count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
             frame = PendingFrame(
-                connection,
-                first_request_id,
-                len(bodies),
-                len(bodies),
-                len(payload),
-                now + timeout_ms / 1000,
-                kind in _CHANGES,
-                kind,
-                now,
+                connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
             )
-            if kind == protocol.WRITE:
-                if not self._users_revision and protocol.INTERNAL_BYTE in payload and has_marks(bodies):
-                    self._refuse(frame, NO_USERS)
-                elif self._admit(frame, now):
-                    self._take_write(frame, bodies, batches, now)
-            elif kind in _ABOUT_NODE:
-                frame.count = frame.remaining = 1
-                if kind == protocol.STATUS:
-                    status_frames.append(frame)
+            if kind not in _OF_STORE:
+                self._take_other(frame, bodies, status_frames, now)
+            elif self._users_revision:
+                if caller.mark or protocol.INTERNAL_BYTE not in payload:
+                    self._take(frame, bodies, now)
                 else:
-                    self._take_status_requests([frame])
-            elif kind == protocol.ADMIN:
-                self._take_admin_request(frame, bodies[0], now)
-            elif kind == protocol.SNAPSHOT:
-                self._take_snapshot_request(frame, bodies[0], now)
-            elif self._admit(frame, now):
-                batches[kind].add(self._pending.add(frame), bodies)
+                    self._take_for_users(frame, bodies, now)
+            elif is_write and protocol.INTERNAL_BYTE in payload and has_marks(bodies):
+                self._refuse(frame, NO_USERS)
+            else:
+                self._take(frame, bodies, now)
         if status_frames:
             self._take_status_requests(status_frames)
         self._meter.received_bytes += received_bytes
-        self._propose(batches[protocol.WRITE], now)
-        if len(batches) > 1:
-            self._read(batches[protocol.READ], batches[protocol.STALE_READ])
-        if self._renewals.held.tickets or (self._due_at > now + SWEEP_SECONDS and self._pending):
+        self._pass_on(now)
+        if not self._intake.is_idle or (self._due_at > now + SWEEP_SECONDS and self._pending):
             self._schedule(now)
 
-    def _read(self, reads: Batch, stale_reads: Batch) -> None:
-        if reads.tickets:
-            self.hand_over("replication", Read(reads.tickets, reads.counts, reads.bodies))
-        if stale_reads.tickets:
-            self.hand_over("applier", LocalRead(stale_reads.tickets, stale_reads.counts, stale_reads.bodies))
-
-    def _propose(self, writes: Batch, now: float) -> None:
-        if self._renewals.held.tickets and (writes.tickets or self._renewals.is_due(now)):
-            self._renewals.move_to(writes, now)
-        if writes.tickets:
-            self.hand_over("replication", Propose(writes.tickets, writes.counts, writes.bodies))
-
-    def _take_write(
-        self, frame: PendingFrame, bodies: list[bytes], batches: defaultdict[int, Batch], now: float
+    def _take_other(
+        self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
     ) -> None:
-        if is_renewal(bodies):
-            self._renewals.held.add(self._pending.add(frame), bodies)
-            return
-        writes = batches[protocol.WRITE]
-        if self._renewals.held.tickets:
-            self._renewals.move_to(writes, now)  # they came first, so they are proposed first
-        if self._space_alarm.is_on:
-            self._take_write_at_low_space(frame, bodies, writes, batches[protocol.READ], now)
-        else:
-            writes.add(self._pending.add(frame), bodies)
-
-    def _take_write_at_low_space(
-        self, frame: PendingFrame, bodies: list[bytes], writes: Batch, reads: Batch, now: float
-    ) -> None:
-        """While space is low, propose only writes that do not grow the store, and refuse the others."""
-        stop_at = now + MAX_DECODE_SECONDS
-        for part, part_bodies, is_allowed in split_frame(frame, bodies, lambda: self.now() > stop_at):
-            if is_allowed:
-                writes.add(self._pending.add(part), part_bodies)
-            elif is_allowed is None:
-                self.counters["refused_overloaded"] += part.count
-                self._refuse(part, CAUSES[Reason.OVERLOADED])
+        frame.caller.received_bytes += frame.size_bytes
+        if frame.kind in _ABOUT_NODE:
+            frame.count = frame.remaining = 1
+            if frame.kind == protocol.STATUS:
+                status_frames.append(frame)
             else:
-                part.is_write = False
-                self.counters["refused_space"] += part.count
-                reads.add(self._pending.add(part), self._space_alarm.reads_instead_of(part_bodies))
+                self._take_status_requests([frame])
+        elif frame.kind == CLIENTS:
+            result = self._overview.answer(self.node, frame.caller, bodies[0], now)
+            if result is not None:
+                self._on_applied(Applied([(self._pending.add(frame), 0, 1, result)]))
+        elif frame.kind == protocol.ADMIN:
+            self._take_admin_request(frame, bodies[0], now)
+        else:
+            self._take_snapshot_request(frame, bodies[0], now)
 
-    def _admit(self, frame: PendingFrame, now: float, *, is_listing: bool = False) -> bool:
+    def _take_for_users(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """Takes a frame of root, whose bodies count for the users in their marks.
+
+        Mostly that is one user. An etcd proxy of version 0.2 mixes them: such a frame stays whole and takes
+        the turns of its connection, unless the rates of one of its users have to be metered.
+        """
+        proxy, marks = frame.caller, set(map(_mark_of, bodies))
+        if len(marks) == 1 or not has_marks(marks):
+            frame.caller = self._callers.acting(proxy, marks.pop())
+            self._take(frame, bodies, now)
+            return
+        parts, start = [], 0
+        for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, _mark_of(body))):
+            parts.append((part := frame.part(start, some := list(run)), some))
+            part.caller, start = caller, start + len(some)
+        is_metered = any(part.caller.party.throttle for part, _ in parts)
+        for part, some in parts:
+            self._take(part, some, now, goes_on=is_metered)
+        if not is_metered and self._admit(frame, now, bodies):
+            self._intake.take(frame, bodies, now)
+
+    def _take(self, frame: PendingFrame, bodies: list[bytes], now: float, *, goes_on: bool = True) -> None:
+        """Counts reads or writes of one caller, and lets them go on."""
+        caller, paths = frame.caller, self._overview.paths
+        caller.received_bytes += frame.size_bytes
+        if frame.is_write:
+            caller.writes += frame.count
+        else:
+            caller.reads += frame.count
+        paths.left -= frame.count
+        if paths.left < 0:
+            paths.take(bodies, frame.is_write)
+        if goes_on and self._admit(frame, now, bodies):
+            self._intake.take(frame, bodies, now)
+
+    def _pass_on(self, now: float) -> None:
+        """Sends all requests that may go on to the other actors."""
+        if (writes := self._intake.take_writes(now)) is not None:
+            self.hand_over("replication", Propose(writes.tickets, writes.counts, writes.bodies))
+        batches = self._intake.batches
+        if (reads := batches.pop(protocol.READ, None)) is not None:
+            self.hand_over("replication", Read(reads.tickets, reads.counts, reads.bodies, reads.owners))
+        if (reads := batches.pop(protocol.STALE_READ, None)) is not None:
+            self.hand_over("applier", LocalRead(reads.tickets, reads.counts, reads.bodies, reads.owners))
+
+    def _admit(
+        self, frame: PendingFrame, now: float, bodies: list[bytes], *, is_listing: bool = False
+    ) -> bool:
         """Refuses a frame that cannot succeed here, before it costs anything, or that would break a limit."""
         cause = self._out_of_service
         if cause is not None and not (is_listing and cause.code == protocol.FENCED):
@@ -318,11 +363,16 @@ class GatewayActor(Actor):
             if frame.expires_at <= now:
                 self._refuse(frame, CAUSES[Reason.EXPIRED])
                 return False
-        if not self._pending.has_room_for(frame):
-            self.counters["refused_overloaded"] += frame.count
-            self._refuse(frame, CAUSES[Reason.OVERLOADED])
-            return False
-        return frame.count > 0
+        return self._pending.has_room_for(frame) or self._admit_urgent(frame, bodies, now)
+
+    def _admit_urgent(self, frame: PendingFrame, bodies: list[bytes], now: float) -> bool:
+        """A party that has used up its share may still renew leases and operate."""
+        is_urgent = frame.kind == protocol.ADMIN or (frame.is_write and is_renewal(bodies))
+        if is_urgent and self._pending.has_room_for(frame, is_urgent=True):
+            return True
+        fullest = max(self._pending.usage(), key=lambda each: each[1] / each[2])
+        self._refuse_overloaded(frame, limit_cause(self._overview.reached(*fullest, now)))
+        return False
 
     def _take_admin_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
         mark, body = taken_apart(body)
@@ -334,7 +384,7 @@ class GatewayActor(Actor):
         is_listing = isinstance(request, ListMembers)
         if isinstance(request, Initialise) and mark:
             self._answer_at_once(frame, protocol.PERMISSION_DENIED, FOR_ROOT)
-        elif isinstance(request, Initialise) or self._admit(frame, now, is_listing=is_listing):
+        elif isinstance(request, Initialise) or self._admit(frame, now, [body], is_listing=is_listing):
             ticket = self._pending.add(frame)
 
             def begin() -> None:
@@ -343,7 +393,8 @@ class GatewayActor(Actor):
                     return
                 frame.is_write = True
                 if self._audit is not None and not is_listing:
-                    self._audit.begin(ticket, int.from_bytes(mark[len(MARK) :], "big"), request)
+                    number = int.from_bytes(mark[len(MARK) :], "big")
+                    self._audit.begin(ticket, number, request, frame.caller.address)
                 self.membership.open(ticket, request, self.now(), frame.expires_at)
                 self._schedule(self.now())
 
@@ -357,11 +408,11 @@ class GatewayActor(Actor):
         except protocol.MalformedFrame as error:
             self._answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
             return
-        if self._admit(frame, now):
+        if self._admit(frame, now, [body]):
             ticket = self._pending.add(frame)
             # An open snapshot can be read without a leader. So this node judges by itself who may read it.
             is_local = not isinstance(request, Open | Purge)
-            begin = partial(self._snapshot_requests.ask, ticket, request)
+            begin = partial(self._snapshot_requests.ask, ticket, request, frame.caller.party.number)
             self._permissions.ask(ticket, mark, READS_ALL, begin, is_local=is_local)
 
     def _answer_at_once(self, frame: PendingFrame, code: int, text: str) -> None:
@@ -377,7 +428,7 @@ class GatewayActor(Actor):
         """
         tickets: list[int] = []
         for frame in frames:
-            if self._pending.request_count >= MAX_REQUESTS:
+            if not self._pending.has_room_for(frame):
                 self._refuse(frame, CAUSES[Reason.OVERLOADED])
             else:
                 tickets.append(self._pending.add(frame))
@@ -386,6 +437,7 @@ class GatewayActor(Actor):
         peers, membership = self._peers, self.membership
         fields: dict[str, object] = {
             **self._about,
+            "lists_clients": True,
             **self._own_figures(),
             "storage_id": f"{self._storage_id:016x}",
             "leader_client": peers.client_endpoint(self._leader_id),
@@ -412,6 +464,7 @@ class GatewayActor(Actor):
         own = {
             "raft_proposals_pending": self._pending.request_count,
             "peer_reachable": self._peers.reachable(self.now()),
+            **self._overview.series(self.now()),
         }
         denied = {"permission_denied": 0 if self._audit is None else self._audit.denied_count}
         return total((self._measure_loop(), self._meter.series(), own, {"auth_refused_total": denied}))
@@ -430,6 +483,9 @@ class GatewayActor(Actor):
             self.membership.sweep(self.now())
             for ticket in stranded:
                 self._refuse_ticket(ticket, Reason.OUTCOME_UNKNOWN)
+        if self._intake.turns.waiting or self._intake.batches:
+            self._pass_on(self.now())
+            self._schedule(self.now())
 
     def _hear(self, node: str, message: object) -> None:
         """Takes a message from the gateway of another node."""
@@ -446,19 +502,30 @@ class GatewayActor(Actor):
         if self._key_check.ticket and self._key_check.take_answer(message, self._users_revision):
             assert self._guard is not None, "it has asked"
             self._guard.note_current()
-        is_waited_for, audit = self._permissions.waiting, self._audit
+        is_waited_for, audit, now = self._permissions.waiting, self._audit, self.now()
         for ticket, offset, size, results in message.slices:
             if results.startswith(NOT_RAISED_YET):
                 self._refuse_ticket(ticket, Reason.NO_LEADER)  # so clients of every release try again
                 continue
             if ticket in is_waited_for and self._permissions.take_answer(ticket, results):
                 continue
-            if audit is not None:
-                audit.look_at(results, size, self.now())
+            if audit is not None and (frame := self._pending.get(ticket)) is not None:
+                audit.look_at(results, size, frame.caller, now)
             self._answer(ticket, offset, size, results)
+
+    def _on_spent(self, message: Spent) -> None:
+        if (frame := self._pending.get(message.ticket)) is not None:
+            self._intake.turns.note_spent(frame.caller.party, message.seconds)
+
+    def address_of(self, ticket: int) -> str:
+        """Returns the address of the client that waits for this ticket, if one does."""
+        frame = self._pending.get(ticket)
+        return "" if frame is None else frame.caller.address
 
     def _on_known_keys(self, message: KnownKeys) -> None:
         self._users_revision = message.users_revision
+        self._callers.follow(message)
+        self._intake.follow_rates(self._callers, message.rates, self.now())
         if self._guard is not None and self._audit is not None:
             self._audit.follow(message)
             self._guard.follow_users(message)
@@ -488,14 +555,33 @@ class GatewayActor(Actor):
         if message.metrics is not None:
             told = series_of_status(message.fields) | message.metrics
         result = msgpack.packb((protocol.OK, told))
+        alarms: Any = message.fields.get("alarms", ())
+        has_names = (
+            message.metrics is not None
+            or told.get("nearly_full")
+            or LIMIT_ALARM in [each[0] for each in alarms]
+        )
         for ticket in (message.ticket, *self._same_status.pop(message.ticket, ())):
-            self._answer(ticket, 0, 1, result)
+            frame = self._pending.get(ticket)
+            if has_names and frame is not None and not self._overview.sees_names(frame.caller):
+                self._answer(
+                    ticket, 0, 1, msgpack.packb((protocol.OK, without_names(told, frame.caller.user)))
+                )
+            else:
+                self._answer(ticket, 0, 1, result)
 
     # -- leader, members, space and fence --------------------------------------------------------------
 
     def _on_role_changed(self, message: RoleChanged) -> None:
-        self._is_leader = message.role == "leader"
+        was_leader, self._is_leader = self._is_leader, message.role == "leader"
         self._leader_id = message.leader_id
+        if self._is_leader and not was_leader:
+            self._intake.turns.begin_leading()
+        elif was_leader and not self._is_leader:
+            reason = Reason.NO_LEADER if self._leader_id is None else Reason.NOT_LEADER
+            for ticket, frame in self._pending.all():
+                if frame.waits:
+                    self._refuse_ticket(ticket, reason)
 
     def _on_membership_changed(self, message: MembershipChanged) -> None:
         now, membership = self.now(), self.membership
@@ -550,41 +636,62 @@ class GatewayActor(Actor):
         frame = self._pending.get(ticket)
         if frame is None:
             return  # its deadline passed, and the client was told so
-        first = frame.first_request_id + offset
+        first, caller = frame.first_request_id + offset, frame.caller
         if len(results) < LARGE_REPLY_BYTES or self._unread_replies.admit(
-            frame.connection, first + size - 1, len(results)
+            caller, first + size - 1, len(results), self.now()
         ):
             reply = protocol.encode_results(first, size, results)
             self.send_frame(CLIENT_PORT, frame.connection, reply)
             self._meter.answered[frame.kind] += size
             self._meter.sent_bytes += len(reply)
+            caller.sent_bytes += len(reply)
+            if caller.party.throttle is not None and frame.kind in _OF_STORE:
+                caller.party.throttle.note_answer(len(results), self.now())
         else:
-            self.counters["refused_unconfirmed"] += size
-            code = protocol.OUTCOME_UNKNOWN if frame.is_write else protocol.OVERLOADED
-            cause = Cause(code, "large answers were not confirmed")
-            self._send_refusal(frame.connection, first, size, cause, frame.kind)
+            self._refuse_unread(frame, first, size, len(results))
         frame.remaining -= size
         if frame.remaining == 0:
             self._remove(ticket)
+
+    def _refuse_unread(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> None:
+        unread, text = self._unread_replies, UNCONFIRMED
+        if not unread.is_behind(frame.connection, size_bytes):
+            bound = self._overview.reached(
+                "unread_bytes", unread.total_bytes, unread.max_total_bytes, self.now()
+            )
+            text = limit_cause(bound).text
+        self.counters["refused_unconfirmed"] += count
+        frame.caller.refused += count
+        cause = Cause(protocol.OUTCOME_UNKNOWN if frame.is_write else protocol.OVERLOADED, text)
+        self._send_refusal(frame.connection, first, count, cause, frame.kind)
 
     def _remove(self, ticket: int) -> PendingFrame | None:
         """Removes and returns a frame that is answered or about to be refused; None if it is gone."""
         frame = self._pending.remove(ticket)
         if frame is not None:
-            self._meter.seconds[frame.kind].observe(self.now() - frame.arrived_at)
-            self.membership.drop(ticket)
-            if self._permissions.waiting:
+            now = self.now()
+            self._meter.seconds[frame.kind].observe(now - frame.arrived_at)
+            if frame.kind == protocol.WRITE:
+                self._intake.turns.finish(frame, now)
+            elif frame.kind not in _OF_STORE:
+                self.membership.drop(ticket)
                 self._permissions.drop(ticket)
-            if self._audit is not None:
-                self._audit.end(ticket, None)
+                if self._audit is not None:
+                    self._audit.end(ticket, None)
         return frame
 
     def _refuse_overdue(self, now: float) -> None:
-        for ticket in self._pending.overdue(now):
+        overdue = self._pending.overdue(now)
+        for ticket in overdue:
             frame = self._remove(ticket)
             assert frame is not None
-            self.counters["expired"] += frame.remaining
-            self._refuse(frame, WRITE_TIMED_OUT if frame.is_write else READ_TIMED_OUT)
+            if frame.waits:
+                self._refuse_overloaded(frame, NO_TURN)
+            else:
+                self.counters["expired"] += frame.remaining
+                self._refuse(frame, WRITE_TIMED_OUT if frame.is_write else READ_TIMED_OUT)
+        if overdue:
+            self._intake.turns.forget_refused()
         if self._same_status and not self._pending:
             self._same_status.clear()  # an answer is lost if a mailbox is full
 
@@ -593,8 +700,14 @@ class GatewayActor(Actor):
         if frame is not None:
             self._refuse(frame, CAUSES[reason])
 
+    def _refuse_overloaded(self, frame: PendingFrame, cause: Cause) -> None:
+        self.counters["refused_overloaded"] += frame.remaining
+        self._refuse(frame, cause)
+
     def _refuse(self, frame: PendingFrame, cause: Cause) -> None:
         """Refuses the requests of a frame that are not answered yet: the last `remaining` ones."""
+        if cause.code == protocol.OVERLOADED:
+            frame.caller.refused += frame.remaining
         first = frame.first_request_id + frame.count - frame.remaining
         self._send_refusal(frame.connection, first, frame.remaining, cause, frame.kind)
 
@@ -612,16 +725,12 @@ class GatewayActor(Actor):
         self.send_frame(CLIENT_PORT, connection, reply)
 
 
-def marked_by_key(bodies: list[bytes], connection: bytes) -> list[bytes]:
+def marked(bodies: list[bytes], mark: bytes) -> list[bytes]:
     """Marks the bodies of a client whose key is not root's. A mark that the client wrote itself is forged, so
     such a body is answered as malformed."""
-    number = connection[:KEY_NUMBER_BYTES]
-    if number == _ROOT:
-        return bodies
-    mark = MARK + number
     return [mark if body.startswith(MARK) else mark + body for body in bodies]
 
 
-def has_marks(bodies: list[bytes]) -> bool:
+def has_marks(bodies: Iterable[bytes]) -> bool:
     """Tells whether root acts for a user."""
     return any(body.startswith(MARK) for body in bodies)

@@ -25,6 +25,8 @@ from raft.actor_messages import (
     TransferLeadership,
 )
 
+FRESH_SECONDS = 0.2  # the alarms in a status are no older: who was just refused wants to see why
+
 
 class NodeGateway(GatewayActor):
     """One per node."""
@@ -47,6 +49,7 @@ class NodeGateway(GatewayActor):
         self._is_open = is_open
         self._spare_after_seconds = spare_after_seconds
         self._alarms = Alarms(unix_time)
+        self._looked_at = 0.0  # for alarms
         self._differing: list[str] = []  # members whose state differs from this node's
         self._member_news: MemberNews | None = None  # for the other members; None: none is committed
         self._is_handing_over: bool | None = None  # None: the node was not told to stop
@@ -104,10 +107,14 @@ class NodeGateway(GatewayActor):
             exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
             is_open=self._is_open,
             has_keys=self._guard is not None,
+            nearly_full=self._overview.nearly_full(now),
         )
+        self._looked_at = now
         self._alarms.judge(causes(view), now)
 
     def _own_figures(self) -> dict[str, object]:
+        if self.now() - self._looked_at >= FRESH_SECONDS:
+            self._look_for_alarms(self.now())
         return {**super()._own_figures(), "alarms": self._alarms.listed()}
 
     # -- news of the members ---------------------------------------------------------------------------

@@ -5,16 +5,24 @@ Bookkeeping only: knows neither what a body says nor which actor answers it.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
+from actors.reserve import has_room
+from kvstore.gateway.callers import Caller, Party
+
+# Each has a reserve beyond it, for the parties that have little.
 MAX_REQUESTS: Final = 65_536
 MAX_BYTES: Final = 64 << 20
 
 # The gateway's own requests to replication, for which no client waits. The tickets of clients begin at 1.
 STORAGE_IDS_TICKET: Final = 0  # a leader writes the members' storage ids into the configuration
 HANDOVER_TICKET: Final = -1  # a leader that was told to stop transfers its leadership
+# Writes that still wait this long before their deadline are refused, so that their client learns in time that
+# they were not applied.
+NOTICE_SECONDS: Final = 0.2
+_NOBODY: Final = Caller(Party())
 
 
 @dataclass(slots=True)
@@ -27,9 +35,19 @@ class PendingFrame:
     remaining: int  # 0 < remaining <= count: the last ones are unanswered
     size_bytes: int
     expires_at: float
-    is_write: bool
+    is_write: bool  # it may have been proposed
     kind: int = 0  # of the request
     arrived_at: float = 0.0
+    caller: Caller = _NOBODY
+    waits: bool = False  # writes that wait for their turn or their user's rate
+    work: int = 0  # of writes that are under way: see `turns.py`
+    is_bulk: bool = False
+
+    def part(self, start: int, bodies: list[bytes]) -> PendingFrame:
+        """Returns a frame for some consecutive requests of this one."""
+        count, first = len(bodies), self.first_request_id + start
+        size_bytes = sum(map(len, bodies))
+        return replace(self, first_request_id=first, count=count, remaining=count, size_bytes=size_bytes)
 
 
 class PendingFrames:
@@ -47,11 +65,22 @@ class PendingFrames:
     def __bool__(self) -> bool:
         return bool(self._by_ticket)
 
-    def has_room_for(self, frame: PendingFrame) -> bool:
-        return (
-            self.request_count + frame.count <= MAX_REQUESTS
-            and self._size_bytes + frame.size_bytes <= MAX_BYTES
+    def has_room_for(self, frame: PendingFrame, *, is_urgent: bool = False) -> bool:
+        """An urgent frame may use the reserve, however much its party has."""
+        requests, size_bytes = self.request_count + frame.count, self._size_bytes + frame.size_bytes
+        if requests <= MAX_REQUESTS and size_bytes <= MAX_BYTES:
+            return True
+        party = Party() if is_urgent else frame.caller.party
+        return has_room(party.waiting_requests + frame.count, requests, MAX_REQUESTS) and has_room(
+            party.waiting_bytes + frame.size_bytes, size_bytes, MAX_BYTES
         )
+
+    def usage(self) -> list[tuple[str, int, int]]:
+        """Returns name, use and size of both limits."""
+        return [
+            ("waiting_requests", self.request_count, MAX_REQUESTS),
+            ("waiting_bytes", self._size_bytes, MAX_BYTES),
+        ]
 
     def take_ticket(self) -> int:
         """Returns a ticket for a request of the gateway itself."""
@@ -63,7 +92,19 @@ class PendingFrames:
         self._by_ticket[ticket] = frame
         self.request_count += frame.count
         self._size_bytes += frame.size_bytes
+        party = frame.caller.party
+        party.waiting_requests += frame.count
+        party.waiting_bytes += frame.size_bytes
         return ticket
+
+    def split(self, frame: PendingFrame, bodies: list[bytes]) -> tuple[int, PendingFrame]:
+        """Gives the first requests of a frame without answers a frame and a ticket of their own."""
+        ticket, first = next(self._tickets), frame.part(0, bodies)
+        self._by_ticket[ticket] = first
+        frame.first_request_id += first.count
+        frame.count = frame.remaining = frame.count - first.count
+        frame.size_bytes -= first.size_bytes
+        return ticket, first
 
     def remove(self, ticket: int) -> PendingFrame | None:
         """Returns the frame, or None if it was removed before."""
@@ -71,6 +112,9 @@ class PendingFrames:
         if frame is not None:
             self.request_count -= frame.count
             self._size_bytes -= frame.size_bytes
+            party = frame.caller.party
+            party.waiting_requests -= frame.count
+            party.waiting_bytes -= frame.size_bytes
         return frame
 
     def all(self) -> list[tuple[int, PendingFrame]]:
@@ -78,18 +122,20 @@ class PendingFrames:
         return list(self._by_ticket.items())
 
     def overdue(self, now: float) -> list[int]:
-        return [ticket for ticket, frame in self._by_ticket.items() if frame.expires_at <= now]
+        frames = self._by_ticket.items()
+        return [ticket for ticket, frame in frames if frame.expires_at - NOTICE_SECONDS * frame.waits <= now]
 
 
 class Batch:
     """The requests of one turn for one actor: `counts[i]` bodies belong to `tickets[i]`."""
 
-    __slots__ = ("bodies", "counts", "tickets")
+    __slots__ = ("bodies", "counts", "owners", "tickets")
 
     def __init__(self) -> None:
         self.tickets: list[int] = []
         self.counts: list[int] = []
         self.bodies: list[bytes] = []
+        self.owners: list[int] = []  # only of reads: the number of each ticket's party
 
     def add(self, ticket: int, bodies: list[bytes]) -> None:
         self.tickets.append(ticket)

@@ -8,6 +8,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from kvstore import protocol
+from kvstore.protocol.limits import Bound
+from kvstore.protocol_codes import LIMIT_TEXT
 from raft.actor_messages import NodeFenced, Reason
 
 
@@ -41,7 +43,16 @@ NO_USERS: Final = Cause(protocol.OVERLOADED, "this node does not know the users 
 FOR_ROOT: Final = "only root may form a cluster"
 WRITE_TIMED_OUT: Final = Cause(protocol.OUTCOME_UNKNOWN, "the deadline passed before the outcome was known")
 READ_TIMED_OUT: Final = Cause(protocol.DEADLINE_EXCEEDED, "the deadline passed before it was answered")
+NO_TURN: Final = Cause(
+    protocol.OVERLOADED, "the writes of this client or its user came faster than their turns: try again later"
+)
+UNCONFIRMED: Final = "large answers were not confirmed"
 WRITE_AT_STOP: Final = Cause(protocol.OUTCOME_UNKNOWN, "the node is stopping")
+
+
+def limit_cause(bound: Bound) -> Cause:
+    """Returns the refusal that names a limit and its largest holder."""
+    return Cause(protocol.OVERLOADED, LIMIT_TEXT + bound.text())
 
 
 def out_of_service(node: str, role: str, fence: NodeFenced | None) -> Cause | None:

@@ -63,13 +63,13 @@ class SnapshotRequests:
             SnapshotGone: self._on_gone,
         }
 
-    def ask(self, ticket: int, request: SnapshotRequest) -> None:
+    def ask(self, ticket: int, request: SnapshotRequest, owner: int = 0) -> None:
         """Asks replication. The answer goes to `answer`, unless replication refuses the ticket."""
         match request:
             case Open(nonce):
-                self._send(OpenSnapshot(ticket, nonce))
+                self._send(OpenSnapshot(ticket, nonce, owner=owner))
             case Purge(nonce):
-                self._send(OpenSnapshot(ticket, nonce, purges=True))
+                self._send(OpenSnapshot(ticket, nonce, purges=True, owner=owner))
             case Read(nonce, offset):
                 self._send(ReadSnapshot(ticket, nonce, offset))
             case Close(nonce):

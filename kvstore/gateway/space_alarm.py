@@ -149,15 +149,7 @@ def split_frame(
     Yields (frame, bodies, is_allowed). `is_allowed` is None for bodies that there was no time to decode.
     """
     for start, stop, is_allowed in runs(bodies, is_time_up):
-        size, part_bodies = stop - start, bodies[start:stop]
-        part = replace(
-            frame,
-            first_request_id=frame.first_request_id + start,
-            count=size,
-            remaining=size,
-            size_bytes=sum(map(len, part_bodies)),
-        )
-        yield part, part_bodies, is_allowed
+        yield frame.part(start, bodies[start:stop]), bodies[start:stop], is_allowed
 
 
 def runs(

@@ -4,68 +4,98 @@ ZeroMQ bounds its queues in frames, and a frame may have megabytes. A client tha
 confirms in its requests which answers it has received. A client that confirms nothing gets only a bounded
 number of bytes. Pure bookkeeping: knows connections, request ids and sizes. Small replies are not counted,
 because the bound on frames is enough for them.
+
+A client confirms its last answer only with its next request, which may never come. So when room is short, the
+replies of a connection that has ended or has long been silent count as read.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from collections.abc import Callable
 from typing import Final
+
+from actors.reserve import has_room
+from kvstore.gateway.callers import Caller
 
 LARGE_REPLY_BYTES: Final = 64 << 10
 MAX_UNCONFIRMED_BYTES: Final = 32 << 20  # of one connection
-MAX_TOTAL_BYTES: Final = 256 << 20  # of all connections
+MAX_TOTAL_BYTES: Final = 512 << 20  # of all connections, with a reserve beyond it
+SILENT_SECONDS: Final = 10.0
+
+
+class _Unread:
+    """The replies to one connection."""
+
+    __slots__ = ("heard_at", "replies", "size_bytes")
+
+    def __init__(self, now: float) -> None:
+        self.replies: deque[tuple[int, int, Caller]] = deque()  # last request id, bytes, and whose it is
+        self.size_bytes = 0  # their sum
+        self.heard_at = now  # of the first reply, or the last confirmation
 
 
 class UnreadReplies:
     """Owned by one gateway."""
 
     def __init__(
-        self, *, max_connection_bytes: int = MAX_UNCONFIRMED_BYTES, max_total_bytes: int = MAX_TOTAL_BYTES
+        self,
+        is_open: Callable[[bytes], bool],
+        *,
+        max_connection_bytes: int = MAX_UNCONFIRMED_BYTES,
+        max_total_bytes: int = MAX_TOTAL_BYTES,
     ) -> None:
+        self._is_open = is_open
         self._max_connection_bytes = max_connection_bytes
-        self._max_total_bytes = max_total_bytes
-        # By connection: (last request id, bytes) of each reply. The longest silent one is first.
-        self._replies: OrderedDict[bytes, deque[tuple[int, int]]] = OrderedDict()
-        self._bytes: dict[bytes, int] = {}  # by connection: the sum over its replies
-        self.total_bytes = 0  # the sum over _bytes
+        self.max_total_bytes = max_total_bytes
+        self._unread: OrderedDict[bytes, _Unread] = OrderedDict()  # the longest silent connection first
+        self._searched_at = float("-inf")  # for connections that have ended
+        self.total_bytes = 0  # the sum over _unread
 
-    def admit(self, connection: bytes, last_request_id: int, size_bytes: int) -> bool:
-        """Returns whether this reply may be sent, and counts it until it is confirmed.
+    def is_behind(self, connection: bytes, size_bytes: int) -> bool:
+        """Tells whether this connection has to confirm first. Its only reply may have any size."""
+        unread = self._unread.get(connection)
+        return unread is not None and unread.size_bytes + size_bytes > self._max_connection_bytes
 
-        A connection with no unconfirmed reply may get one of any size.
-        """
+    def admit(self, caller: Caller, last_request_id: int, size_bytes: int, now: float) -> bool:
+        """Returns whether this reply may be sent, and counts it until it is confirmed."""
         if size_bytes < LARGE_REPLY_BYTES:
             return True
-        unconfirmed_bytes = self._bytes.get(connection, 0)
-        if unconfirmed_bytes and unconfirmed_bytes + size_bytes > self._max_connection_bytes:
+        if self.is_behind(caller.connection, size_bytes):
             return False
-        while self.total_bytes and self.total_bytes + size_bytes > self._max_total_bytes:
-            if not self._forget_another(connection):
-                break
-        self._replies.setdefault(connection, deque()).append((last_request_id, size_bytes))
-        self._bytes[connection] = unconfirmed_bytes + size_bytes
+        if self.total_bytes + size_bytes > self.max_total_bytes:
+            self._forget_silent(now)
+            own_bytes, total_bytes = caller.party.unread_bytes + size_bytes, self.total_bytes + size_bytes
+            if self.total_bytes and not has_room(own_bytes, total_bytes, self.max_total_bytes):
+                return False
+        unread = self._unread.get(caller.connection) or self._unread.setdefault(
+            caller.connection, _Unread(now)
+        )
+        unread.replies.append((last_request_id, size_bytes, caller))
+        unread.size_bytes += size_bytes
+        caller.party.unread_bytes += size_bytes
         self.total_bytes += size_bytes
         return True
 
-    def confirm(self, connection: bytes, confirmed_below: int) -> None:
+    def confirm(self, connection: bytes, confirmed_below: float, now: float) -> None:
         """The client has received the answers to all requests below this id."""
-        replies = self._replies.get(connection)
-        if replies is None:
+        unread = self._unread.get(connection)
+        if unread is None:
             return
-        self._replies.move_to_end(connection)
-        while replies and replies[0][0] < confirmed_below:
-            size_bytes = replies.popleft()[1]
-            self._bytes[connection] -= size_bytes
+        self._unread.move_to_end(connection)
+        unread.heard_at = now
+        while unread.replies and unread.replies[0][0] < confirmed_below:
+            _, size_bytes, caller = unread.replies.popleft()
+            unread.size_bytes -= size_bytes
+            caller.party.unread_bytes -= size_bytes
             self.total_bytes -= size_bytes
-        if not replies:
-            del self._replies[connection], self._bytes[connection]
+        if not unread.replies:
+            del self._unread[connection]
 
-    def _forget_another(self, connection: bytes) -> bool:
-        """Forgets the replies of the other connection that was silent longest. Most likely it is closed, and
-        its queue with it."""
-        for silent in self._replies:
-            if silent != connection:
-                del self._replies[silent]
-                self.total_bytes -= self._bytes.pop(silent)
-                return True
-        return False
+    def _forget_silent(self, now: float) -> None:
+        if now - self._searched_at < 0.1:
+            return  # thousands of replies may be refused in a turn
+        self._searched_at = now
+        for connection, unread in list(self._unread.items()):
+            if now - unread.heard_at >= SILENT_SECONDS or not self._is_open(connection):
+                self.confirm(connection, float("inf"), now)

@@ -97,6 +97,13 @@ REMEDIES: Final = {
         "One more failure stops the cluster",
         "Bring the silent nodes back first, before you restart another one.",
     ),
+    "limit_near": Remedy(
+        "warning",
+        "The limit {subject} is nearly used up",
+        "Find the program of the user that is named. Mend or stop it, or change that user's limits. This "
+        "lists the programs:",
+        "assent clients",
+    ),
     "waiting": Remedy(
         "warning",
         "{subject} waits to be added",

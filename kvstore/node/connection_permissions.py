@@ -16,26 +16,27 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from actors.connection_permissions import EVERYTHING, AskLater, Extent, KeyPair
+from actors.connection_permissions import EVERYTHING, AskLater, DetailedGuard, Extent, KeyPair
 from actors.transport import PEER_PORT
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.audit import RefusalLog
+from kvstore.gateway.audit import RefusalLog, origin
+from kvstore.gateway.overview import OBSERVER_NUMBER
 from kvstore.key_files import ClusterKeys, key_text
 from kvstore.protocol.users import Right
 from kvstore.watch.rights import may_subscribe
 
-# The number of the key of `assent http`. No user has it: theirs are positions in the log. So the state
-# machine refuses all that it asks. Only STATUS and METRICS, which never get there, are answered.
-OBSERVER_NUMBER: Final = 2**64 - 1
+MOST_REMOVED_KEYS: Final = 1024  # whose names are kept for the audit log
 
 
-class NodeGuard:
+class NodeGuard(DetailedGuard):
     """One per node."""
 
     def __init__(self, keys: ClusterKeys) -> None:
         self.keys = keys
         self._trusted = _trusted_by(keys)
         self._users: dict[bytes, int] = {}  # the numbers of their keys, by public key
+        self._names: dict[bytes, str] = {}  # of the same keys, and before them of some that were removed
+        self._keys_of_owner: dict[int, list[int]] = {}  # by the number of each of these keys
         self._refusals = RefusalLog()
         # This process has heard of every key that was added before this time.
         self._current_at = -math.inf
@@ -53,6 +54,12 @@ class NodeGuard:
     def follow_users(self, known: KnownKeys) -> None:
         """Take the keys of all users. Their rights may have changed, too."""
         self._users = {public_key: number for number, _, public_key in known.keys}
+        removed = [(key, name) for key, name in self._names.items() if key not in self._users]
+        self._names = dict(removed[-MOST_REMOVED_KEYS:]) | {key: name for _, name, key in known.keys}
+        by_owner: dict[int, list[int]] = {}
+        for (number, *_), owner in zip(known.keys, known.owners):
+            by_owner.setdefault(owner, []).append(number)
+        self._keys_of_owner = {number: numbers for numbers in by_owner.values() for number in numbers}
         self.judge_again()
 
     def note_current(self) -> None:
@@ -78,10 +85,18 @@ class NodeGuard:
         return self.keys.known
 
     def admit(self, port: str, public_key: bytes, asked_at: float) -> int | None:
+        return self.admit_from("", port, public_key, asked_at)
+
+    def keys_of_owner(self, number: int) -> Sequence[int]:
+        return self._keys_of_owner.get(number, ())
+
+    def admit_from(self, address: str, port: str, public_key: bytes, asked_at: float) -> int | None:
         number = self._number_of(port, public_key, asked_at)
         if number is None and asked_at > -math.inf:  # otherwise it is an existing connection, which is cut
-            what = "event=key_refused port=%s key=%s"
-            self._refusals.write(time.monotonic(), what, port, key_text(public_key))
+            name = self._names.get(public_key)
+            more = ("" if name is None else f" removed={name!r}") + origin(address)
+            what = "event=key_refused port=%s key=%s%s"
+            self._refusals.write(time.monotonic(), what, port, key_text(public_key), more)
         return number
 
     def _number_of(self, port: str, public_key: bytes, asked_at: float) -> int | None:

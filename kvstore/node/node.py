@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 from math import ceil
 
@@ -34,12 +35,14 @@ from actors import (
     ZeroMqTransport,
     library_version,
 )
+from actors.reserve import with_reserve
 from kvstore import protocol
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.gateway_actor import CLIENT_PORT
+from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.node_gateway import NodeGateway
+from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
@@ -70,7 +73,8 @@ from kvstore.protocol.admin import split_address
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.watch_plane import MAX_INCARNATION, WatchPlane
+from kvstore.watch.streams_by_key import MAX_SCANNED_STREAMS
+from kvstore.watch.watch_plane import MAX_INCARNATION, MAX_PATH_PREFIXES, MAX_STREAMS, WatchPlane
 from raft import Configuration, Core
 from raft.applier.applier_actor import WATCH_PORT
 from raft.core.entries import Recovered
@@ -221,11 +225,12 @@ def build_system(
     )
 
     # In a turn, actors run in this order: gateway, replication, applier, and election last.
-    gateway = _make_gateway(settings, origin, system, clock, guard)
     recovered = storage.load()
     fence = fence if fence is not None else MemoryFence()
     replication = _make_replication(settings, origin, storage, recovered, rng, fence)
     applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard)
+    gateway = _make_gateway(settings, origin, system, clock, guard, _make_sources(applier, transport))
+    applier.address_of = gateway.address_of
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -238,7 +243,28 @@ def build_system(
     system.open_peer_port(settings.peer)
     system.open_client_port(gateway, CLIENT_PORT, settings.client)
     system.open_publisher(applier, WATCH_PORT, settings.watch)
+    if isinstance(transport, ZeroMqTransport):
+        for port in system.ports:
+            transport.track_origins(port)
     return system
+
+
+def _make_sources(applier: StoreApplier, transport: Transport) -> Sources:
+    """Only real sockets have addresses. Over another transport, a connection counts as open for good."""
+    most = transport.limits.client_connections
+    sources = Sources(
+        connections=lambda: (transport.connections(CLIENT_PORT), transport.connections(WATCH_PORT), most),
+        may=applier.may,
+        watchers=lambda: applier.watchers,
+        leases=applier.leases_by_user,
+        nearly_full=applier.nearly_full,
+    )
+    if isinstance(transport, ZeroMqTransport):
+        sources.address_of = partial(transport.address_of, CLIENT_PORT)
+        sources.is_open = partial(transport.is_open, CLIENT_PORT)
+        applier.watchers.address_of = partial(transport.address_of, WATCH_PORT)
+        applier.watchers.is_open = partial(transport.is_open, WATCH_PORT)
+    return sources
 
 
 def _make_codec() -> Codec:
@@ -248,6 +274,7 @@ def _make_codec() -> Codec:
         codec.register(tag, message, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
+    codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     return codec
 
 
@@ -257,6 +284,7 @@ def _make_gateway(
     system: System,
     clock: Clock,
     guard: NodeGuard | None,
+    sources: Sources,
 ) -> NodeGateway:
     process = process_vitals(clock)
 
@@ -271,6 +299,7 @@ def _make_gateway(
         unix_time=time.time,
         measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
         guard=guard,
+        sources=sources,
         announce=Announce(
             settings.advertised_client, settings.advertised_watch, settings.peer, origin.cluster_id
         ),
@@ -328,7 +357,13 @@ def _make_applier(
     transport: Transport,
     guard: NodeGuard | None,
 ) -> StoreApplier:
-    machine = StoreMachine(WatchPlane(rng.randint(1, MAX_INCARNATION)))
+    plane = WatchPlane(
+        rng.randint(1, MAX_INCARNATION),
+        max_streams=with_reserve(MAX_STREAMS),
+        max_path_prefixes=with_reserve(MAX_PATH_PREFIXES),
+        max_scanned_streams=with_reserve(MAX_SCANNED_STREAMS),
+    )
+    machine = StoreMachine(plane)
     if guard is not None:
         guard.may = lambda number, right: machine.users.may(number, right)
         guard.extent_of = lambda number: machine.users.readable_by(number)
@@ -345,6 +380,8 @@ def _make_applier(
         heartbeat_interval_seconds=settings.heartbeat_interval_ms / 1000,
         judge_again=None if guard is None else lambda: guard.judge_again(),
         audited_index=recovered.hard_state.commit_index,
+        # A simulated node must not depend on the speed of its machine.
+        processor_seconds=time.thread_time if isinstance(transport, ZeroMqTransport) else None,
     )
 
 

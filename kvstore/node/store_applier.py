@@ -2,6 +2,7 @@
 
 Adds the deadlines of the watch plane, garbage collection, the name of a snapshot that the store refuses, and
 notifications: replication is told whether clients read or watch here, and the gateway which keys are known.
+It decides who may have another watch, and finds out whose reads and writes are costly.
 Knows the watch plane, the users, the clock and the snapshots.
 """
 
@@ -12,24 +13,36 @@ from collections.abc import Callable
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from types import GeneratorType
 from typing import Any
 
 from actors import Actor
+from actors.transport import ONE_LEFT
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
+from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.metrics import total
+from kvstore.gateway.watchers import Watchers
 from kvstore.process.memory import YoungCollector
+from kvstore.protocol.limits import Bound
+from kvstore.protocol.users import Right
 from kvstore.protocol.watch import encode_users_note
-from kvstore.protocol_codes import USERS_TOPIC
+from kvstore.protocol_codes import LIMIT_TEXT, USERS_TOPIC
+from kvstore.state_machine.query_budget import QueryBudget, admitted
 from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreSnapshot
-from raft.state_machine import Frame, Restorer
+from raft.state_machine import Frame, LongAnswer, Restorer
 
 _RECORD_BYTES = 64  # a small record in a snapshot
+# Entries are costly if they take the first time, and the second one for each of them, of the processor.
+COSTLY_SECONDS = 0.002
+USUAL_ENTRY_SECONDS = 0.000_3
+SWEEP_SECONDS = 1.0  # between two looks for watchers that have gone
 
 
 class StoreApplier(ApplierActor):
@@ -42,12 +55,14 @@ class StoreApplier(ApplierActor):
         snapshots: Path = Path(),
         judge_again: Callable[[], None] | None = None,
         audited_index: int = 0,
+        processor_seconds: Callable[[], float] | None = None,
         **others: Any,
     ) -> None:
         """`snapshots` is the directory of the installed snapshots.
 
         If `judge_again` (the transport's method) is given, clients have keys, and there is an audit log. The
-        entries up to `audited_index` were written to that log before the node started.
+        entries up to `audited_index` were written to that log before the node started. With
+        `processor_seconds`, the time of this thread, the gateway is told whose writes are costly.
         """
         super().__init__(machine, machine.watch_plane, **others)
         self._store = machine
@@ -67,6 +82,93 @@ class StoreApplier(ApplierActor):
         machine.notes = deque() if judge_again is not None else None
         # Totals of the watch plane since the start. A message counts once, however many get it.
         self._published_count = self._published_bytes = self._subscribing_bytes = 0
+        user_of = None if judge_again is None else self._user_of
+        self.watchers = Watchers(WATCH_LIMITS, limits_of, user_of, self._watches_allowed)
+        self._sweep_at = 0.0
+        self.address_of: Callable[[int], str] = lambda ticket: ""  # of the client that waits for a ticket
+        self._addresses: dict[int, str] = {}  # of the store's notes, by index
+        self._begin_query = self._begin_brief
+        self._processor_seconds = processor_seconds or (lambda: 0.0)
+        self._apply_untimed, self._apply_some = self._apply_some, self._apply_timed
+        self._usual_entries = self._most_entries
+
+    # -- what the gateway asks -------------------------------------------------------------------------
+
+    def may(self, number: int, right: Right) -> bool:
+        return self._store.users.may(number, right)
+
+    def leases_by_user(self) -> dict[int, int]:
+        numbers = (0, *(user.number for user in self._store.users.frozen()))
+        return {number: count for number in numbers if (count := self._store.leases.held_by(number))}
+
+    def nearly_full(self) -> list[Bound]:
+        return self._store.nearly_full() + self.watchers.nearly_full()
+
+    # -- fair shares -----------------------------------------------------------------------------------
+
+    def _begin_brief(self, bodies: list[bytes]) -> list[bytes | LongAnswer]:
+        """Answers the quick reads. Each of the others begins anew when its owner's turn has come."""
+        budget = QueryBudget(is_brief=True)
+        answers = self._store.begin_query(bodies, budget)
+        if GeneratorType in map(type, answers):
+            for place, answer in enumerate(answers):
+                if type(answer) is GeneratorType:
+                    answers[place] = admitted(self._read_later(bodies[place]), budget)
+        return answers
+
+    def _read_later(self, body: bytes) -> LongAnswer:
+        [answer] = self._store.begin_query([body])
+        yield from (answer,) if isinstance(answer, bytes) else answer
+
+    def _apply_timed(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:
+        """After costly entries, the next ones are applied one by one, to find whose they are."""
+        message = self._queue.waiting[0]
+        if not isinstance(message, Committed) or not message.slices:
+            return self._apply_untimed(first_index, bodies)
+        began = self._processor_seconds()
+        results = self._apply_untimed(first_index, bodies)
+        seconds = self._processor_seconds() - began
+        if seconds > COSTLY_SECONDS + USUAL_ENTRY_SECONDS * len(results):
+            self._most_entries = 1  # until the next tick
+            if len(results) == 1:
+                self.send_local("gateway", Spent(_ticket_at(message, first_index), seconds))
+        for index, *_ in self._store.notes or ():
+            if index >= first_index:
+                self._addresses[index] = self.address_of(_ticket_at(message, index))
+        return results
+
+    def _user_of(self, key_number: int) -> tuple[int, str]:
+        rights = self._store.users.rights_of(key_number)
+        return (key_number, "a removed user") if rights is None else (rights.number, rights.name)
+
+    def _watches_allowed(self, user: int) -> int:
+        limits = self._store.users.limits.get(user)
+        return 0 if limits is None else limits.watches
+
+    def _granted(self, frames: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Returns the subscription frames for the watch plane. Refuses those beyond their holder's share."""
+        watchers, granted, refused = self.watchers, [], []
+        for connection, payload in frames:
+            verb, topic = payload[:1], payload[1:]
+            if verb == ONE_LEFT:
+                watchers.leave(watchers.watcher(connection), topic)
+                continue
+            if verb != b"\x01":
+                watchers.end(topic)
+            elif watchers.takes_name(watcher := watchers.watcher(connection), topic):
+                continue
+            elif (bound := watchers.join(watcher, topic)) is not None:
+                refused.append((topic, watcher.name_topic, bound))
+                continue
+            granted.append((connection, payload))
+        for topic, name_topic, bound in refused:
+            if topic not in watchers:  # otherwise another subscriber has opened it meanwhile
+                if name_topic:
+                    self._publish([[name_topic, (LIMIT_TEXT + bound.text()).encode()]])
+                self._plane.refuse(topic)
+        return granted
+
+    # -- the turn --------------------------------------------------------------------------------------
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         handlers = super()._all_handlers()
@@ -102,7 +204,7 @@ class StoreApplier(ApplierActor):
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
         self._subscribing_bytes += sum(len(payload) for _, payload in frames)
-        super().receive_frames(port, frames)
+        super().receive_frames(port, self._granted(frames))
         self._tell_attended()
         self.on_turn_end()
 
@@ -123,8 +225,9 @@ class StoreApplier(ApplierActor):
         """
         while self._store.notes:
             note = self._store.notes.popleft()
+            address = self._addresses.pop(note[0], "")
             if note[0] > self._audited_index:
-                self._audit.note(*note)
+                self._audit.note(*note, address)
         if self._store.users.revision != self._told_users:
             if self._judge_again is not None:
                 self._judge_again()
@@ -134,7 +237,7 @@ class StoreApplier(ApplierActor):
     def _tell_users(self) -> None:
         users = self._store.users
         self._told_users = users.revision
-        known = known_keys(users.revision, users.frozen())
+        known = known_keys(users.revision, users.frozen(), users.limits)
         self._audit.follow(known)
         self.send_local("gateway", known)
 
@@ -142,6 +245,10 @@ class StoreApplier(ApplierActor):
         super()._tick()
         self._tell_attended()
         self._was_read = False
+        self._most_entries = self._usual_entries
+        if self.now() >= self._sweep_at:
+            self._sweep_at = self.now() + SWEEP_SECONDS
+            self.watchers.sweep()
 
     def _publish(self, frames: list[Frame]) -> None:
         if frames and self._plane.has_users_watchers:
@@ -190,3 +297,9 @@ class StoreApplier(ApplierActor):
         """
         self._other_commands = self._store.other_commands
         self._collector.note(self._store.objects_made + self._snapshots.fed_bytes // _RECORD_BYTES)
+
+
+def _ticket_at(message: Committed, index: int) -> int:
+    """Returns the ticket of the entry at this index, or 0 if no client waits for it."""
+    place = index - message.first_index
+    return next((ticket for ticket, _, count, start in message.slices if start <= place < start + count), 0)

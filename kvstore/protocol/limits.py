@@ -15,9 +15,13 @@ _SENTENCES: Final = {
     "sessions": "{holder} holds {held} of the {used} open sessions; its oldest ones end to make room",
     "results": "{holder} holds {held} of the {used} bytes of results that sessions remember",
     "user_leases": "{holder} holds {used} leases, and its limit is {most}",
+    "user_requests": "{holder} may send {most} requests a second to a node, and sends more",
+    "user_bytes": "{holder} may send and receive {most} bytes a second at a node, and asks for more",
+    "user_watches": "{holder} has {used} watches at a node, and its limit is {most}",
     "quota_bytes": "{subject} holds {used} bytes, and its quota is {most}",
     "quota_keys": "{subject} holds {used} keys, and its quota is {most}",
 }
+_SHARED: Final = "{used} {kind} are in use, the limit is {most}, and {holder} holds {held} of them"
 
 
 class Bound(NamedTuple):
@@ -35,7 +39,7 @@ class Bound(NamedTuple):
 
     def text(self) -> str:
         """Returns a sentence for an operator, which names the holder or the path."""
-        return _SENTENCES.get(self.kind, "{kind}: {used} of {most} are in use").format(**self._asdict())
+        return _SENTENCES.get(self.kind, _SHARED).format(**self._asdict())
 
 
 def is_nearly_full(used: int, most: int) -> bool:

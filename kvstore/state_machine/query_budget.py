@@ -18,6 +18,9 @@ SMALL_RANGE_KEYS: Final = 64  # a range up to this size is small
 SMALL_QUERY_KEYS: Final = 2048  # in addition to QUERY_KEYS, and for small ranges only
 QUERY_BYTES: Final = 4 << 20  # of results that are not small; small ranges may go on to twice as much
 SMALL_RESULT_BYTES: Final = 8192  # a result up to this size is given even beyond MAX_QUERY_BYTES
+# Instead of QUERY_KEYS and QUERY_BYTES, for a call that is to answer only what is quick.
+BRIEF_KEYS: Final = 256
+BRIEF_BYTES: Final = 256 << 10
 
 TOO_MUCH_AT_ONCE: Final[LongAnswer] = iter(())  # an answer that ends without a result: overloaded
 
@@ -25,19 +28,24 @@ TOO_MUCH_AT_ONCE: Final[LongAnswer] = iter(())  # an answer that ends without a 
 class QueryBudget:
     """What the reads of one call may still cost. Owned by that call and its long answers."""
 
-    __slots__ = ("keys_left", "size_bytes", "small_keys_left")
+    __slots__ = ("_most_bytes", "keys_left", "size_bytes", "small_keys_left")
 
-    def __init__(self) -> None:
-        self.keys_left = QUERY_KEYS
+    def __init__(self, *, is_brief: bool = False) -> None:
+        self.keys_left = BRIEF_KEYS if is_brief else QUERY_KEYS
+        self._most_bytes = BRIEF_BYTES if is_brief else QUERY_BYTES
         self.small_keys_left = SMALL_QUERY_KEYS  # for small ranges, which large ones cannot use up
         self.size_bytes = 0  # of the results that are not small
 
     def affords(self, keys: int) -> bool:
         """Takes these keys from the budget. Returns False, and takes none, if they are too many."""
-        if keys <= SMALL_RANGE_KEYS and keys <= self.small_keys_left and self.size_bytes < 2 * QUERY_BYTES:
+        if (
+            keys <= SMALL_RANGE_KEYS
+            and keys <= self.small_keys_left
+            and self.size_bytes < 2 * self._most_bytes
+        ):
             self.small_keys_left -= keys
             return True
-        if keys <= self.keys_left and self.size_bytes < QUERY_BYTES:
+        if keys <= self.keys_left and self.size_bytes < self._most_bytes:
             self.keys_left -= keys
             return True
         return False

@@ -86,9 +86,9 @@ class Reads:
             USERS: self._read_users,
         }
 
-    def answer(self, bodies: Sequence[bytes]) -> list[bytes | LongAnswer]:
+    def answer(self, bodies: Sequence[bytes], budget: QueryBudget | None = None) -> list[bytes | LongAnswer]:
         """Returns an answer for each read: bytes, or an iterator that makes a long answer step by step."""
-        answer_of, budget, has_users = self._answers, QueryBudget(), self.users.revision > 0
+        answer_of, budget, has_users = self._answers, budget or QueryBudget(), self.users.revision > 0
         answers: list[bytes | LongAnswer] = []
         for body in bodies:
             answer: bytes | LongAnswer

@@ -43,7 +43,7 @@ from kvstore.state_machine.put_batches import (
     leading_puts,
     without_mark,
 )
-from kvstore.state_machine.query_budget import whole_answer
+from kvstore.state_machine.query_budget import QueryBudget, whole_answer
 from kvstore.state_machine.reads import Reads
 from kvstore.state_machine.restore import State, StoreRestorer
 from kvstore.state_machine.rights import UNKNOWN, Rights
@@ -449,11 +449,13 @@ class StoreMachine(BaseStateMachine):
         """Answers reads from the state as applied so far, whatever their time and size."""
         return [whole_answer(answer) for body in bodies for answer in self.begin_query([body])]
 
-    def begin_query(self, bodies: Sequence[bytes]) -> list[bytes | LongAnswer]:
+    def begin_query(
+        self, bodies: Sequence[bytes], budget: QueryBudget | None = None
+    ) -> list[bytes | LongAnswer]:
         """Returns an answer for each read: bytes, or an iterator that makes a long answer step by step."""
         if self.numbering.awaits_raise:
             return [NOT_RAISED_YET] * len(bodies)
-        answers = self._reads.answer(bodies)
+        answers = self._reads.answer(bodies, budget)
         if self._store.is_sweeping or self._disposal is not None:
             self._free_memory(SWEEP_VERSIONS)  # a node without writes frees its memory, too
         return answers

@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from kvstore import protocol
 from kvstore.protocol import CLUSTER_TOPIC, RESERVED_TOPIC_BYTE, watch
+from kvstore.protocol.clients import parse_name_topic
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import KEY_RANGE, READS, TREE
 
@@ -19,7 +20,7 @@ def may_subscribe(topic: bytes, may: Callable[[Right], bool]) -> bool:
     A subscriber receives all topics that begin with the subscribed one. So a topic that begins like a stream
     topic must be complete. A mere prefix, even the empty topic, would match the streams of other users.
     """
-    if topic == CLUSTER_TOPIC:
+    if topic == CLUSTER_TOPIC or parse_name_topic(topic) is not None:
         return True
     if topic and topic[0] != RESERVED_TOPIC_BYTE:
         return may(Right(READS, KEY_RANGE, *protocol.prefix_range(topic)))

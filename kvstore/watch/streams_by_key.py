@@ -95,7 +95,8 @@ class PrefixTable(Generic[Item]):
 class Subscriptions:
     """All streams, found by key, by prefix, or by asking each. Owned by the watch plane."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_scanned: int = MAX_SCANNED_STREAMS) -> None:
+        self._max_scanned = max_scanned
         self._all: dict[bytes, Stream] = {}  # by topic; each stream is in one of the following tables, too
         self._exact: dict[bytes, Stream] = {}  # by key
         self._by_prefix: PrefixTable[Stream] = PrefixTable()
@@ -120,7 +121,7 @@ class Subscriptions:
             self._by_prefix.add(prefix, stream)
         elif (stream.key, stream.range_end) == tree_range(stream.key):
             self._by_range.add(stream.key, stream)
-        elif len(self._scanned) < MAX_SCANNED_STREAMS:
+        elif len(self._scanned) < self._max_scanned:
             self._scanned[stream.topic] = stream
         else:
             return False
@@ -214,3 +215,8 @@ def prefix_of(key: bytes, range_end: bytes) -> bytes | None:
     if key == range_end == ALL_FROM_KEY:
         return b""
     return key if range_end and protocol.prefix_range(key) == (key, range_end) else None
+
+
+def is_scanned(key: bytes, range_end: bytes) -> bool:
+    """Tells whether a stream of this range has to be asked about every changed key."""
+    return bool(range_end) and prefix_of(key, range_end) is None and (key, range_end) != tree_range(key)

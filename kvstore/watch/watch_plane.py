@@ -37,7 +37,7 @@ from kvstore.store.versions import (
     full_events,
 )
 from kvstore.watch.streams import Stream
-from kvstore.watch.streams_by_key import PrefixTable, Subscriptions
+from kvstore.watch.streams_by_key import MAX_SCANNED_STREAMS, PrefixTable, Subscriptions
 from raft import Configuration
 
 Frame = list[bytes]
@@ -74,6 +74,7 @@ class WatchPlane:
         *,
         max_streams: int = MAX_STREAMS,
         max_path_prefixes: int = MAX_PATH_PREFIXES,
+        max_scanned_streams: int = MAX_SCANNED_STREAMS,
         max_queued_bytes: int = MAX_QUEUED_BYTES,
     ) -> None:
         assert 1 <= incarnation <= MAX_INCARNATION, f"incarnation {incarnation} is out of range"
@@ -85,7 +86,7 @@ class WatchPlane:
         self._max_queued_bytes = max_queued_bytes
         self._streams: dict[bytes, Stream] = {}  # by topic
         # The same streams. Events of full streams have the record that they replaced.
-        self._plain, self._full = Subscriptions(), Subscriptions()
+        self._plain, self._full = Subscriptions(max_scanned_streams), Subscriptions(max_scanned_streams)
         self._path_prefixes: PrefixTable[bytes] = PrefixTable()
         # The most streams and prefixes that a change of one key concerns. 0: nobody watches the store, and
         # the state machine sets only `revision`.
@@ -336,13 +337,18 @@ class WatchPlane:
             return
         stream = Stream(topic, *interval, self._next_epoch, is_tree=watch.is_tree_topic(topic))
         if len(self._streams) >= self._max_streams or not self._subscriptions_of(topic).add(stream):
-            self.counters["refused_subscriptions"] += 1
-            # This epoch tells the watcher that it has no stream here, so it goes to another node at once.
-            self._queue([topic, watch.encode_stream_header(NO_EPOCH, 0, self.revision), _NO_EVENTS])
+            self.refuse(topic)
             return
         self._next_epoch += 1
         self._streams[topic] = stream
         self._greet(stream)
+
+    def refuse(self, topic: bytes) -> None:
+        """Turns down the subscription of a topic that nobody has. A path topic has no message for that."""
+        self.counters["refused_subscriptions"] += 1
+        if topic[:1] == ALL_FROM_KEY:
+            # This epoch tells the watcher that it has no stream here, so it goes to another node at once.
+            self._queue([topic, watch.encode_stream_header(NO_EPOCH, 0, self.revision), _NO_EVENTS])
 
     def _subscriptions_of(self, topic: bytes) -> Subscriptions:
         return self._full if watch.is_full_topic(topic) else self._plain

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, repeat
 from typing import Any
 
 from actors import Actor, Address
@@ -72,6 +72,9 @@ from raft.state_machine import (
 log = logging.getLogger("assent.applier")
 
 WATCH_PORT = "watch"
+# Of more reads than these that come together, the tickets with many take turns, and are answered in pieces.
+MOST_READS_AT_ONCE = 512
+FEW_READS = 16
 TICK_SECONDS = 0.25  # between two rounds of watch heartbeats, housekeeping, fingerprint reports and tidying
 
 
@@ -127,7 +130,10 @@ class ApplierActor(Actor):
         self._begin_query: Callable[[list[bytes]], Sequence[bytes | LongAnswer]] = (
             overridden(machine, BaseStateMachine.begin_query) or machine.query
         )
-        self._long_queries = LongQueries()
+        self._long_queries = LongQueries(lambda bodies: self._begin_query(bodies))
+        # Results of this turn wait for the gateway, which runs when the applier is done. So long queries
+        # leave out such a turn, but not two in a row.
+        self._has_answered = self._has_given_way = False
         self._refused_tickets: list[int] = []  # there was no room for them in this turn
         self._ticks = False
         self._tick_at = 0.0  # when the next tick is due; the deadline may be earlier
@@ -172,7 +178,9 @@ class ApplierActor(Actor):
             self._answer_waiting()
             self._send_results()
         if self._long_queries:
-            self._continue_long_queries()
+            self._has_given_way = self._has_answered and not self._has_given_way
+            if not self._has_given_way:
+                self._continue_long_queries()
         if self._ticks and self.now() >= self._tick_at:
             self._tick()
         elif self._housekeeping.due_at() <= self.now():
@@ -184,6 +192,7 @@ class ApplierActor(Actor):
 
     def on_turn_end(self) -> None:
         """Continue at once while entries wait or queries are unfinished; otherwise wait for the next tick."""
+        self._has_answered = False
         if self._long_queries or self._has_left():
             self.set_deadline(self.now())
         elif self._ticks:
@@ -250,7 +259,7 @@ class ApplierActor(Actor):
             self._results += self._queue.part()
         if self._results:
             self.hand_over("gateway", Applied(self._results))
-            self._results = []
+            self._results, self._has_answered = [], True
         if self._refused_tickets:
             self._refuse(self._refused_tickets)
             self._refused_tickets = []
@@ -355,14 +364,37 @@ class ApplierActor(Actor):
         self._refused_tickets += waiting.take_overdue()
 
     def _answer(self, read: LocalRead | ReadReady) -> None:
-        answers = self._begin_query(read.bodies)
         now = self.now()
-        for ticket, count, end in zip(read.tickets, read.counts, accumulate(read.counts)):
-            ready, has_room = self._long_queries.take(ticket, answers[end - count : end], now)
-            self._results += ready
-            self._share.result_bytes += sum(len(results) for *_, results in ready)
-            if not has_room:
-                self._refused_tickets.append(ticket)
+        if read.owners and len(read.bodies) > MOST_READS_AT_ONCE:
+            read = self._put_off_bulk(read, now)
+        answers = self._begin_query(read.bodies)
+        ends = accumulate(read.counts)
+        if set(map(type, answers)) == {bytes}:
+            parts = [
+                (ticket, 0, count, b"".join(answers[end - count : end]))  # type: ignore[arg-type]
+                for ticket, count, end in zip(read.tickets, read.counts, ends)
+            ]
+        else:
+            parts = []
+            for ticket, count, end, owner in zip(read.tickets, read.counts, ends, read.owners or repeat(0)):
+                ready, has_room = self._long_queries.take(ticket, answers[end - count : end], now, owner)
+                parts += ready
+                if not has_room:
+                    self._refused_tickets.append(ticket)
+        self._results += parts
+        self._share.result_bytes += sum(len(part[3]) for part in parts)
+
+    def _put_off_bulk(self, read: LocalRead | ReadReady, now: float) -> LocalRead:
+        """Returns the reads that are still to be answered at once."""
+        tickets, counts, bodies, owners = [], [], [], []
+        for ticket, count, end, owner in zip(read.tickets, read.counts, accumulate(read.counts), read.owners):
+            own = read.bodies[end - count : end]
+            if count <= FEW_READS or not self._long_queries.put_off(ticket, own, now, owner):
+                tickets.append(ticket)
+                counts.append(count)
+                owners.append(owner)
+                bodies += own
+        return LocalRead(tickets, counts, bodies, owners)
 
     def _continue_long_queries(self) -> None:
         """Continue long queries. Answers are sent before refusals, which cover the rest of a ticket."""

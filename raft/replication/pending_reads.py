@@ -67,7 +67,7 @@ class PendingReads:
         if not self._pending:
             self.due_at = inf
         if isinstance(message, Read):
-            ready = ReadReady(read_index, message.tickets, message.counts, message.bodies)
+            ready = ReadReady(read_index, message.tickets, message.counts, message.bodies, message.owners)
             self._hand_over("applier", ready)
         elif message is not None:
             self._snapshot_manager.set_least_index(message.stream, read_index)

@@ -32,7 +32,7 @@ from raft.snapshot_actor_messages import (
 )
 from raft.storage import BaseStorage
 
-MAX_STREAMS = 2
+MAX_STREAMS = 2  # and one more, for an owner that has none
 MAX_WAITING_READS = 64  # of all streams; a distant client asks for up to 32 slices at a time
 STREAM_SLICE_BYTES = 256 << 10
 # The pause between two slices. It leaves four fifths of the loop to the commands.
@@ -66,6 +66,7 @@ class _Stream:
     told_bytes: int = 0  # in the last SnapshotPending
     purges: bool = False  # until the disk has nothing from before `least_index`
     purge_from: Index = 0  # takes the place of `least_index` until the segment is ended
+    owner: int = 0
 
     def may_read(self, draft: Draft) -> bool:
         return self.meta is None and 0 < self.least_index <= draft.log_index
@@ -119,10 +120,11 @@ class SnapshotExports:
             return False
         stream = self._streams.get(message.stream)
         if is_new := stream is None:
-            if len(self._streams) >= MAX_STREAMS:
+            has_one = any(each.owner == message.owner for each in self._streams.values())
+            if len(self._streams) >= MAX_STREAMS + (not has_one):
                 self._refuse(message.ticket)
                 return False
-            stream = self._streams[message.stream] = _Stream(now, purges=message.purges)
+            stream = self._streams[message.stream] = _Stream(now, purges=message.purges, owner=message.owner)
         assert stream is not None
         if stream.ticket is not None:
             self._tell_pending(stream)  # the client asked again, so the first question needs its answer

@@ -200,6 +200,8 @@ CLIENT: dict[str, tuple[Method, set[str]]] = {
     "cluster.set_members": (lambda client: client.cluster.set_members({"n1": ""}), OPERATORS),
     "cluster.move_leader": (lambda client: client.cluster.move_leader(), OPERATORS),
     "cluster.take_snapshot": (lambda client: client.cluster.take_snapshot(endpoint_of(client)), OPERATORS),
+    "cluster.clients": (lambda client: client.cluster.clients(endpoint_of(client)), OPERATORS),
+    "cluster.busiest_paths": (lambda client: client.cluster.busiest_paths(endpoint_of(client)), ADMIN),
     "cluster.raise_revision": (lambda client: client.cluster.raise_revision(9), ADMIN),
     "cluster.save_snapshot": (lambda client: client.cluster.save_snapshot("unused"), ADMIN),
     "users.list": (lambda client: client.users.list(), ADMIN),

@@ -127,6 +127,30 @@ tests:
       - {eval_time: 3m, alertname: AssentQuorumAtRisk}
       - {eval_time: 10m, alertname: AssentAlarm}
 
+  - name: a user floods the cluster
+    interval: 15s
+    input_series:
+      - {series: 'assent_alarm{job="assent", instance="n1", name="limit_near", subject="watches"}', values: 1x60}
+      - {series: 'assent_user_refused_total{job="assent", instance="n1", user="web"}', values: 0+150x60}
+      - {series: 'assent_user_refused_total{job="assent", instance="n1", user="billing"}', values: 0+1x60}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: AssentLimitNear}
+      - {eval_time: 2m, alertname: AssentAlarm}
+      - eval_time: 2m
+        alertname: AssentLimitNear
+        exp_alerts:
+          - exp_labels: {job: assent, subject: watches, severity: warning}
+            exp_annotations:
+              summary: The limit watches is nearly used up; assent doctor names the user
+              runbook: docs/operations.md#limit_near
+      - eval_time: 10m
+        alertname: AssentUserRefused
+        exp_alerts:
+          - exp_labels: {job: assent, user: web, severity: warning}
+            exp_annotations:
+              summary: The user web sends more than its share or its limit allows
+              runbook: docs/operations.md#one-program-floods-the-cluster
+
   - name: everything is slow, late and nearly full
     interval: 15s
     input_series:

@@ -12,7 +12,9 @@ from kvstore.client.locks.queue import Place
 from kvstore.client.ops.txn import transaction_call
 from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin
+from kvstore.protocol.clients import LIST, encode_verb
 from kvstore.protocol.snapshot_requests import Open, encode_snapshot_request
+from kvstore.protocol_codes import CLIENTS
 
 KEY, VALUE = b"/app/x", b"30"
 LOCK = b"/lock"
@@ -59,6 +61,7 @@ def examples() -> dict[str, list[bytes]]:
         "place request": [protocol.encode_request(protocol.WRITE, 9, 5000, [_claim_body()])],
         "status request": [protocol.encode_request(protocol.STATUS, 4, 1000, [])],
         "metrics request": [protocol.encode_request(protocol.METRICS, 12, 1000, [])],
+        "clients request": [protocol.encode_request(CLIENTS, 13, 1000, [encode_verb(LIST)])],
         "members request": [protocol.encode_request(protocol.ADMIN, 10, 5000, [members])],
         "snapshot request": [protocol.encode_request(protocol.SNAPSHOT, 11, 5000, [snapshot])],
         "history request": [protocol.encode_request(protocol.STALE_READ, 5, 5000, [history])],

@@ -215,3 +215,26 @@ def test_behind_the_fence_no_long_answer_goes_on() -> None:
     world.flush(applier)
     assert len(world.take(NodeFenced)) == 2
     assert applier._deadline == NEVER and not applier._long_queries and machine.ticks == 0
+
+
+def test_owners_take_turns_by_time_however_many_tickets_each_has() -> None:
+    world, _ = make()
+    world.tell(LocalRead(list(range(100)), [1] * 100, [b"20"] * 100, [7] * 100))
+    turns(world, 0.3)
+    world.tell(LocalRead([777], [1], [b"20"], [8]))
+    assert 777 in turns(world, world.seconds + 2 * 20 * STEP_SECONDS + 2 * TURN_SECONDS)[0]
+
+
+def test_an_owner_that_takes_all_places_leaves_a_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(long_queries, "MAX_TICKETS", 8)
+    world, _ = make()
+    world.tell(LocalRead(list(range(11)), [1] * 11, [b"5"] * 11, [7] * 10 + [8]))
+    assert world.take(Refused) == [Refused([8, 9], Reason.OVERLOADED, None)]
+
+
+def test_a_mass_of_quick_reads_is_answered_in_pieces_behind_a_single_one() -> None:
+    world, _ = make()
+    world.tell(LocalRead([1, 2], [600, 1], [b"0"] * 601, [7, 8]))
+    assert slices(world) == [(2, 0, 1, b"0")]
+    world.wait()
+    assert slices(world) == [(1, 0, 256, b"0" * 256), (1, 256, 256, b"0" * 256), (1, 512, 88, b"0" * 88)]

@@ -7,18 +7,26 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvstore.cli import exit_codes, output
+from kvstore.cli.admin import clients
 from kvstore.cli.admin.status import status_rows
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.errors import PermissionDenied
 
+if TYPE_CHECKING:
+    from kvstore.client import Client
+
+_Table = tuple[Sequence[str], Sequence[Sequence[bytes | str]]]
+
+MOST_ROWS = 8  # of users, and of paths
 _HEADER = ("NODE", "ROLE", "MEMBER", "CHANGES/S", "BEHIND", "WATCHERS", "MEMORY", "STORE", "LOG", "DISK FREE")
 _SIZES = ("memory_bytes", "store_bytes", "log_bytes", "space_free_bytes")  # of the last columns
 _HOME, _TO_LINE_END, _TO_SCREEN_END = "\033[H", "\033[K", "\033[J"
@@ -56,6 +64,9 @@ def top(ctx: click.Context, interval_seconds: float, most: int | None) -> None:
     """Show what all nodes do, again and again, until Ctrl-C.
 
     BEHIND is how many entries of the log a node has not applied yet.
+
+    Below the nodes stand the busiest users, if you may operate, and the busiest paths, if you may read all
+    keys. Their rates are averages over five seconds.
     """
     invocation: Invocation = ctx.obj
     in_place = sys.stdout.isatty() and most != 1
@@ -70,9 +81,13 @@ def top(ctx: click.Context, interval_seconds: float, most: int | None) -> None:
             rate = None if before is None else max(0, revision - before[1]) / (now - before[0])
             if revision:  # otherwise no node has answered
                 before = now, revision
+            tables, ending = _busiest(client, rows, wait_seconds), _TO_LINE_END if in_place else ""
             if in_place:
                 click.echo(_HOME, nl=False)
-            _write(rows, rate, ending=_TO_LINE_END if in_place else "")
+            _write(rows, rate, ending=ending)
+            for header, cells in tables:
+                output.write_raw(f"{ending}\n".encode())
+                output.write_table(header, cells, ending=ending.encode())
             if in_place:
                 click.echo(_TO_SCREEN_END, nl=False)
             output.flush()
@@ -96,13 +111,23 @@ def _write(rows: list[dict[str, Any]], rate: float | None, *, ending: str) -> No
                 "-" if rate is None else f"{rate:.0f}",
                 str(newest - row["applied"]),
                 str(row["watchers"]),
-                *(_size(row[name]) for name in _SIZES),
+                *(clients.size_text(row[name]) for name in _SIZES),
             ]
         table.append(cells)
     output.write_table(_HEADER, table, ending=ending.encode())
 
 
-def _size(size_bytes: int) -> str:
-    power = min(4, max(0, size_bytes.bit_length() - 1) // 10)
-    size = size_bytes / (1 << 10 * power)
-    return f"{size:.{int(power > 0 and size < 10)}f} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
+def _busiest(client: Client, rows: list[dict[str, Any]], seconds: float) -> list[_Table]:
+    """Returns the tables of users and of paths. One that no node gives to this user is left out."""
+    from kvstore.protocol.clients import sum_paths, sum_users
+
+    rows = [row for row in rows if row.get("lists_clients")]
+    if not rows:
+        return []
+    users = sum_users(clients.ask_all(rows, client.cluster.clients, seconds)[0])
+    paths = sum_paths(clients.ask_all(rows, client.cluster.busiest_paths, seconds)[0])
+    tables: list[_Table] = [
+        (clients.USERS_HEADER, clients.user_cells(user for user in users if user.user)),
+        (clients.PATHS_HEADER, clients.path_cells(paths)),
+    ]
+    return [(header, cells[:MOST_ROWS]) for header, cells in tables if cells]

@@ -37,6 +37,7 @@ _SPACE = (
     "quota_bytes",
     "quota_exceeded",
 )
+_NOT_SHOWN = ("asked_at", "lists_clients")  # for other commands
 _WATCH = ("watchers", "memory_bytes", "gateway_processes")
 
 
@@ -54,7 +55,7 @@ def status(ctx: click.Context) -> None:
     with invocation.client() as client, Progress("waiting for nodes"):
         rows, statuses = _look(client, invocation.timeout_seconds)
     if invocation.write_out == "json":
-        output.write_json({"nodes": [row | {"alarms": _as_objects(row["alarms"])} for row in rows]})
+        output.write_json({"nodes": [_as_json(row) for row in rows]})
     elif invocation.write_out == "simple":
         for row in rows:
             output.write_line(*(_cell(row[name.lower()]) for name in STATUS_HEADER))
@@ -144,6 +145,8 @@ def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> d
         "applied": answer.applied_index,
         "revision": answer.revision,
         "endpoint": answer.client_endpoint,
+        "asked_at": endpoint,  # differs if there is a tunnel or proxy
+        "lists_clients": answer.lists_clients,
         "leader": answer.leader,
         "watch_endpoint": answer.watch_endpoint,
         "version": answer.version,
@@ -164,6 +167,12 @@ def _strangers(rows: list[dict[str, Any]]) -> list[str]:
         for row in rows
         if row["role"] == "other cluster"
     ]
+
+
+def _as_json(row: dict[str, Any]) -> dict[str, Any]:
+    return {name: row[name] for name in row if name not in _NOT_SHOWN} | {
+        "alarms": _as_objects(row["alarms"])
+    }
 
 
 def _as_objects(alarms: tuple[Alarm, ...] | None) -> list[dict[str, Any]] | None:

@@ -28,7 +28,7 @@ from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
-from kvstore.client.ops.cluster import Cluster
+from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check, checked
@@ -52,6 +52,7 @@ from kvstore.client.results import (
 )
 from kvstore.client.steps import Steps
 from kvstore.protocol.admin import Membership
+from kvstore.protocol.clients import NodeClients, PathLoad
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
@@ -90,8 +91,9 @@ class AsyncClient(AsyncRequester):
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
         reads: kv.Reads = "leader",
+        name: str | None = None,
     ) -> None:
-        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads)
+        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads, name)
         self._lease_keeper: AsyncLeaseKeeper | None = None  # made with the first lease
 
     def _on_fork(self) -> None:
@@ -112,6 +114,8 @@ class AsyncClient(AsyncRequester):
             **keys_of_copy(self._keys),
             **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
+        if self._name is not None:  # a subclass written for an earlier version takes no name
+            make = partial(make, name=self._name)
         return make, (self._engine.core.links.configured,)
 
     async def __aenter__(self) -> Self:
@@ -605,6 +609,14 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
 
         super().__init__(client._ask, carry_out)
         self._client = client
+
+    async def clients(self, endpoint: str, *, timeout_seconds: float | None = None) -> NodeClients:
+        """Returns who uses the node at `endpoint`. See Client.cluster.clients()."""
+        return await self._client.lowlevel.run(clients_steps(endpoint), timeout_seconds)
+
+    async def busiest_paths(self, endpoint: str, *, timeout_seconds: float | None = None) -> list[PathLoad]:
+        """Returns the busiest paths of the node at `endpoint`. See Client.cluster.busiest_paths()."""
+        return await self._client.lowlevel.run(paths_steps(endpoint), timeout_seconds)
 
     async def save_snapshot(
         self,

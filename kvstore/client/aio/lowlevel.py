@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
+from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, ClientLoad, encode_verb
+from kvstore.protocol.limits import Bound
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -59,6 +61,17 @@ class AsyncLowLevel:
     def flush_after(self, calls: int) -> None:
         """Sends calls whenever this many have gathered, and not only when the loop's iteration ends."""
         self._client._most_unsent = calls
+
+    def report(self, callers: list[ClientLoad], limits: list[Bound]) -> None:
+        """Tells one node what this server's own clients do. The others learn that it is told elsewhere."""
+        self._client._running_loop()
+        for link in self.links.ready():
+            if link.lists_clients:
+                self.links.tell(
+                    link, encode_verb(REPORT, callers[:MAX_CLIENTS], limits[:MAX_REPORTED_LIMITS])
+                )
+                callers, limits = [], []
+        self.pump_soon()  # sending may have used up the signal of an answer
 
     def pump_soon(self) -> None:
         """Lets the client do what is due. That is needed after a change to `watches`."""

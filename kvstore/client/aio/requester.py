@@ -44,7 +44,9 @@ class AsyncRequester:
         max_outstanding: int,
         keys: Keys | None,
         reads: kv.Reads,
+        name: str | None = None,
     ) -> None:
+        self._name = name
         check_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
@@ -61,7 +63,9 @@ class AsyncRequester:
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
-        self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
+        self._engine = Engine(
+            endpoints, max_outstanding=self._max_outstanding, keys=self._keys, name=self._name
+        )
         self._engine.core.links.reads_near = self._reads == "near"
         self._engine.connections.on_descriptor = self._on_descriptor
         self._descriptors: set[int] = set()  # that the loop waits for

@@ -73,6 +73,7 @@ class Client(Requester):
     `endpoints` are one or more client endpoints, as a sequence or separated by commas. By default they are
     those of the environment's ASSENT_ENDPOINTS, of the key file, or else ports 7001 to 7003 of this machine.
     `keys` names the key file for a cluster with encrypted connections, by default the one in ASSENT_KEYS.
+    `name` is what `assent clients` calls this client, by default the name of the program.
     With `reads="near"`, linearizable reads go to the first endpoint that serves, and the leader only
     confirms. Each method ends within `timeout_seconds`, with a result or with an error of kvstore.errors.
     """
@@ -85,8 +86,9 @@ class Client(Requester):
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
         reads: kv.Reads = "leader",
+        name: str | None = None,
     ) -> None:
-        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads)
+        super().__init__(endpoints, timeout_seconds, max_outstanding, keys, reads, name)
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         super()._begin_anew(endpoints)
@@ -106,6 +108,8 @@ class Client(Requester):
             **keys_of_copy(self._keys),
             **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
+        if self._name is not None:  # a subclass written for an earlier version takes no name
+            make = partial(make, name=self._name)
         return make, (self._engine.core.links.configured,)
 
     def __enter__(self) -> Self:

@@ -65,7 +65,9 @@ class Requester:
         max_outstanding: int,
         keys: Keys | None,
         reads: kv.Reads,
+        name: str | None = None,
     ) -> None:
+        self._name = name
         check_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
@@ -88,7 +90,9 @@ class Requester:
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
-        self._engine = Engine(endpoints, max_outstanding=self._max_outstanding, keys=self._keys)
+        self._engine = Engine(
+            endpoints, max_outstanding=self._max_outstanding, keys=self._keys, name=self._name
+        )
         self._engine.core.links.reads_near = self._reads == "near"
         self._driver = WaitingThreads(self._engine)
         self._driving: Waiter | None = None  # of the thread that drives the sockets

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvstore.client.engine.core import ClientCore
+from kvstore.client.engine.program import this_program
 from kvstore.client.engine.sockets import Connections
 from kvstore.client.engine.watches import Watches
 from kvstore.client.results import State
@@ -36,12 +37,19 @@ class Engine:
     """Owned by one client, and entered by one thread at a time."""
 
     def __init__(
-        self, endpoints: Sequence[str], *, max_outstanding: int, keys: ClientKeys | None = None
+        self,
+        endpoints: Sequence[str],
+        *,
+        max_outstanding: int,
+        keys: ClientKeys | None = None,
+        name: str | None = None,
     ) -> None:
+        program = this_program(name)
         self.connections = Connections(self, keys)
         self.core = ClientCore(
             endpoints, self.connections, rng=random.SystemRandom(), max_outstanding=max_outstanding
         )
+        self.core.links.program = program
         self.core.links.why_unknown = self.connections.why_unknown
         if keys is not None and keys.path and set(endpoints) <= set(keys.endpoints):
             from kvstore.client.engine.endpoints import EndpointsOfFile

@@ -34,8 +34,9 @@ from kvstore.errors import (
     Throttled,
     Unreachable,
 )
+from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint
-from kvstore.protocol_codes import LIMIT_TEXT
+from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -90,6 +91,7 @@ class Link:
         "is_member",
         "key_refusal",
         "leader_term",
+        "lists_clients",
         "node",
         "open_probes",
         "pending",
@@ -119,6 +121,7 @@ class Link:
         self.leader_term = 0  # of the leader that it named last; 0: it named none
         self.watch_endpoint: str | None = None
         self.has_trees = False  # its watch plane has streams of trees
+        self.lists_clients = False  # its node has said so on this connection, and knows this client's name
         self.has_served = False  # it has answered a call on this connection
         self.tells_users = False  # its watch plane has the topic of the users' revision
         self.served_at = 0.0  # when it last answered a call
@@ -184,6 +187,7 @@ class Links:
         self.local_error: str | None = None  # why this process itself cannot connect now
         self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
         self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
+        self.program: Program | None = None  # as which this client introduces itself
         self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = timeouts.ExtraWait()
@@ -329,7 +333,7 @@ class Links:
         link.state = LinkState.OPENING
         link.connected_at = None
         link.refused = False
-        link.has_served = False
+        link.has_served = link.lists_clients = False
         link.open_probes = []
         self.by_connection[link.connection] = link
         self.counters["connections_opened"] += 1
@@ -371,6 +375,12 @@ class Links:
             del link.open_probes[:-MAX_OPEN_PROBES]
             link.probed_at = now
 
+    def tell(self, link: Link, body: bytes) -> bool:
+        """Sends a request of kind CLIENTS that gets no answer. Returns whether it has left."""
+        return self._wire.send(
+            link.connection, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body])
+        )
+
     def may_probe(self, link: Link, now: float) -> bool:
         return link.connected_at is not None and now >= self._next_probe_at(link)
 
@@ -408,6 +418,8 @@ class Links:
         link.watch_endpoint = status.watch_endpoint
         link.has_trees = status.watch_trees
         link.tells_users = not status.version.startswith(("0.1.", "0.2."))
+        if status.lists_clients and not link.lists_clients and self.program is not None:
+            link.lists_clients = self.tell(link, encode_verb(INTRODUCE, self.program))
         link.leader_term = status.term if status.leader is not None else 0
         if status.role == "leader" and status.term >= self.leader_term:
             self.set_members(status.peers)

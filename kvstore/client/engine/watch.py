@@ -263,13 +263,15 @@ class Stream:
 class Subscriber:
     """One connection to a node's watch plane. Owned by Watches, and closed with its last watch."""
 
-    __slots__ = ("connection", "has_ended", "hears_users", "link", "streams")
+    __slots__ = ("connection", "has_ended", "hears_users", "link", "name_topic", "refusal", "streams")
 
     def __init__(self, connection: int, link: Link) -> None:
         self.connection = connection
         self.has_ended = False  # it takes no new watch
         self.hears_users = False
         self.link = link
+        self.name_topic = b""  # by which it has named itself; empty: its node knows no names
+        self.refusal = ""  # why its node last refused a stream
         self.streams: dict[bytes, Stream] = {}  # by topic; never one without watches
 
 

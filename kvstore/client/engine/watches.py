@@ -34,6 +34,7 @@ from kvstore.client.ops.kv import history_call, status_call
 from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, make_full_batch, split_batch
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol import watch as watch_frames
+from kvstore.protocol.clients import name_topic
 from kvstore.protocol.watch import NO_EPOCH, StreamHeader
 from kvstore.protocol_codes import USERS_TOPIC
 
@@ -223,6 +224,9 @@ class Watches:
         subscriber = Subscriber(self._core.links.take_connection(), link)
         self._subscribers[subscriber.connection] = subscriber
         self._wire.open_subscriber(subscriber.connection, link.watch_endpoint)
+        if link.lists_clients and (program := self._core.links.program) is not None:
+            subscriber.name_topic = name_topic(program)
+            self._wire.subscribe(subscriber.connection, subscriber.name_topic)
         return subscriber
 
     def _leave(self, watch: Watch) -> None:
@@ -417,6 +421,8 @@ class Watches:
         if stream is None:
             if parts[0] == USERS_TOPIC:
                 self._on_users_note(parts)
+            if subscriber is not None and len(parts) == 2 and parts[0] == subscriber.name_topic:
+                subscriber.refusal = parts[1].decode(errors="replace")
             return
         if parts[0] == CLUSTER_TOPIC:
             self._on_cluster_message(stream, parts, now)
@@ -446,7 +452,10 @@ class Watches:
         for watch in list(stream.watches):
             assert watch.subscriber is not None, "a stream has a watch that is on no node"
             endpoint = watch.subscriber.link.endpoint
-            watch.refused[endpoint] = errors.Overloaded(f"{endpoint} takes no more watches")
+            text, why = f"{endpoint} takes no more watches", watch.subscriber.refusal
+            watch.refused[endpoint] = (
+                errors.Throttled(f"{why}, so {text}") if why else errors.Overloaded(text)
+            )
             self._move(watch, now)
 
     def _on_users_note(self, parts: list[bytes]) -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import protocol
 from kvstore.errors import AssentError, OutcomeUnknown
+from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
     from kvstore.client.engine.links import Link
@@ -19,10 +20,10 @@ if TYPE_CHECKING:
 CHANGES: Final = frozenset({protocol.WRITE, protocol.ADMIN})
 # Questions about a node itself, open to any user. These have no body.
 ABOUT_NODES: Final = frozenset({protocol.STATUS, protocol.METRICS})
-FOR_ANY_NODE: Final = ABOUT_NODES | {protocol.STALE_READ}
+FOR_ANY_NODE: Final = ABOUT_NODES | {protocol.STALE_READ, CLIENTS}
 # A node that follows the leader answers linearizable reads, too. All other kinds are for the leader.
 FOR_FOLLOWERS: Final = FOR_ANY_NODE | {protocol.READ}
-ALONE_IN_FRAME: Final = ABOUT_NODES | {protocol.ADMIN, protocol.SNAPSHOT}
+ALONE_IN_FRAME: Final = ABOUT_NODES | {protocol.ADMIN, protocol.SNAPSHOT, CLIENTS}
 # Refusals of a node that serves nobody, and will not recover by itself: all its calls go to other nodes.
 OUT_OF_SERVICE: Final = (protocol.NOT_MEMBER, protocol.FENCED)
 # Refusals after which a change may have been applied, or may yet be.

@@ -16,9 +16,19 @@ from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import admin_call, raise_revision_call, status_call
 from kvstore.client.results import NodeStatus
 from kvstore.client.steps import Steps
-from kvstore.errors import AssentError, BadRequest, ChangeRefused
+from kvstore.errors import AssentError, BadRequest, ChangeRefused, NotMember, UpgradeNeeded
 from kvstore.protocol import MalformedFrame, admin
 from kvstore.protocol.admin import Membership
+from kvstore.protocol.clients import (
+    LIST,
+    PATHS,
+    NodeClients,
+    PathLoad,
+    decode_clients,
+    decode_paths,
+    encode_verb,
+)
+from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -26,6 +36,7 @@ if TYPE_CHECKING:
     from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
 
 Answer = TypeVar("Answer")
+Load = TypeVar("Load")
 
 
 class Cluster(Generic[Answer]):
@@ -150,6 +161,22 @@ class BlockingCluster(Cluster[Membership]):
         self._run = carry_out  # also for steps whose result is no membership
         self._endpoints = endpoints
 
+    def clients(self, endpoint: str, *, timeout_seconds: float | None = None) -> NodeClients:
+        """Returns who uses the node at `endpoint`, by program and by user. Needs the right to operate.
+
+        Raises UpgradeNeeded if the node has a version before 0.3.
+        """
+        found: NodeClients = self._run(clients_steps(endpoint), timeout_seconds)
+        return found
+
+    def busiest_paths(self, endpoint: str, *, timeout_seconds: float | None = None) -> list[PathLoad]:
+        """Returns the paths that the node at `endpoint` gets most requests for, estimated from a sample.
+
+        Needs the right to read all keys. Raises UpgradeNeeded if the node has a version before 0.3.
+        """
+        found: list[PathLoad] = self._run(paths_steps(endpoint), timeout_seconds)
+        return found
+
     def save_snapshot(
         self,
         target: str | Path | BinaryIO,
@@ -202,6 +229,31 @@ class BlockingCluster(Cluster[Membership]):
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         taken: TakenSnapshot = self._run(steps, None)
         return taken
+
+
+def clients_steps(endpoint: str) -> Steps[NodeClients]:
+    return _load_steps(endpoint, LIST, decode_clients)
+
+
+def paths_steps(endpoint: str) -> Steps[list[PathLoad]]:
+    return _load_steps(endpoint, PATHS, decode_paths)
+
+
+def _load_steps(endpoint: str, verb: int, decode: Callable[[list[Any]], Load]) -> Steps[Load]:
+    """Asks for the version first: an earlier one refuses the request without saying which it refuses."""
+    if not endpoint:
+        raise ValueError(wrong("endpoint", endpoint, "the client endpoint of a node"))
+    call = status_call()
+    call.endpoint = endpoint
+    status: NodeStatus = yield call
+    if status.member == "waiting":
+        raise NotMember(f"{status.node} waits to be added to a cluster")
+    if not status.lists_clients:
+        raise UpgradeNeeded(f"{status.node} has version {status.version}, which does not tell who uses it")
+    call = Call(CLIENTS, decode, 0)
+    call.body, call.endpoint = encode_verb(verb), endpoint
+    found: Load = yield call
+    return found
 
 
 def _add_spare_steps(request: admin.AddSpare) -> Steps[Membership]:

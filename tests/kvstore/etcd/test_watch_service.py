@@ -25,7 +25,7 @@ from kvstore.etcd.proto.messages import (
 )
 from kvstore.etcd.services import watcher
 from kvstore.etcd.services.table import BY_PATH
-from kvstore.watch import streams_by_key
+from kvstore.watch.limits import WATCH_LIMITS
 from tests.kvstore.etcd.called_front import CalledFront, Conversation, with_front
 
 ALL = b"\0"
@@ -341,7 +341,8 @@ def test_a_stream_that_is_not_read_keeps_little_and_misses_nothing() -> None:
 def test_ranges_for_which_a_node_has_no_room_are_watched_all_the_same(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(streams_by_key, "MAX_SCANNED_STREAMS", 1)
+    for limit in ("watch_ranges", "watch_ranges_with_previous"):
+        monkeypatch.setitem(WATCH_LIMITS, limit, 1)
 
     async def scenario(front: CalledFront) -> None:
         stream = front.converse("Watch/Watch")

@@ -9,6 +9,7 @@ import pytest
 import kvstore.node.node
 from kvstore.client.results import Alarm, decode_status
 from kvstore.gateway.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, causes
+from kvstore.protocol.limits import Bound
 from raft import Configuration
 from raft.applier.fingerprint_comparison import CHECK_EVERY
 from tests.harness import memory_cluster
@@ -49,6 +50,7 @@ def test_each_alarm_has_a_cause() -> None:
         low_on_space=["n4"],
         exceeded_quota_bytes=64 << 20,
         is_open=True,
+        nearly_full=[Bound("leases", "", 90, 100, "web", 85)],
     )
     assert {name for name, _ in causes(everything)} == ALARMS.keys()
     assert causes(everything._replace(role="removed")) == {}

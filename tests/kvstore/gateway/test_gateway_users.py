@@ -38,7 +38,7 @@ from tests.raft.lone_actor import Surroundings
 ANNOUNCE = Announce("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3", 7)
 ABOUT: dict[str, Any] = {"announce": ANNOUNCE, "storage_id": 5, "about": {}}
 WEB = 12  # the number of a user's key
-KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")])
+KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")], [11])
 MEMBERS = MembershipChanged(1, Configuration({"a", "b"}).encode(), True, False)
 LEADS, FOLLOWS = RoleChanged("leader", 3, "a"), RoleChanged("follower", 4, "b")
 PUT = put_body(1, 1, 1, b"k", b"v")
@@ -275,7 +275,9 @@ def test_the_audit_log_has_refusals_and_what_operators_did(caplog: pytest.LogCap
     node.around.tell(Applied([(ticket, 0, 1, OK)]), actor="applier")
     node.ask(0, protocol.ADMIN, encode_admin(ListMembers()))
     refused, operated = [record.getMessage() for record in caplog.records if record.name == "assent.audit"]
-    assert refused == "event=refused count=1 reason='web may not read \"/b\": it may read /app'"
+    assert (
+        refused == "event=refused count=1 reason='web may not read \"/b\": it may read /app' who='web/host-a'"
+    )
     assert operated == "event=operated who='web/host-a' request=MoveLeader(target='a') outcome=ok"
 
 

@@ -105,6 +105,14 @@ def lose_quorum_for_long(cluster: MemoryCluster, leader: str) -> None:
     cluster.run(14.0)
 
 
+def flood(cluster: MemoryCluster, leader: str) -> None:
+    lose_quorum(cluster, leader)
+    client = cluster.client(leader)
+    for _ in range(7):
+        client.ask(protocol.WRITE, [b"any"] * 10_000, timeout_ms=60_000)
+    cluster.run(0.05)
+
+
 def hand_over(cluster: MemoryCluster, leader: str) -> None:
     cluster.change(MoveLeader(""))
     cluster.run(0.5)
@@ -153,11 +161,14 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
         "store_bytes": LARGE,
         "store_keys": 1,
         "store_revision": 1,
+        "user_received_bytes_total": LARGE,
+        "user_requests_total": 1,
         "wal_bytes": LARGE,
         "wal_sync_seconds": 1,
         "wal_written_bytes_total": LARGE,
     },
-    read: {"client_sent_bytes_total": LARGE},
+    read: {"client_sent_bytes_total": LARGE, "user_sent_bytes_total": LARGE},
+    flood: {"limit_used_ratio": 0.8, "user_refused_total": 1},
     put_twice: {"store_history_bytes": LARGE},
     compact: {"store_compact_revision": 3},
     open_session: {"sessions": 1},
@@ -166,6 +177,7 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     watch: {
         "client_connections": 1,
         "client_sent_bytes_total": LARGE,
+        "user_watches": 1,
         "watch_messages_total": 1,
         "watch_streams": 1,
     },

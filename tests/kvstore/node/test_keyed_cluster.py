@@ -10,7 +10,7 @@ import pytest
 from actors.memory_transport import MemoryFrame
 from kvstore import protocol, protocol_codes
 from kvstore.key_files import ClusterKeys, key_text, pair_of
-from kvstore.protocol import Refusal, admin, snapshot_requests
+from kvstore.protocol import Refusal, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body, keepalive_body, revoke_body, time_to_live_body
 from kvstore.protocol.users import mark_of, user_body
 from tests.harness.memory_cluster import STEP_SECONDS, Caller, MemoryCluster
@@ -135,6 +135,7 @@ def test_the_observer_may_ask_nodes_about_themselves_and_nothing_else(cluster: M
         protocol.STALE_READ: [protocol.range_body(b"/app")],
         protocol.ADMIN: [admin.encode_admin(admin.ListMembers())],
         protocol.SNAPSHOT: [snapshot_requests.encode_snapshot_request(snapshot_requests.Open(nonce))],
+        protocol_codes.CLIENTS: [clients.encode_verb(clients.LIST)],
     }
     assert {*requests, protocol.STATUS, protocol.METRICS} == {*protocol_codes.REQUEST_KINDS}
     for kind, bodies in requests.items():

@@ -1,0 +1,227 @@
+"""Who sends the requests: callers, the parties that they belong to, and what each has done lately.
+
+Bookkeeping only; the time is passed in. A *party* is who takes turns and has a share of each limit. It is a
+user, or one connection if that has no user. A *caller* is one connection, or one user for whom the connection
+of an etcd proxy acts.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from itertools import count
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from kvstore.protocol.clients import ClientLoad, Program
+from kvstore.protocol.limits import NO_USER, Bound
+from kvstore.protocol_codes import MARK, MARK_BYTES
+
+if TYPE_CHECKING:
+    from kvstore.gateway.allowed_public_keys import KnownKeys
+    from kvstore.gateway.throttle import Throttle
+
+KEY_NUMBER_BYTES: Final = MARK_BYTES - len(MARK)
+PERIOD_SECONDS: Final = 1.0
+PERIODS: Final = 5  # rates are averages over this many
+MOST_NAMED_USERS: Final = 32  # have series of their own in the metrics
+OTHERS: Final = "(others)"
+
+Key = TypeVar("Key")
+Counts = tuple[int, int, int, int, int]
+"""Reads, writes, received bytes, sent bytes and refused requests."""
+
+
+class Party:
+    """A user, or a connection without one. Each part of the gateway keeps its own fields here."""
+
+    __slots__ = (
+        "credit",
+        "in_flight",
+        "number",
+        "period",
+        "queue",
+        "recent",
+        "renewals",
+        "request_work",
+        "throttle",
+        "title",
+        "unread_bytes",
+        "waiting_bytes",
+        "waiting_requests",
+    )
+
+    def __init__(self, number: int = 0, title: str = "") -> None:
+        self.number = number  # of the user; negative for a connection
+        self.title = title  # what messages call it
+        self.waiting_requests = self.waiting_bytes = 0  # of PendingFrames
+        self.unread_bytes = 0  # of UnreadReplies
+        self.throttle: Throttle | None = None  # None: no operator has limited its rates
+        # Of WriteTurns, which counts in work:
+        self.in_flight = 0  # proposed and not answered
+        self.queue: deque[tuple[int, list[bytes]]] | None = None  # tickets and bodies; None: nothing waits
+        self.credit = 0  # what it may still propose in its turn; may be negative
+        self.recent = 0  # offered; halved with each period
+        self.request_work = 0  # of one request beyond the usual; also halved
+        self.renewals = 0  # in this period
+        self.period = 0  # in which the last three were brought up to date
+
+
+class Caller:
+    """The counts are those of the present period."""
+
+    __slots__ = (
+        "address",
+        "connection",
+        "is_acting",
+        "key",
+        "mark",
+        "party",
+        "program",
+        "reads",
+        "received_bytes",
+        "refused",
+        "report",
+        "sent_bytes",
+        "user",
+        "writes",
+    )
+
+    def __init__(self, party: Party, connection: bytes = b"", address: str = "") -> None:
+        self.party = party
+        self.connection = connection
+        self.address = address
+        self.mark = b""  # for its bodies; empty for root, and without keys
+        self.is_acting = False  # its connection has no user, and acts for one
+        self.user = self.key = ""  # names
+        self.program = Program()
+        self.report: tuple[float, list[ClientLoad], list[Bound]] | None = None  # of an etcd proxy, and when
+        self.reads = self.writes = self.received_bytes = self.sent_bytes = self.refused = 0
+
+    @property
+    def key_number(self) -> int:
+        return int.from_bytes(self.mark[len(MARK) :], "big")
+
+    def counts(self) -> Counts:
+        return self.reads, self.writes, self.received_bytes, self.sent_bytes, self.refused
+
+
+def title_of(program: Program, address: str) -> str:
+    """Returns what messages call a connection. The program's name is quoted, because anybody chooses it."""
+    who = f"the client {program.name[:60]!r}" if program.name else "a client"
+    return f"{who} at {address}" if address else who
+
+
+class Callers:
+    """Owned by one gateway. Forgets a caller a few seconds after its connection has ended."""
+
+    def __init__(
+        self, *, has_keys: bool, address_of: Callable[[bytes], str], is_open: Callable[[bytes], bool]
+    ) -> None:
+        self._has_keys = has_keys
+        self._address_of = address_of
+        self.is_open = is_open
+        self._callers: dict[bytes, Caller] = {}  # by connection, and behind it the mark of an acting caller
+        self.get = self._callers.get
+        self._users: dict[int, Party] = {}  # by the number of the user
+        self._numbers = count(-1, -1)  # for the parties of connections
+        self._names: dict[int, tuple[int, str, str]] = {}  # by user or key: the user's number and name, label
+        self._periods: deque[tuple[float, dict[Caller, Counts]]] = deque(maxlen=PERIODS)  # with their starts
+        self._began_at = 0.0  # the present period
+        self._period_count = 0
+        self.totals: dict[str, list[int]] = {}  # Counts by user, up to the present period
+
+    def __iter__(self) -> Iterator[Caller]:
+        return iter(self._callers.values())
+
+    def follow(self, known: KnownKeys) -> None:
+        names = dict(known.users)
+        self._names = {number: (number, name, "") for number, name in known.users}
+        for (number, full_name, _), user in zip(known.keys, known.owners):
+            self._names[number] = user, names[user], full_name[len(names[user]) + 1 :]
+        self._users = {number: party for number, party in self._users.items() if number in names}
+        for caller in self:
+            if caller.is_acting and not caller.user:  # this node had not heard of the user
+                self._name(caller, caller.party.number)
+
+    def names_of(self, number: int) -> tuple[int, str, str]:
+        """Returns the user's number and name, and the label, for the number of a key or a user."""
+        return self._names.get(number) or (number, NO_USER if self._has_keys and not number else "", "")
+
+    def user(self, number: int) -> Party:
+        """Returns the party for the number of a key or a user."""
+        number, name, _ = self.names_of(number)
+        if not name:
+            return Party(number, f"the user with number {number}")  # it is unknown, so it can do nothing
+        return self._users.get(number) or self._users.setdefault(number, Party(number, name))
+
+    def meet(self, connection: bytes) -> Caller:
+        """Returns the caller of a new connection."""
+        address = self._address_of(connection)
+        party = Party(next(self._numbers), title_of(Program(), address))
+        caller = self._callers[connection] = Caller(party, connection, address)
+        number = int.from_bytes(connection[:KEY_NUMBER_BYTES], "big") if self._has_keys else 0
+        self._name(caller, number)
+        if number:
+            caller.mark = MARK + connection[:KEY_NUMBER_BYTES]
+        return caller
+
+    def acting(self, proxy: Caller, mark: bytes) -> Caller:
+        """Returns the caller for the bodies of `proxy` that begin with these bytes, which may be a mark."""
+        if not mark.startswith(MARK):
+            return proxy
+        caller = self._callers.get(proxy.connection + mark)
+        if caller is None:
+            caller = Caller(proxy.party, proxy.connection, proxy.address)
+            caller.is_acting, caller.program = True, proxy.program
+            self._name(caller, int.from_bytes(mark[len(MARK) :], "big"))
+            self._callers[proxy.connection + mark] = caller
+        return caller
+
+    def _name(self, caller: Caller, number: int) -> None:
+        _, caller.user, caller.key = self.names_of(number)
+        if number:
+            caller.party = self.user(number)
+
+    def introduce(self, caller: Caller, program: Program) -> None:
+        caller.program = program
+        if caller.party.number < 0:
+            caller.party.title = title_of(program, caller.address)
+
+    def parties(self) -> Iterable[Party]:
+        return {caller.party: None for caller in self}
+
+    # -- rates -----------------------------------------------------------------------------------------
+
+    def tend(self, now: float) -> bool:
+        """Ends the period if it is over, and returns whether it was."""
+        if now - self._began_at < PERIOD_SECONDS:
+            return False
+        active = {caller: caller.counts() for caller in self if caller.received_bytes or caller.sent_bytes}
+        for caller, counts in active.items():
+            caller.reads = caller.writes = caller.received_bytes = caller.sent_bytes = caller.refused = 0
+            add_counts(self.totals, self.label_of(caller.user), counts)
+        self._periods.append((max(self._began_at, now - 2 * PERIOD_SECONDS), active))
+        self._began_at = now
+        self._period_count += 1
+        if self._period_count % PERIODS == 0:
+            for name in [name for name, each in self._callers.items() if not self.is_open(each.connection)]:
+                del self._callers[name]
+        return True
+
+    def label_of(self, user: str) -> str:
+        """Returns the label of a user's series. The first users to be active keep a label of their own."""
+        user = user or NO_USER
+        return user if user in self.totals or len(self.totals) < MOST_NAMED_USERS else OTHERS
+
+    def recent(self, now: float) -> tuple[dict[Caller, list[int]], float]:
+        """Returns the Counts of all callers in the last few seconds, and how many seconds these are."""
+        found = {caller: list(caller.counts()) for caller in self}
+        for _, active in self._periods:
+            for caller, counts in active.items():
+                add_counts(found, caller, counts)
+        return found, max(PERIOD_SECONDS, now - (self._periods[0][0] if self._periods else self._began_at))
+
+
+def add_counts(sums: dict[Key, list[int]], key: Key, counts: Iterable[int]) -> None:
+    known = sums.get(key)
+    sums[key] = list(counts) if known is None else [one + other for one, other in zip(known, counts)]

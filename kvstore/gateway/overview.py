@@ -1,0 +1,240 @@
+"""Tells who uses this node, and who holds the limits that are nearly used up.
+
+Knows the callers, the watchers and what a user may see; the time is passed in. Addresses and the names of
+other users are for those who may operate. Paths are for those who may read all keys.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgpack
+
+from kvstore.gateway.callers import PERIODS, Caller, Callers, Party, add_counts
+from kvstore.gateway.hot_paths import HotPaths
+from kvstore.gateway.pending_requests import PendingFrames
+from kvstore.gateway.permission_queries import OPERATION, READS_ALL, taken_apart
+from kvstore.gateway.watchers import Watcher
+from kvstore.protocol import MalformedFrame, clients
+from kvstore.protocol.clients import MAX_CLIENTS, ClientLoad, Program, UserLoad, busiest_first
+from kvstore.protocol.limits import NO_USER, Bound, is_nearly_full
+from kvstore.protocol.unpacking import error_result
+from kvstore.protocol.users import Right
+from kvstore.protocol_codes import BAD_REQUEST, OK, PERMISSION_DENIED
+
+LIMIT_ALARM: Final = "limit_near"
+# The number of the key of `assent http`. No user has it: theirs are positions in the log. So the state
+# machine refuses all that it asks. Only STATUS and METRICS, which never get there, are answered.
+OBSERVER_NUMBER: Final = 2**64 - 1
+REPORT_SECONDS: Final = 3.0  # an etcd proxy reports each second
+_HIDDEN: Final = "a limit is nearly used up; those who may operate see who holds it"
+_USER_SERIES: Final = (
+    *("user_requests_total", "user_received_bytes_total", "user_sent_bytes_total"),
+    *("user_refused_total", "user_watches"),
+)
+_FIGURES: Final = 8  # of a row: connections, five counts, waiting requests and watches
+
+
+@dataclass(slots=True)
+class Sources:
+    """What the gateway may ask the transport and the applier, which run in its thread. Nothing is changed."""
+
+    address_of: Callable[[bytes], str] = lambda connection: ""
+    is_open: Callable[[bytes], bool] = lambda connection: True
+    connections: Callable[[], tuple[int, int, int]] = lambda: (0, 0, 0)  # clients, watchers, the most of each
+    may: Callable[[int, Right], bool] = lambda number, right: not number
+    watchers: Callable[[], Iterable[Watcher]] = tuple
+    leases: Callable[[], Mapping[int, int]] = dict  # how many, by the number of their user
+    nearly_full: Callable[[], list[Bound]] = list
+
+
+class Overview:
+    """Owned by one gateway."""
+
+    def __init__(self, callers: Callers, pending: PendingFrames, sources: Sources) -> None:
+        self._callers = callers
+        self._pending = pending
+        self._sources = sources
+        self.paths = HotPaths()
+        self._reached: dict[tuple[str, str], tuple[float, Bound]] = {}  # by kind and subject: when, and how
+        self._proxies: dict[Caller, None] = {}  # the callers that have a report
+
+    # -- CLIENTS ---------------------------------------------------------------------------------------
+
+    def answer(self, node: str, caller: Caller, body: bytes, now: float) -> bytes | None:
+        """Returns the result of a request, or None if it gets none."""
+        mark, body = taken_apart(body)
+        number = int.from_bytes(mark[2:], "big")
+        try:
+            verb, arguments = clients.decode_verb(body)
+        except MalformedFrame as error:
+            return error_result(BAD_REQUEST, error.reason)
+        if verb == clients.INTRODUCE:
+            self._callers.introduce(caller, arguments[0])
+            return None
+        if verb == clients.REPORT:
+            if not number:
+                caller.report, self._proxies[caller] = (now, arguments[0], arguments[1]), None
+            return None
+        if not self._sources.may(number, OPERATION if verb == clients.LIST else READS_ALL):
+            need = "clients needs the right to operate"
+            need = need if verb == clients.LIST else "busiest paths needs the right to read all keys"
+            return error_result(PERMISSION_DENIED, f"the list of {need}")
+        if verb == clients.PATHS:
+            answer: tuple[Any, ...] = (OK, self.paths.busiest(self._callers.recent(now)[1]))
+        else:
+            loads, users = self._loads(now)
+            answer = (OK, node, loads[:MAX_CLIENTS], users, max(0, len(loads) - MAX_CLIENTS))
+        packed: bytes = msgpack.packb(answer)
+        return packed
+
+    def _loads(self, now: float) -> tuple[list[ClientLoad], list[UserLoad]]:
+        """The connections of one program share a row."""
+        callers = self._callers
+        recent, seconds = callers.recent(now)
+        waiting: Counter[Caller] = Counter()
+        for _, frame in self._pending.all():
+            waiting[frame.caller] += frame.remaining
+        reports = self._reports(now)
+        reporting = {proxy.connection for proxy in reports}
+        rows: dict[tuple[str, str, Program, str], list[int]] = {}
+        addresses: dict[tuple[str, str, Program, str], str] = {}
+        users: dict[str, list[int]] = {}
+
+        def add(user: str, key: str, who: Caller | Watcher, figures: list[int], is_listed: bool) -> None:
+            add_counts(users, user, figures)
+            if is_listed:
+                row = user, key, who.program, "" if who.program.pid else who.address
+                add_counts(rows, row, figures)
+                addresses.setdefault(row, who.address)
+
+        for caller, counts in recent.items():
+            is_open = callers.is_open(caller.connection)
+            if is_open or any(counts[:2]):
+                figures = [int(is_open), *counts, waiting[caller], 0]
+                is_reported = caller.is_acting and caller.connection in reporting
+                add(caller.user, caller.key, caller, figures, not is_reported)
+        for watcher in self._sources.watchers():
+            _, user, key = callers.names_of(watcher.key_number)
+            add(user, key, watcher, [1, *[0] * (_FIGURES - 2), len(watcher.topics)], True)
+        leases = {callers.names_of(number)[1]: count for number, count in self._sources.leases().items()}
+        for user in leases:
+            users.setdefault(user, [0] * _FIGURES)
+        loads = [
+            ClientLoad._make((*row[:2], *row[2], addresses[row], "", *_rates(figures, seconds)))
+            for row, figures in rows.items()
+        ]
+        loads += [load._replace(via=proxy.address) for proxy, told in reports.items() for load in told[0]]
+        totals = [
+            UserLoad._make((name, *_rates(users[name], seconds), leases.get(name, 0))) for name in users
+        ]
+        return sorted(loads, key=busiest_first), sorted(totals, key=busiest_first)
+
+    def _reports(self, now: float) -> dict[Caller, tuple[list[ClientLoad], list[Bound]]]:
+        reports = {proxy: proxy.report for proxy in self._proxies if proxy.report}
+        fresh = {proxy: told[1:] for proxy, told in reports.items() if now - told[0] <= REPORT_SECONDS}
+        self._proxies = dict.fromkeys(fresh)
+        return fresh
+
+    # -- limits ----------------------------------------------------------------------------------------
+
+    def note_reached(self, bound: Bound, now: float) -> None:
+        """A limit has held requests back. It may be free again before anybody looks."""
+        self._reached[bound.kind, bound.subject] = now, bound
+
+    def reached(self, kind: str, used: int, most: int, now: float) -> Bound:
+        """Returns and notes a limit of the gateway, whose name is a field of the parties."""
+        at, bound = self._reached.get((kind, ""), (0.0, None))
+        if bound is None or now - at >= 1.0:  # a flood is refused too often to search each time
+            party = max(self._callers.parties(), key=lambda each: getattr(each, kind), default=Party())
+            bound = Bound(kind, "", used, most, party.title, getattr(party, kind))
+            self.note_reached(bound, now)
+        return bound
+
+    def nearly_full(self, now: float) -> list[Bound]:
+        """Returns all limits that are nearly used up, the fullest first."""
+        for kind, used, most in self._pending.usage():
+            if is_nearly_full(used, most):
+                self.reached(kind, used, most, now)
+        self._reached = {key: each for key, each in self._reached.items() if now - each[0] <= PERIODS}
+        found = [bound for _, bound in self._reached.values()] + self._sources.nearly_full()
+        found += [
+            each for _, told in self._reports(now).values() for each in told if is_nearly_full(*each[2:4])
+        ]
+        return sorted([*found, *self._crowds()], key=lambda bound: -bound.used / bound.most)
+
+    def _crowds(self) -> Iterable[Bound]:
+        """A user's connections are counted together, and the others by their machine."""
+        callers = self._callers
+        of_clients, of_watchers, most = self._sources.connections()
+        if is_nearly_full(of_clients, most):
+            own = (each for each in callers if not each.is_acting and callers.is_open(each.connection))
+            yield _crowd("connections", of_clients, most, ((each.user, each.address) for each in own))
+        if is_nearly_full(of_watchers, most):
+            places = (
+                (callers.names_of(each.key_number)[1], each.address) for each in self._sources.watchers()
+            )
+            yield _crowd("watch_connections", of_watchers, most, places)
+
+    # -- STATUS and METRICS ----------------------------------------------------------------------------
+
+    def series(self, now: float) -> dict[str, Any]:
+        callers = self._callers
+        totals = dict(callers.totals)
+        for caller in callers:
+            if caller.received_bytes or caller.sent_bytes:
+                callers.totals.setdefault(label := callers.label_of(caller.user), [0] * 5)
+                add_counts(totals, label, caller.counts())
+        watches: Counter[str] = Counter()
+        for watcher in self._sources.watchers():
+            callers.totals.setdefault(
+                label := callers.label_of(callers.names_of(watcher.key_number)[1]), [0] * 5
+            )
+            watches[label] += len(watcher.topics)
+        return {
+            "user_requests_total": {
+                user: {"read": each[0], "write": each[1]} for user, each in totals.items()
+            },
+            "user_received_bytes_total": {user: each[2] for user, each in totals.items()},
+            "user_sent_bytes_total": {user: each[3] for user, each in totals.items()},
+            "user_refused_total": {user: each[4] for user, each in totals.items()},
+            "user_watches": dict(watches),
+            "limit_used_ratio": {
+                each.kind: each.used / each.most for each in reversed(self.nearly_full(now))
+            },
+        }
+
+    def sees_names(self, caller: Caller) -> bool:
+        """The node's own page sees them, too: it serves the metrics."""
+        number = caller.key_number
+        return number in (0, OBSERVER_NUMBER) or self._sources.may(number, OPERATION)
+
+
+def without_names(told: Mapping[str, Any], user: str) -> dict[str, Any]:
+    """Returns a status or the metrics as a user may see them that may not operate."""
+    shown = dict(told)
+    for name in told.keys() & _USER_SERIES:
+        shown[name] = {label: value for label, value in told[name].items() if label == user}
+    if "nearly_full" in told:
+        shown["nearly_full"] = []
+    if "alarms" in told:
+        shown["alarms"] = [
+            (name, subject, _HIDDEN if name == LIMIT_ALARM else text, since)
+            for name, subject, text, since in told["alarms"]
+        ]
+    return shown
+
+
+def _rates(figures: list[int], seconds: float) -> tuple[float, ...]:
+    return figures[0], *(count / seconds for count in figures[1:6]), *figures[6:]
+
+
+def _crowd(kind: str, used: int, most: int, places: Iterable[tuple[str, str]]) -> Bound:
+    holders = Counter(
+        f"the machine {address.rpartition(':')[0] or address}" if user in ("", NO_USER) else user
+        for user, address in places
+    )
+    return Bound(kind, "", used, most, *(holders.most_common(1) or [("nobody", 0)])[0])

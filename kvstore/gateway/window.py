@@ -1,0 +1,64 @@
+"""How much bulk work may be proposed and unapplied, so that a write behind it does not wait long.
+
+Pure: it is told how long some batches took, and how much work was under way with them. It needs to know
+neither what limits the cluster, be it processors, disks or the network, nor how far apart the nodes are.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+LEAST_NARROW: Final = 16 << 10
+LEAST_WIDE: Final = 2 << 20
+FIRST_WIDE: Final = 8 << 20
+# A write may take this many times as long as on an idle cluster, and these seconds more. Distant nodes need
+# the factor to keep the network busy, near nodes the seconds to form batches.
+DISTANCE_FACTOR: Final = 1.5
+NARROW_SECONDS: Final = 0.008
+WIDE_SECONDS: Final = 0.15
+MOST_NARROW_FACTOR: Final = 4.0  # on fast machines, NARROW_SECONDS are too many
+MOST_DISTANCE_SECONDS: Final = 0.5  # a longer time comes from load, even if none was shorter
+# Beyond this time, the window is filled in parts. Otherwise the nodes would idle while one batch travels.
+FAR_SECONDS: Final = 0.01
+FAR_PARTS: Final = 4
+_FIRST_BASE_SECONDS: Final = 0.001  # if bulk was there from the start
+_BASE_WEIGHT: Final = 0.125  # of a new time, if it is longer than the base
+
+
+class Window:
+    """Two sizes, in work: `narrow` is for times when a quiet party writes, too. Owned by WriteTurns."""
+
+    __slots__ = ("_base_seconds", "_least_seconds", "narrow", "pause_seconds", "wide")
+
+    def __init__(self) -> None:
+        self._base_seconds = 0.0  # from proposal to result, without bulk; 0: no batch was timed yet
+        self._least_seconds = MOST_DISTANCE_SECONDS  # the same with any load, but never less than the base
+        self.narrow = 4 * LEAST_NARROW
+        self.wide = FIRST_WIDE
+        self.pause_seconds = 0.0  # between two of the FAR_PARTS; 0: the nodes are near
+
+    def note(self, work: int, seconds: float) -> None:
+        """A batch took these seconds. With it, this much bulk work was under way."""
+        if seconds <= 0.0:
+            return
+        base = min(self._base_seconds or (_FIRST_BASE_SECONDS if work else seconds), seconds)
+        if not work or max(work, self.narrow) < 1.5 * LEAST_NARROW:
+            base += (seconds - base) * _BASE_WEIGHT  # no window would help: the cluster has become slower
+        self._base_seconds = base
+        self._least_seconds = max(base, min(self._least_seconds, seconds))
+        self.pause_seconds = base / FAR_PARTS if base > FAR_SECONDS else 0.0
+        if work >= LEAST_NARROW // 2:
+            rate = work / seconds
+            narrow_seconds = min(DISTANCE_FACTOR * base + NARROW_SECONDS, MOST_NARROW_FACTOR * base)
+            wide_seconds = DISTANCE_FACTOR * self._least_seconds + WIDE_SECONDS
+            self.narrow = _adapted(self.narrow, LEAST_NARROW, work, rate * narrow_seconds)
+            self.wide = _adapted(self.wide, LEAST_WIDE, work, rate * wide_seconds)
+
+
+def _adapted(size: int, least: int, work: int, fitting: float) -> int:
+    """`fitting` is the work that would have taken the wanted time, at the rate that `work` had."""
+    if fitting >= work:
+        return max(size, int(fitting))
+    if work < least // 2:
+        return size  # the delay had another cause
+    return max(least, int(min(size, 2 * fitting) + min(size, fitting)) // 2)
