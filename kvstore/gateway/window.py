@@ -23,6 +23,7 @@ FAR_SECONDS: Final = 0.01
 FAR_PARTS: Final = 4
 _FIRST_BASE_SECONDS: Final = 0.001  # if bulk was there from the start
 _BASE_WEIGHT: Final = 0.125  # of a new time, if it is longer than the base
+_LEAST_WEIGHT: Final = 0.002  # likewise, for the least time
 
 
 class Window:
@@ -32,7 +33,7 @@ class Window:
 
     def __init__(self) -> None:
         self._base_seconds = 0.0  # from proposal to result, without bulk; 0: no batch was timed yet
-        self._least_seconds = MOST_DISTANCE_SECONDS  # the same with any load, but never less than the base
+        self._least_seconds = MOST_DISTANCE_SECONDS  # the shortest of all: busy processors hardly raise it
         self.narrow = 4 * LEAST_NARROW
         self.wide = FIRST_WIDE
         self.pause_seconds = 0.0  # between two of the FAR_PARTS; 0: the nodes are near
@@ -45,8 +46,11 @@ class Window:
         if not work or max(work, self.narrow) < 1.5 * LEAST_NARROW:
             base += (seconds - base) * _BASE_WEIGHT  # no window would help: the cluster has become slower
         self._base_seconds = base
-        self._least_seconds = max(base, min(self._least_seconds, seconds))
-        self.pause_seconds = base / FAR_PARTS if base > FAR_SECONDS else 0.0
+        least = min(self._least_seconds, seconds)
+        if not work:
+            least += (seconds - least) * _LEAST_WEIGHT
+        self._least_seconds = least
+        self.pause_seconds = min(least, base) / FAR_PARTS if min(least, base) > FAR_SECONDS else 0.0
         if work >= LEAST_NARROW // 2:
             rate = work / seconds
             narrow_seconds = min(DISTANCE_FACTOR * base + NARROW_SECONDS, MOST_NARROW_FACTOR * base)
