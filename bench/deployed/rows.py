@@ -81,23 +81,23 @@ _LOUD: Final = (
     ("1000 callers that update", replace(UPDATE, callers=1000, keys=1000), 0.25),
     ("64 callers that list", replace(LIST, callers=64), 0.5),
 )
-_GROWN: Final[tuple[tuple[str, Protocol, Load, Load], ...]] = (
-    ("update, 6 → 60 watchers", "etcd", WATCHED, replace(WATCHED, watchers=60)),
-    ("list of 500 among 2000 → 20 000 keys", "etcd", LIST, replace(LIST, keys=20_000)),
-    (
-        "lock and unlock, 4 → 40 callers for each lock",
-        "etcd",
-        Load("lock", 8, 0),
-        Load("lock", 80, 0, contenders=40),
-    ),
-    ("grant, put and revoke, 64 → 640 leases", "etcd", LEASE, replace(LEASE, callers=640, keys=640)),
-    ("own: lock and unlock, 64 → 640 leases", "own", LOCK, replace(LOCK, callers=640)),
+# Ten times the watchers or keys may make an operation ten times as dear. Ten times the leases or callers make
+# ten times the operations, so there an operation may cost no more than before, but for what runs differ.
+_TENFOLD, _SAME = 10.0, 1.25
+_SHORT_QUEUES, _LONG_QUEUES = replace(LOCK, callers=8), replace(LOCK, callers=80, contenders=40)
+_GROWN: Final[tuple[tuple[str, Protocol, Load, Load, float], ...]] = (
+    ("update, 6 → 60 watchers", "etcd", WATCHED, replace(WATCHED, watchers=60), _TENFOLD),
+    ("list of 500 among 2000 → 20 000 keys", "etcd", LIST, replace(LIST, keys=20_000), _TENFOLD),
+    ("lock and unlock, 4 → 40 callers for each lock", "etcd", _SHORT_QUEUES, _LONG_QUEUES, _SAME),
+    ("grant, put and revoke, 64 → 640 leases", "etcd", LEASE, replace(LEASE, callers=640, keys=640), _SAME),
+    ("own: lock and unlock, 64 → 640 leases", "own", LOCK, replace(LOCK, callers=640), _SAME),
 )
 _BESIDE_LEARNERS: Final = (
     ("single put", SINGLE_PUT),
     ("put, 64 callers", PUT),
     ("single get", SINGLE_GET),
     ("get, 64 callers", GET),
+    ("list of 500, 4 callers", LIST),
 )
 LEARNERS: Final = 2
 
@@ -110,6 +110,10 @@ def _speed() -> list[Row]:
         proxy.append(Row("proxy", name, Trial("assent", "etcd", load), etcd, figure, proxy_goal))
         if own_goal is not None:
             own.append(Row("own", name, Trial("assent", "own", load), etcd, figure, own_goal))
+    # With a connection for each caller, no two requests share a frame.
+    for load in (replace(PUT, connections=64), replace(GET, connections=64)):
+        ours, etcd = Trial("assent", "own", load), Trial("etcd", "etcd", load)
+        own.append(Row("own", f"{load.work}, 64 callers with a connection each", ours, etcd, "rate", 2.0))
     return proxy + own
 
 
@@ -126,9 +130,9 @@ def _neighbours() -> list[Row]:
 def _growth() -> list[Row]:
     return [
         Row(
-            "growth", name, Trial("assent", protocol, large), Trial("assent", protocol, small), "cpu_us", 10.0
+            "growth", name, Trial("assent", protocol, large), Trial("assent", protocol, small), "cpu_us", goal
         )
-        for name, protocol, small, large in _GROWN
+        for name, protocol, small, large, goal in _GROWN
     ]
 
 

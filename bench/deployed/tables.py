@@ -28,16 +28,12 @@ def table(name: str, part: Part) -> str:
 
 def headline(parts: dict[str, Part]) -> str:
     """Returns the ratios to etcd of both kinds of client, side by side."""
-    own = {row.name: row for row in parts["own"].rows}
-    header = [f"times the rate of {parts['proxy'].peer}", "with etcd's Go client", "with Assent's client"]
-    return _markdown(
-        header,
-        (
-            (row.name, f"{row.ratio:.2f}", f"{own[row.name].ratio:.2f}" if row.name in own else "")
-            for row in parts["proxy"].rows
-            if row.figure == "rate"
-        ),
+    proxy, own = (
+        {row.name: f"{row.ratio:.2f}" for row in parts[name].rows if row.figure == "rate"}
+        for name in ("proxy", "own")
     )
+    header = [f"times the rate of {parts['proxy'].peer}", "with etcd's Go client", "with Assent's client"]
+    return _markdown(header, ((name, proxy.get(name, ""), own.get(name, "")) for name in proxy | own))
 
 
 def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
