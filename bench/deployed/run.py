@@ -95,6 +95,7 @@ def _one_turn(site: Site, trials: dict[Trial, str], seconds: float) -> Iterator[
                 figures = Runner(cluster, site.go_load, seconds).run(trial)
                 shown = f"{figures.rate:7.0f}/s, p50 {figures.p50_ms:7.1f} ms, {figures.cpu_us:7.0f} µs"
                 failed = f", {figures.errors} FAILED" if figures.errors else ""
+                failed += f", others used {figures.foreign_cores} cores" if figures.is_disturbed else ""
                 say(f"  {name:62} {shown} ({time.monotonic() - begun:.1f} s){failed}")
                 yield trial, figures
         except Failed as failure:

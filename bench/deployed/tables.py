@@ -23,7 +23,11 @@ def table(name: str, part: Part) -> str:
     """Returns the table of a part, and below it how it was measured."""
     header, cells = _FORMS[name]
     lines = _markdown([title.format(peer=part.peer) for title in header], map(cells, part.rows))
-    return "\n\n".join([lines, part.circumstances, *(f"Left out: {reason}." for reason in part.left_out)])
+    notes = [f"Left out: {reason}." for reason in part.left_out]
+    trials = [each for row in part.rows for each in (*row.ours, *row.base)]
+    if disturbed := sum(each.is_disturbed for each in trials):
+        notes.append(f"Other work on the machine disturbed {disturbed} of {len(trials)} trials.")
+    return "\n\n".join([lines, part.circumstances, *notes])
 
 
 def headline(parts: dict[str, Part]) -> str:

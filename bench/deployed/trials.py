@@ -9,16 +9,20 @@ import select
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO, Any
 
+import psutil
+
 from bench.deployed.clusters import ETCD_PORT, USERS, VOTERS, Assent, Cluster, Failed
+from bench.deployed.hosts import family
 from bench.deployed.rows import Load, Trial
 
 _OWN_LOAD = Path(__file__).with_name("own_load.py")
 _PATIENCE_SECONDS = 120.0
+_MOST_FOREIGN_CORES = 0.3  # the kernel's own threads take up to a part of this, for the disk and the network
 _LOUD_STRETCH = 2  # beside a flood, answers are few and come in bursts: so measure that much longer
 
 
@@ -37,6 +41,11 @@ class Figures:
     loud_rate: float | None = None  # of the other user
     loud_rate_alone: float | None = None
     loud_errors: int = 0  # under overload, refusals are no fault
+    foreign_cores: float = 0.0  # used by other programs meanwhile, or withheld from a virtual machine
+
+    @property
+    def is_disturbed(self) -> bool:
+        return self.foreign_cores > _MOST_FOREIGN_CORES
 
 
 @dataclass(slots=True)
@@ -122,7 +131,9 @@ class Runner:
 
     def _measure(self, program: Program, load: Load, seconds: float) -> Figures:
         processes = self.cluster.processes()
+        ours = family(os.getpid())
         warm_up = program.window()
+        foreign_seconds = _foreign_seconds(ours)
         before = self.cluster.spent(processes)
         time.sleep(seconds)
         window = program.window()
@@ -133,6 +144,7 @@ class Runner:
             time.sleep(seconds / 4)
             window = _joined(window, program.window())
         spent = {each: now - before.get(each, 0) for each, now in self.cluster.spent(processes).items()}
+        foreign_seconds = _foreign_seconds(ours) - foreign_seconds
         operations, took_ms = window.operations(load), sorted(window.took_ms or ())
         voters = [used for thread, used in spent.items() if thread.is_of_voter]
         return Figures(
@@ -144,6 +156,7 @@ class Runner:
             voter_us=round(1e6 * max(voters) / operations, 1),
             errors=warm_up.errors + window.errors,
             error=window.error or warm_up.error,
+            foreign_cores=round(foreign_seconds / window.seconds, 2),
         )
 
     @contextlib.contextmanager
@@ -171,6 +184,16 @@ class Runner:
             program = Program(process, complaints)
             yield program
             program.wait()
+
+
+def _foreign_seconds(ours: Sequence[psutil.Process]) -> float:
+    """Returns the processor time that this machine has not given to these processes, but for a constant."""
+    times = psutil.cpu_times()
+    seconds = times.user + times.nice + times.system + times.steal
+    for process in ours:
+        with contextlib.suppress(psutil.Error):  # a load that has ended is not reaped before its trial's end
+            seconds -= sum(process.cpu_times()[:2])
+    return seconds
 
 
 def _joined(first: Window, second: Window) -> Window:

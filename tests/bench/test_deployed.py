@@ -41,6 +41,13 @@ def test_a_goal_is_a_floor_for_a_rate_and_a_ceiling_for_a_time(figure, ours, is_
     assert row.is_missed == is_missed == ("missed" in tables.table("own", Part("etcd 1", "", [row])))
 
 
+def test_a_table_says_if_other_work_has_disturbed_a_trial():
+    part = Part("etcd 1", "", [Measured("own", "put", "rate", None, figures(2), figures(1))])
+    assert "disturbed" not in tables.table("own", part)
+    part.rows[0].base[0].foreign_cores = 0.9
+    assert "disturbed 1 of 2" in tables.table("own", part)
+
+
 def test_an_operation_counts_only_when_all_watchers_have_heard_of_it():
     assert Window(1.0, [1.0] * 100, 60, 0, "").operations(WATCHED) == 10
     assert Window(1.0, [1.0] * 100, 6000, 0, "").operations(WATCHED) == 100
