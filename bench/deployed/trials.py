@@ -189,7 +189,7 @@ class Runner:
 def _foreign_seconds(ours: Sequence[psutil.Process]) -> float:
     """Returns the processor time that this machine has not given to these processes, but for a constant."""
     times = psutil.cpu_times()
-    seconds = times.user + times.nice + times.system + times.steal
+    seconds = times.user + times.nice + times.system + times.softirq + times.steal
     for process in ours:
         with contextlib.suppress(psutil.Error):  # a load that has ended is not reaped before its trial's end
             seconds -= sum(process.cpu_times()[:2])

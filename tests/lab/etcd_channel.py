@@ -59,7 +59,7 @@ class Channel:
 
     def __init__(self, fronts: Sequence[str], *, requires_leader: bool) -> None:
         self._channel = grpc.aio.insecure_channel(f"ipv4:{','.join(fronts)}", list(OPTIONS.items()))
-        self._metadata = (("hasleader", "true"),) if requires_leader else ()
+        self.metadata = (("hasleader", "true"),) if requires_leader else ()
 
     async def call(
         self, path: str, request: Any, answer: type, *, may_repeat: bool, seconds: float = TIMEOUT_SECONDS
@@ -69,7 +69,7 @@ class Channel:
         while True:
             try:
                 left = until - time.monotonic()
-                return await method(request, timeout=left, metadata=self._metadata, wait_for_ready=True)
+                return await method(request, timeout=left, metadata=self.metadata, wait_for_ready=True)
             except grpc.aio.AioRpcError as status:
                 if not may_repeat or status.code() != Code.UNAVAILABLE:
                     raise error_of(status) from None
@@ -77,7 +77,7 @@ class Channel:
 
     def stream(self, path: str, answer: type) -> Stream:
         method = self._channel.stream_stream(path, encode, partial(decode, answer))
-        return Stream(method, self._metadata)
+        return Stream(method, self.metadata)
 
     async def is_served(self) -> bool:
         """Tells whether a front answers a call for which it needs no node."""

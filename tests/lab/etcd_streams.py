@@ -63,6 +63,12 @@ class EtcdWatch:
             self._stream.send(etcd.WatchRequest(progress_request=etcd.WatchProgressRequest()))
         return None
 
+    async def __anext__(self) -> WatchBatch:
+        """Returns the next batch that has events."""
+        while not ((batch := await self._take()) and batch.events):
+            pass
+        return batch
+
     async def _take(self) -> WatchBatch | None:
         news = await self._news.get()
         if isinstance(news, Exception):

@@ -116,22 +116,25 @@ class Nemesis:
         if has_fronts and lab.is_isolated:
             self._kinds["cut from nodes"] = self.cut_from_nodes
         if lab.is_isolated:
-            self._kinds |= {
-                "hardened /proc": self._hardened_proc,
-                "full disk": self._full_disk,
-                "silent name server": self._silent_names,
-                "refusing name server": self._refusing_names,
-                "lost name": self._lost_name,
-                "isolated host": self._isolated,
-                "halves": self._halves,
-                "cut one way": self._one_way,
-                "cut link": self._one_link,
-                "resets": self._resets,
-                "slow network": self._slow_network,
-                "slow host": self._slow_host,
-                "lossy host": self._lossy_host,
-                "narrow host": self._narrow_host,
-            }
+            self._kinds |= self._kinds_of_isolated_hosts()
+
+    def _kinds_of_isolated_hosts(self) -> dict[str, Callable[[str, Random], Undo]]:
+        return {
+            "hardened /proc": self._hardened_proc,
+            "full disk": self._full_disk,
+            "silent name server": self._silent_names,
+            "refusing name server": self._refusing_names,
+            "lost name": self._lost_name,
+            "isolated host": self._isolated,
+            "halves": self._halves,
+            "cut one way": self._one_way,
+            "cut link": self._one_link,
+            "resets": self._resets,
+            "slow network": self._slow_network,
+            "slow host": self._slow_host,
+            "lossy host": self._lossy_host,
+            "narrow host": self._narrow_host,
+        }
 
     def step(self) -> None:
         """End the faults that are over, and begin one if it is due."""

@@ -41,7 +41,7 @@ def main() -> None:
             server.observer.cluster = CLUSTERS[state]
             browser.look(width, height, scheme, is_phone=width < 500)
             browser.open(server.address)
-            browser.wait_for("document.querySelectorAll('.curve').length == 4")
+            browser.wait_for("document.querySelectorAll('.curve').length == 5")
             browser.picture(file, whole=is_whole)
         if sys.argv[1:] == ["--docs"]:
             with StoreServer() as store:
