@@ -109,4 +109,5 @@ nav:
           - docs/decisions/0006-watch-as-history-then-stream.md
           - docs/decisions/0018-what-nobody-waits-for-comes-later.md
           - docs/decisions/0019-restore-raises-to-the-time.md
+          - docs/decisions/0020-new-rules-when-first-needed.md
       - CHANGELOG.md

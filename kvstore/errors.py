@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from kvstore import protocol
-from kvstore.protocol_codes import LIMIT_TEXT, QUOTA_TEXT
 
 
 class AssentError(Exception):
@@ -489,9 +488,9 @@ def error_of_result(result: list[Any]) -> AssentError:
         return FutureRevision(message, revision)
     if code == protocol.CHANGE_REFUSED:
         return ChangeRefused(message, result[2] if len(result) > 2 and type(result[2]) is str else "")
-    if code == protocol.TOO_LARGE and message.startswith(LIMIT_TEXT):
+    if code == protocol.TOO_LARGE and message.startswith(protocol.LIMIT_TEXT):
         return TooManyLeases(message)
-    if code == protocol.SPACE_EXCEEDED and message.startswith(QUOTA_TEXT):
+    if code == protocol.SPACE_EXCEEDED and message.startswith(protocol.QUOTA_TEXT):
         return QuotaExceeded(message)
     kind = _PLAIN_FAILURES.get(code)
     return kind(message) if kind is not None else UnknownAnswer(message, code)
@@ -502,6 +501,6 @@ def error_of_refusal(refusal: protocol.Refusal) -> AssentError:
     kind = _REFUSALS.get(refusal.code)
     if kind is None:
         return UnknownAnswer(refusal.message, refusal.code)
-    if kind is Overloaded and refusal.message.startswith(LIMIT_TEXT):
+    if kind is Overloaded and refusal.message.startswith(protocol.LIMIT_TEXT):
         kind = Throttled
     return kind(refusal.message, leader_name=refusal.leader_name, leader_endpoint=refusal.leader_endpoint)

@@ -47,6 +47,7 @@ LEASE_REVOKE: Final = 8
 LEASE_KEEPALIVE: Final = 9
 RAISE_REVISION: Final = 10  # unknown to version 0.1.0, as is the next one
 CHANGE_USER: Final = 11  # bodies: protocol/users.py
+SET_QUOTA: Final = 12  # bodies: protocol/limits.py. Unknown to version 0.2, as are 23 to 25
 # Operations of a read body.
 RANGE: Final = 16
 WATCH_HISTORY: Final = 17
@@ -55,6 +56,9 @@ READ_TXN: Final = 18  # a transaction without writes, which needs no log
 LEASE_TIME_TO_LIVE: Final = 19
 LEASE_LIST: Final = 20
 USERS: Final = 22
+QUOTAS: Final = 23
+USAGE: Final = 24
+LEASE_OWNERS: Final = 25
 # Operations of the leader itself. Their bodies begin with a byte that msgpack never uses.
 INTERNAL_BYTE: Final = b"\xc1"
 LEASE_TICK: Final = 32
@@ -62,6 +66,10 @@ LEASE_EXPIRE: Final = 33
 REMEMBERED: Final = 34  # a read, which never leaves its node
 MAY: Final = 35  # also a read within a node: does the user have this right?
 RAISE_RESTORED: Final = 36  # only in the log of a restored cluster, which has no node before version 0.3
+SWITCH_RULES: Final = 37  # from this entry on, NEW_RULES hold: see state_machine/rules.py
+COUNT_QUOTAS: Final = 38
+OLD_RULES: Final = 2  # those of versions 0.1 and 0.2
+NEW_RULES: Final = 3
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this mark may do everything.
 MARK: Final = INTERNAL_BYTE + INTERNAL_BYTE
@@ -78,6 +86,7 @@ ADD_KEY: Final = 7
 REMOVE_KEY: Final = 8
 SET_PASSWORD: Final = 9
 SET_LOGIN: Final = 10  # 1: clients of etcd must log in
+SET_LIMIT: Final = 11  # unknown to version 0.2
 
 # What a right allows, as bits.
 READS: Final = 1
@@ -244,6 +253,8 @@ MAX_USERS: Final = 10_000
 MAX_USER_ITEMS: Final = 128  # rights of one user, its keys, and users whose rights it has: 128 of each
 MAX_USER_BYTES: Final = 4 << 20  # names, rights, keys and passwords of all users; they are read in one answer
 MAX_USER_NAME_BYTES: Final = 255  # also of a key's label
+MAX_QUOTAS: Final = 1000
+MAX_USAGE_CHILDREN: Final = 1000  # in the answer to USAGE
 MAX_PASSWORD_BYTES: Final = 512  # of the salted hash
 PUBLIC_KEY_BYTES: Final = 32
 MAX_TOPIC_BYTES: Final = 2 * MAX_KEY_BYTES + 6  # the longest stream topic

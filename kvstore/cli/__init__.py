@@ -30,6 +30,7 @@ COMMANDS = {
     "del": ("kvstore.cli.data.kv", "delete", "Delete a key, or all keys with a prefix."),
     "ls": ("kvstore.cli.data.tree", "ls", "List the names directly below a path."),
     "tree": ("kvstore.cli.data.tree", "tree", "Show everything below a path as a tree."),
+    "du": ("kvstore.cli.data.quotas", "du", "Show how many bytes and keys a path holds, by child."),
     "watch": (
         "kvstore.cli.data.watch",
         "watch",
@@ -57,6 +58,7 @@ COMMANDS = {
     ),
     "keys": ("kvstore.cli.admin.keys", "keys", "Make and replace the keys of encrypted connections."),
     "user": ("kvstore.cli.admin.user", "user", "Manage users: who may do what, and with which keys."),
+    "quota": ("kvstore.cli.data.quotas", "quota", "Limit how much a path may hold."),
     "up": ("kvstore.cli.serve.up", "up", "Run a whole cluster on this machine."),
     "node": ("kvstore.cli.serve.node", "node", "Run one node of a cluster."),
     "etcd": ("kvstore.cli.serve.etcd", "etcd", "Serve clients of etcd."),

@@ -39,6 +39,25 @@ POSITIVE = WholeNumber(1)  # a revision, a limit, the id of a lease
 NOT_NEGATIVE = WholeNumber(0)
 
 
+class Size(WholeNumber):
+    """A number of bytes, which may have a unit: 500, 64KiB, 100MB."""
+
+    name = "size"
+    _BYTES: Final = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9} | {
+        letter + end: 1024**power for power, letter in enumerate("kmg", 1) for end in ("", "ib")
+    }
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        text = str(value).lower()
+        number = text.rstrip("kmgib")
+        unit_bytes, digits = self._BYTES.get(text[len(number) :]), number.strip()
+        if not (digits.isascii() and digits.isdecimal() and len(digits) < 20 and unit_bytes):
+            self.fail(
+                f"{value!r} is no size: expected a whole number, such as 500, 64KiB or 100MiB.", param, ctx
+            )
+        return super().convert(int(digits) * unit_bytes, param, ctx)
+
+
 class Duration(click.types.IntParamType):
     """A time such as 30m or 1h, in seconds."""
 

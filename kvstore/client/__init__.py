@@ -31,6 +31,7 @@ from kvstore.client.errors import (
 )
 from kvstore.client.ops.cluster import Cluster
 from kvstore.client.ops.paths import AmbiguousPath
+from kvstore.client.ops.quotas import ChildUsage, Quota, Quotas, Usage
 from kvstore.client.results import (
     Alarm,
     Child,
@@ -119,7 +120,7 @@ if TYPE_CHECKING:
     from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
     from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.key_files import KeyFileUnusable
-    from kvstore.protocol.users import Right, User, UserKey
+    from kvstore.protocol.users import Limits, Right, User, UserKey
 
 __all__ = [
     "Alarm",
@@ -141,6 +142,7 @@ __all__ = [
     "ChangeRefused",
     "ChangeUnfinished",
     "Child",
+    "ChildUsage",
     "ChildrenResult",
     "Client",
     "ClientClosed",
@@ -179,6 +181,7 @@ __all__ = [
     "LeaseTtlTooLarge",
     "LeasesRenewed",
     "LimitExceeded",
+    "Limits",
     "Lock",
     "MaybeApplied",
     "Member",
@@ -196,7 +199,9 @@ __all__ = [
     "PathLoad",
     "PermissionDenied",
     "PutResult",
+    "Quota",
     "QuotaExceeded",
+    "Quotas",
     "RangeResult",
     "RequestFailed",
     "RequestRefused",
@@ -225,6 +230,7 @@ __all__ = [
     "UnknownAnswer",
     "Unreachable",
     "UpgradeNeeded",
+    "Usage",
     "User",
     "UserChange",
     "UserExists",
@@ -266,7 +272,7 @@ def _import(name: str) -> object:
         from kvstore.client.ops import atomic
 
         return atomic.Attempt
-    if name in ("Right", "User", "UserChange", "UserKey", "UserList", "Users"):
+    if name in ("Limits", "Right", "User", "UserChange", "UserKey", "UserList", "Users"):
         from kvstore.client.ops import users
 
         return getattr(users, name)

@@ -91,7 +91,7 @@ class Audit:
         if code != OK:
             return
         if operation != CHANGE_USER:
-            request = f"{WRITES[operation].name}({arguments[0]})"
+            request = f"{WRITES[operation].name}({', '.join(map(repr, arguments))})"
             log.info(
                 "event=operated who=%r index=%d request=%s outcome=ok%s", who, index, request, origin(address)
             )

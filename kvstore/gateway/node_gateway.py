@@ -15,6 +15,7 @@ from kvstore.gateway.alarm_list import Alarms, View, causes
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
+from kvstore.gateway.rules_switch import KnownRules, RulesNews, RulesSwitch
 from raft.actor_messages import (
     ChangeRefused,
     LeadershipTransferred,
@@ -54,6 +55,10 @@ class NodeGateway(GatewayActor):
         self._member_news: MemberNews | None = None  # for the other members; None: none is committed
         self._is_handing_over: bool | None = None  # None: the node was not told to stop
         self._handlers[StatesDiffer] = self._on_states_differ
+        self._rules = RulesSwitch(
+            self._tell, lambda message: self.send_local("replication", message), self._pending.take_ticket
+        )
+        self._handlers[RulesNews] = self._on_rules_news
 
     def on_start(self) -> None:
         self._peers.visit(self._hosts, self.now())
@@ -128,9 +133,18 @@ class NodeGateway(GatewayActor):
         # A node that waits to be added connects to this one when it gets this.
         self.send(Address(node, self.name), self._peers.own)
         self._tell([node], self._member_news)
+        self._rules.note_connection(node)
+
+    def _on_rules_news(self, message: RulesNews) -> None:
+        self._rules.take_news(message, self._other_members(), is_leader=self._is_leader)
+
+    def _other_members(self) -> frozenset[str]:
+        return self.membership.configuration.members - {self.node}
 
     def _hear(self, node: str, message: object) -> None:
-        if type(message) is not MemberNews:
+        if type(message) is KnownRules:
+            self._rules.hear(node, message, self._other_members(), is_leader=self._is_leader)
+        elif type(message) is not MemberNews:
             super()._hear(node, message)
         elif self._member_news is not None and message.index < self._member_news.index:
             self._tell([node], self._member_news)

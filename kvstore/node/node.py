@@ -44,6 +44,7 @@ from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
+from kvstore.gateway.rules_switch import KnownRules, RulesNews
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
@@ -70,6 +71,7 @@ from kvstore.process.memory import (
 )
 from kvstore.process.signals import stopping_signals
 from kvstore.protocol.admin import split_address
+from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
 from kvstore.state_machine.state_machine import StoreMachine
@@ -273,6 +275,8 @@ def _make_codec() -> Codec:
     for tag, message in enumerate((Announce, StorageRefused, SpaceNotice), FIRST_FREE_TAG):
         codec.register(tag, message, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
+    codec.register(FIRST_FREE_TAG + 5, KnownRules, remote=True)
+    codec.register(FIRST_FREE_TAG + 6, RulesNews)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     return codec
@@ -370,7 +374,9 @@ def _make_applier(
     machine.watch_plane.connections = lambda: transport.connections(WATCH_PORT)
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
-    household = Household(LeaseExpiry(machine), compactor, RaiseAfterRestore(machine, time.time))
+    household = Household(
+        LeaseExpiry(machine), compactor, RaiseAfterRestore(machine, time.time), Chores(machine)
+    )
     return StoreApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,

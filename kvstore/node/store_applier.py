@@ -23,6 +23,7 @@ from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.metrics import total
+from kvstore.gateway.rules_switch import RulesNews
 from kvstore.gateway.watchers import Watchers
 from kvstore.process.memory import YoungCollector
 from kvstore.protocol.limits import Bound
@@ -76,6 +77,7 @@ class StoreApplier(ApplierActor):
         self._was_read = False
         self._raft_deadline: float | None = None  # the deadline that raft's applier has set
         self._told_users = 0  # the revision of the users that the gateway was last sent
+        self._told_rules = RulesNews()
         self._judge_again = judge_again
         self._audit = Audit()
         self._audited_index = audited_index
@@ -243,6 +245,10 @@ class StoreApplier(ApplierActor):
 
     def _tick(self) -> None:
         super()._tick()
+        news = RulesNews(*self._store.take_rules_news())
+        if news.is_needed or news != self._told_rules:
+            self._told_rules = news
+            self.send_local("gateway", news)
         self._tell_attended()
         self._was_read = False
         self._most_entries = self._usual_entries

@@ -20,7 +20,7 @@ import msgpack
 
 from kvstore import protocol_codes
 from kvstore.protocol.frames import is_integer, range_is_inverted
-from kvstore.protocol.key_paths import is_tree_range
+from kvstore.protocol.key_paths import is_tree_range, normal_path
 from kvstore.protocol.transaction_encoding import BAD_LISTS, Transaction, decode_transaction
 from kvstore.protocol.unpacking import GUARD, MOST_ITEMS, UNPACK_ERRORS, unpack_long
 from kvstore.protocol.unpacking import error_result as error_result
@@ -30,6 +30,7 @@ from kvstore.protocol_codes import (
     CHILDREN,
     CLOSE_SESSION,
     COMPACT,
+    COUNT_QUOTAS,
     DELETE,
     IGNORE_LEASE,
     IGNORE_VALUE,
@@ -39,6 +40,7 @@ from kvstore.protocol_codes import (
     LEASE_KEEPALIVE,
     LEASE_KEYS,
     LEASE_LIST,
+    LEASE_OWNERS,
     LEASE_REVOKE,
     LEASE_TICK,
     LEASE_TIME_TO_LIVE,
@@ -49,22 +51,27 @@ from kvstore.protocol_codes import (
     MAX_KEY_BYTES,
     MAX_PUT_BYTES,
     MAX_TTL_SECONDS,
+    NEW_RULES,
     NONCE_BYTES,
     OPEN_SESSION,
     PREV_KV,
     PUT,
+    QUOTAS,
     RAISE_RESTORED,
     RAISE_REVISION,
     RANGE,
     READ_TXN,
     REMEMBERED,
+    SET_QUOTA,
     SORT_DESCENDING,
     SORT_KEY,
     SORT_NONE,
     SORT_VALUE,
+    SWITCH_RULES,
     TREE_ONLY,
     TXN,
     UNCOUNTED,
+    USAGE,
     USERS,
     WATCH_HISTORY,
 )
@@ -177,7 +184,8 @@ def _decode_internal(body: bytes) -> list[Any] | bytes:
     if (
         (command[:1] == [LEASE_TICK] and len(command) >= 3 and len(command) % 2)
         or (command[:1] == [LEASE_EXPIRE] and len(command) >= 2)
-        or (command[:1] == [RAISE_RESTORED] and len(command) == 2)
+        or (command[:1] in ([RAISE_RESTORED], [COUNT_QUOTAS]) and len(command) == 2)
+        or command == [SWITCH_RULES, NEW_RULES]
     ):
         return [0, 0, 0, *command]
     return MALFORMED
@@ -318,6 +326,14 @@ def _check_keepalive(command: list[Any]) -> bytes | None:
     return None if 5 <= len(command) <= 4 + MAX_KEEPALIVES and _are_integers(command[4:]) else BAD_ARGUMENTS
 
 
+def _check_quota(command: list[Any]) -> bytes | None:
+    if len(command) != 7 or type(command[4]) is not bytes or not _are_integers(command[5:]):
+        return BAD_ARGUMENTS
+    if len(command[4]) > MAX_KEY_BYTES:
+        return KEY_TOO_LARGE
+    return None if command[4] == normal_path(command[4]) else BAD_ARGUMENTS
+
+
 def _are_integers(items: list[Any]) -> bool:
     return all(type(item) is int and 0 <= item <= MAX_INTEGER for item in items)
 
@@ -432,8 +448,16 @@ def _check_time_to_live(read: list[Any]) -> bytes | None:
     return UNKNOWN_FLAG if read[2] & ~LEASE_KEYS else None
 
 
-def _check_lease_list(read: list[Any]) -> bytes | None:
+def _check_no_arguments(read: list[Any]) -> bytes | None:
     return None if len(read) == 1 else BAD_ARGUMENTS
+
+
+def _check_usage(read: list[Any]) -> bytes | None:
+    return _check_children([*read, b"", 0])
+
+
+def _check_owners(read: list[Any]) -> bytes | None:
+    return None if len(read) <= 1 + MAX_KEEPALIVES and _are_integers(read) else BAD_ARGUMENTS
 
 
 def _check_range(key: Any, range_end: Any, flags: Any, first: Any, second: Any) -> bytes | None:
@@ -463,13 +487,17 @@ _WRITE_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     LEASE_REVOKE: _check_revoke,
     LEASE_KEEPALIVE: _check_keepalive,
     TXN: _check_transaction,
+    SET_QUOTA: _check_quota,
     CHANGE_USER: lambda command: change_error(command[4:]),
 }
 _READ_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     RANGE: _check_range_read,
     WATCH_HISTORY: _check_watch_history,
     LEASE_TIME_TO_LIVE: _check_time_to_live,
-    LEASE_LIST: _check_lease_list,
+    LEASE_LIST: _check_no_arguments,
+    LEASE_OWNERS: _check_owners,
+    QUOTAS: _check_no_arguments,
+    USAGE: _check_usage,
     READ_TXN: _check_read_transaction,
     CHILDREN: _check_children,
     USERS: users_error,

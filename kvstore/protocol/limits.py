@@ -1,12 +1,28 @@
-"""Limits that are nearly used up, as a node reports them in its status.
+"""Quotas, usage and owners: the bodies of their requests, and the limits that a status calls nearly full.
 
-Knows the kinds of limits and how each is put into words; nothing of the state.
+Knows msgpack and the numbers of the protocol; nothing of the state. Encoders trust their caller.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
 
+import msgpack
+
+from kvstore.protocol_codes import (
+    COUNT_QUOTAS,
+    INTERNAL_BYTE,
+    LEASE_OWNERS,
+    QUOTAS,
+    SET_QUOTA,
+    SWITCH_RULES,
+    USAGE,
+)
+
+_pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+MOST_LISTED: Final = 16  # of the limits that are nearly full
 NEARLY_FULL_PERCENT: Final = 80
 NO_USER: Final = "root"  # the name for what was made without a user
 
@@ -45,3 +61,33 @@ class Bound(NamedTuple):
 def is_nearly_full(used: int, most: int) -> bool:
     """`most` 0 is no limit."""
     return most > 0 and used * 100 >= most * NEARLY_FULL_PERCENT
+
+
+def set_quota_body(
+    session_id: int, sequence: int, acknowledged_below: int, path: bytes, max_bytes: int, max_keys: int
+) -> bytes:
+    """`path` is in normal form. A bound of 0 is none, and two of them remove the quota."""
+    return _pack((session_id, sequence, acknowledged_below, SET_QUOTA, path, max_bytes, max_keys))
+
+
+def quotas_body() -> bytes:
+    return _pack((QUOTAS,))
+
+
+def usage_body(path: bytes, limit: int = 0) -> bytes:
+    return _pack((USAGE, path, limit))
+
+
+def lease_owners_body(leases: Sequence[int] = ()) -> bytes:
+    """Without `leases`, it asks for all."""
+    return _pack((LEASE_OWNERS, *leases))
+
+
+def switch_rules_body(version: int) -> bytes:
+    """Only a leader proposes this."""
+    return INTERNAL_BYTE + _pack((SWITCH_RULES, version))
+
+
+def count_quotas_body(number: int) -> bytes:
+    """Only a leader proposes this. `number` has no effect: equal commands are not proposed twice."""
+    return INTERNAL_BYTE + _pack((COUNT_QUOTAS, number))

@@ -42,6 +42,7 @@ WRITES: Final = {
     codes.RAISE_REVISION: Operation("raise_revision", audited=True),
     # A key may have to be removed at once.
     codes.CHANGE_USER: Operation("change_user", allowed_when_full=True, audited=True),
+    codes.SET_QUOTA: Operation("set_quota", allowed_when_full=True, audited=True),
     codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),
     codes.LEASE_REVOKE: Operation("lease_revoke", Keys.NONE, allowed_when_full=True, audited=True),
     codes.LEASE_KEEPALIVE: Operation("lease_keepalive", Keys.NONE, allowed_when_full=True),
@@ -49,6 +50,8 @@ WRITES: Final = {
     codes.LEASE_TICK: Operation("lease_tick"),
     codes.LEASE_EXPIRE: Operation("lease_expire"),
     codes.RAISE_RESTORED: Operation("raise_restored"),
+    codes.SWITCH_RULES: Operation("switch_rules"),
+    codes.COUNT_QUOTAS: Operation("count_quotas"),
 }
 READS: Final = {
     codes.RANGE: Operation("range", Keys.RANGE),
@@ -58,5 +61,8 @@ READS: Final = {
     codes.LEASE_TIME_TO_LIVE: Operation("lease_time_to_live", Keys.NONE),
     codes.LEASE_LIST: Operation("lease_list", Keys.NONE),
     codes.USERS: Operation("users"),
+    codes.QUOTAS: Operation("quotas"),
+    codes.USAGE: Operation("usage", Keys.PATH),
+    codes.LEASE_OWNERS: Operation("lease_owners", Keys.NONE),
 }
 OPERATIONS: Final = WRITES | READS

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvstore.protocol.frames import prefix_range
-from kvstore.protocol.users import Right
+from kvstore.protocol.users import Limits, Right
 from kvstore.protocol_codes import (
     ADD_KEY,
     ADD_USER,
@@ -21,6 +21,7 @@ from kvstore.protocol_codes import (
     REMOVE_KEY,
     REMOVE_USER,
     REVOKE,
+    SET_LIMIT,
     SET_LOGIN,
     SET_PASSWORD,
     TREE,
@@ -38,6 +39,7 @@ ACTION_NAMES: Final = {
     REMOVE_KEY: "remove_key",
     SET_PASSWORD: "set_password",
     SET_LOGIN: "require_login",
+    SET_LIMIT: "limit",
 }
 _VERBS: Final = {READS: "read", WRITES: "only write", READS | WRITES: "write"}
 
@@ -73,6 +75,8 @@ def change_fields(change: list[Any]) -> dict[str, object]:
         fields["label"] = arguments[0].decode()
     elif action == SET_LOGIN:
         fields["required"] = bool(arguments[0])
+    elif action == SET_LIMIT:
+        fields[Limits._fields[arguments[0]]] = arguments[1]
     return fields
 
 

@@ -38,6 +38,7 @@ from kvstore.protocol_codes import (
     REMOVE_KEY,
     REMOVE_USER,
     REVOKE,
+    SET_LIMIT,
     SET_LOGIN,
     SET_PASSWORD,
     TOO_LARGE,
@@ -58,6 +59,7 @@ ARGUMENTS: Final[dict[int, tuple[type, ...]]] = {
     REMOVE_KEY: (bytes,),  # label
     SET_PASSWORD: (bytes,),  # its salted hash; empty: the user has none
     SET_LOGIN: (int,),  # 0 or 1; without a user, so the name is empty
+    SET_LIMIT: (int, int),  # the place of a field in Limits, and its value
 }
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
@@ -215,6 +217,8 @@ def change_error(change: list[Any]) -> bytes | None:
         return BAD_NAME
     if action in (GRANT, REVOKE):
         return right_error(Right(*arguments))
+    if action == SET_LIMIT and not (0 <= arguments[0] < len(Limits._fields) and is_integer(arguments[1])):
+        return BAD_CHANGE
     if action == ADD_KEY and len(arguments[1]) != PUBLIC_KEY_BYTES:
         return BAD_KEY
     if action == SET_PASSWORD and len(arguments[0]) > MAX_PASSWORD_BYTES:

@@ -22,20 +22,24 @@ from kvstore.protocol_codes import (
     LEASE_KEEPALIVE,
     LEASE_KEYS,
     LEASE_LIST,
+    LEASE_OWNERS,
     LEASE_REVOKE,
     LEASE_TIME_TO_LIVE,
     MAY,
     OPEN_SESSION,
     PREV_KV,
     PUT,
+    QUOTAS,
     RAISE_REVISION,
     RANGE,
     READ_TXN,
     READS,
     REMEMBERED,
+    SET_QUOTA,
     TREE,
     TREE_ONLY,
     TXN,
+    USAGE,
     USERS,
     WATCH_HISTORY,
 )
@@ -70,6 +74,10 @@ class Judge:
             LEASE_KEEPALIVE: self._each_lease,
             LEASE_TIME_TO_LIVE: self._time_to_live,
             LEASE_LIST: self._operator,
+            LEASE_OWNERS: self._owners,
+            SET_QUOTA: self._operator,
+            QUOTAS: self._anybody,  # the answer has only what the user may see
+            USAGE: self._usage,
             COMPACT: self._operator,
             RAISE_REVISION: self._administrator,
             CHANGE_USER: self._administrator,
@@ -123,6 +131,9 @@ class Judge:
     def _children(self, rights: Rights, path: bytes, *_: Any) -> str:
         return self._reading(rights, *below(normal_path(path)))
 
+    def _usage(self, rights: Rights, path: bytes, _: int) -> str:
+        return self._question(rights, READS, TREE, normal_path(path), b"")
+
     def _transaction(self, rights: Rights, transaction: Transaction) -> str:
         """Checks all compares and both branches, at every depth: the branch taken reveals the compares."""
         for _, _, key, range_end, _ in transaction.compares:
@@ -151,6 +162,10 @@ class Judge:
         if rights.operates or lease not in leases or rights.owns(leases.owner_of(lease)):
             return MAY_ALL
         return f"end lease {lease} of another user"
+
+    def _owners(self, rights: Rights, *leases: int) -> str:
+        """The answer about named leases has only those that the user may see."""
+        return MAY_ALL if leases else self._operator(rights)
 
     def _each_lease(self, rights: Rights, *leases: int) -> str:
         return next(filter(None, (self._lease(rights, lease) for lease in leases)), MAY_ALL)

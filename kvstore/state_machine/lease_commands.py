@@ -7,7 +7,7 @@ lease.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import msgpack
@@ -28,7 +28,10 @@ from kvstore.protocol import (
 )
 from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.limits import Bound, is_nearly_full
+from kvstore.protocol_codes import LIMIT_TEXT
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS, Leases
+from kvstore.state_machine.reserve import has_room
+from kvstore.state_machine.rights import Rights
 from kvstore.state_machine.users import Users
 from kvstore.store.store import Store
 
@@ -38,6 +41,8 @@ MAX_LEASE_KEYS: Final = MAX_DELETE_KEYS // 2
 # The most leases in the whole cluster. The start of a snapshot looks at all leases in one turn, and so does
 # the leader when some have ended. No quota counts them.
 MAX_LEASES: Final = 100_000
+RESERVED_LEASES: Final = 25_000  # beyond MAX_LEASES, under the new rules: see reserve.py
+_STEP_KEYS: Final = 4096  # that one step of a read looks at
 
 NOT_FOUND: Final = error_result(protocol.LEASE_NOT_FOUND, "requested lease not found")
 EXISTS: Final = error_result(protocol.LEASE_EXISTS, "lease already exists")
@@ -52,9 +57,11 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class LeaseCommands:
-    """Owned by one state machine, which replaces `store` and `leases` when it restores a snapshot."""
+    """Owned by one state machine, which replaces `store`, `leases` and `users` when it restores."""
 
-    def __init__(self, store: Store, leases: Leases) -> None:
+    def __init__(self, store: Store, leases: Leases, users: Users) -> None:
+        self.users = users
+        self.has_reserve = False  # True under the new rules
         self.store = store
         self.leases = leases
         self.index = 0  # of the entry that is being applied
@@ -90,10 +97,27 @@ class LeaseCommands:
             lease = leases.free_id(self.index + self.id_offset)
         elif lease in leases:
             return EXISTS
-        if len(leases) >= MAX_LEASES:
-            return TOO_MANY_LEASES
+        if refusal := self._why_no_lease():
+            return refusal
         leases.grant(lease, ttl_seconds, self.index, self.owner)
         return _pack((OK, self.store.revision, lease, ttl_seconds))
+
+    def _why_no_lease(self) -> bytes | None:
+        """Returns the result that refuses another lease to the writer of this entry, or None."""
+        leases, name_of = self.leases, self.users.name_of
+        if not self.has_reserve:
+            return TOO_MANY_LEASES if len(leases) >= MAX_LEASES else None
+        held, limits = leases.held_by(self.owner), self.users.limits.get(self.owner)
+        if limits is not None and 0 < limits.leases <= held:
+            text = f"{name_of(self.owner)} holds {held} leases, and its limit is {limits.leases}"
+        elif not has_room(len(leases), held, MAX_LEASES, RESERVED_LEASES):
+            top = self.owner if 2 * held > len(leases) else leases.top_holder()
+            text = f"there are {len(leases)} leases, of which {name_of(top)} holds {leases.held_by(top)}"
+            text += "" if top == self.owner else f" and {name_of(self.owner)} {held}"
+            text += f", and those beyond {MAX_LEASES} are for users that hold few"
+        else:
+            return None
+        return error_result(protocol.TOO_LARGE, f"{LIMIT_TEXT}{text}: revoke some, or share one")
 
     def _revoke(self, command: list[Any]) -> bytes:
         if command[4] not in self.leases:
@@ -123,13 +147,45 @@ class LeaseCommands:
         self.leases.drop(lease)
         return len(self.store.delete_keys(sorted(self.store.leased_keys(lease))))
 
-    def nearly_full(self, users: Users) -> list[Bound]:
+    def nearly_full(self) -> list[Bound]:
         """Returns the limits of leases that are nearly used up."""
-        leases = self.leases
-        if not is_nearly_full(len(leases), MAX_LEASES):
-            return []
-        top = leases.top_holder()
-        return [Bound("leases", "", len(leases), MAX_LEASES, users.name_of(top), leases.held_by(top))]
+        leases, name_of = self.leases, self.users.name_of
+        found = [
+            Bound(
+                "user_leases", name_of(user), leases.held_by(user), most, name_of(user), leases.held_by(user)
+            )
+            for user, (_, _, most, _) in self.users.limits.items()
+            if is_nearly_full(leases.held_by(user), most)
+        ]
+        if is_nearly_full(len(leases), MAX_LEASES):
+            top = leases.top_holder()
+            found.append(Bound("leases", "", len(leases), MAX_LEASES, name_of(top), leases.held_by(top)))
+        return found
+
+    @property
+    def is_half_full(self) -> bool:
+        return 2 * len(self.leases) >= MAX_LEASES
+
+    def owners_in_steps(self, ids: list[int], rights: Rights | None) -> Iterator[bytes | None]:
+        """Answers LEASE_OWNERS. Who may read a key may know whose lease it has: it may be a lock."""
+        if rights is not None and not rights.operates:
+            known, keys = [], 0
+            for lease in ids:
+                held = self.store.leased_keys(lease)
+                if rights.may_use(self.leases.owner_of(lease)) or any(map(rights.reads.has, held)):
+                    known.append((lease, self.leases.owner_of(lease)))
+                keys += len(held)
+                if keys > _STEP_KEYS:
+                    keys = 0
+                    yield None
+            ids = [lease for lease, owner in known if self.leases.owner_of(lease) == owner]
+        elif not ids:
+            ids = self.leases.ids()
+        by_owner: dict[int, list[int]] = {}
+        for lease in filter(self.leases.__contains__, ids):
+            by_owner.setdefault(self.leases.owner_of(lease), []).append(lease)
+        items = [(self.users.name_of(owner), by_owner[owner]) for owner in sorted(by_owner)]
+        yield _pack((OK, self.store.revision, items))
 
     def width(self, read: list[Any]) -> int:
         """Returns how many keys or leases a read looks at."""

@@ -15,7 +15,18 @@ from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, MAX_RANGE_REPLY_BYTES, OK
 from kvstore.protocol.command_decoding import decode_read, decode_read_transaction, error_result
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.users import user_item
-from kvstore.protocol_codes import MARK, MARK_BYTES, MAY, RANGE, READ_TXN, SORT_VALUE, USERS
+from kvstore.protocol_codes import (
+    LEASE_OWNERS,
+    MARK,
+    MARK_BYTES,
+    MAY,
+    QUOTAS,
+    RANGE,
+    READ_TXN,
+    SORT_VALUE,
+    USAGE,
+    USERS,
+)
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.children import STEP_KEYS, children_in_steps
 from kvstore.state_machine.lease_commands import LeaseCommands
@@ -27,11 +38,13 @@ from kvstore.state_machine.query_budget import (
     admitted,
     in_steps,
 )
+from kvstore.state_machine.quotas import list_quotas
 from kvstore.state_machine.rights import UNKNOWN, Rights
 from kvstore.state_machine.sessions import EXPIRED, Sessions
 from kvstore.state_machine.small_reads import small_range, small_transaction
 from kvstore.state_machine.sorted_range_reads import SortRoom, selected_in_steps
 from kvstore.state_machine.transactions import FUTURE, keys_of_first_step, read_in_steps
+from kvstore.state_machine.usage import usage_in_steps
 from kvstore.state_machine.users import Users
 from kvstore.state_machine.watch_history_reads import history_in_steps, history_page, keys_of_page
 from kvstore.store.store import SLICE_KEYS, Store
@@ -76,12 +89,17 @@ class Reads:
             protocol.CHILDREN: self._children,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
+            QUOTAS: self._quotas,
+            USAGE: self._usage,
+            LEASE_OWNERS: self._owners,
             MAY: lambda *_: _pack((OK, self.store.revision)),  # it was authorized earlier
         }
         # These reads need to know which user is asking.
         self._judged_answers: dict[int, Callable[[list[Any], QueryBudget, Rights], bytes | LongAnswer]] = {
             READ_TXN: self._transaction,
             protocol.LEASE_TIME_TO_LIVE: self._time_to_live,
+            LEASE_OWNERS: self._owners,
+            QUOTAS: self._quotas,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
         }
@@ -216,6 +234,19 @@ class Reads:
         width = leases.width(read)
         return in_steps(lambda: (leases.time_to_live(read, is_readable) for _ in range(1)), width, budget)
 
+    def _owners(
+        self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
+    ) -> bytes | LongAnswer:
+        width = SLICE_KEYS if len(read) > 1 else len(self._leases.leases)
+        return in_steps(lambda: self._leases.owners_in_steps(read[1:], rights), width, budget)
+
+    def _quotas(self, _: list[Any], budget: QueryBudget, rights: Rights | None = None) -> bytes | LongAnswer:
+        width = len(self.store.quotas.by_path)
+        return in_steps(lambda: (list_quotas(self.store, rights) for _ in range(1)), width, budget)
+
+    def _usage(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
+        return in_steps(lambda: usage_in_steps(lambda: self.store, self.counts, read), SLICE_KEYS, budget)
+
     def _read_users(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
@@ -228,7 +259,11 @@ class Reads:
             found = users.named(name)
             shown = [user if shows_passwords else user._replace(password=b"") for user in found]
             items = [user_item(user) for user in shown]
-            return _pack((OK, self.store.revision, users.revision, int(users.must_log_in), items))
+            limits = [
+                (user.name, *users.limits[user.number]) for user in found if user.number in users.limits
+            ]
+            head = OK, self.store.revision, users.revision, int(users.must_log_in)
+            return _pack((*head, items, limits) if limits else (*head, items))
 
         return in_steps(lambda: (answer() for _ in range(1)), 1 if name else len(users), budget)
 

@@ -14,8 +14,10 @@ from typing import NamedTuple
 import msgpack
 
 from kvstore.protocol import KeyValue
+from kvstore.protocol_codes import OLD_RULES
 from kvstore.state_machine.leases import ImpossibleLease, Leases
 from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering
+from kvstore.state_machine.rules import Rules
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import CorruptState, StateHeader, StateReader
 from kvstore.state_machine.users import Users
@@ -32,6 +34,10 @@ class State(NamedTuple):
     sessions: Sessions
     leases: Leases
     numbering: Numbering
+    rules_version: int
+
+    def rules(self) -> Rules:
+        return Rules.of(self.rules_version, self.users.limits, self.store.quotas)
 
     def fingerprint(self) -> int:
         """Returns 64 bits that are equal on replicas that have applied the same entries.
@@ -40,13 +46,15 @@ class State(NamedTuple):
         Leases, users and a restore count only if there ever were any. Programs that do not know them had the
         same fingerprints.
         """
-        parts = [self.applied_index, self.store.fingerprint, self.sessions.fingerprint]
+        parts: list[object] = [self.applied_index, self.store.fingerprint, self.sessions.fingerprint]
         if self.leases.were_used or self.users.revision:
             parts.append(self.leases.fingerprint)
         if self.users.revision:
             parts.append(self.users.fingerprint)
         if self.numbering != NEVER_RESTORED:
             parts += self.numbering
+        if self.rules_version != OLD_RULES:
+            parts.append(self.rules())
         return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
@@ -82,13 +90,16 @@ class StoreRestorer:
         try:
             self._users.check()
             store = self._growing.builder.finish()
-        except (ImpossibleStore, ValueError) as error:
+            if header.rules:
+                self._users.limits, store.quotas = self._reader.rules.loaded()
+        except (ImpossibleStore, ValueError, TypeError) as error:
             raise CorruptState(str(error)) from error
         unknown = [lease for lease in store.leases() if lease not in self._leases]
         if unknown:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_raise), header.id_offset)
-        state = State(header.applied_index, store, self._users, self._sessions, self._leases, numbering)
+        parts = store, self._users, self._sessions, self._leases, numbering
+        state = State(header.applied_index, *parts, self._reader.rules.version)
         fingerprint = state.fingerprint()
         if header.fingerprint != fingerprint:
             raise CorruptState(f"the state has fingerprint {fingerprint:016x}, not {header.fingerprint:016x}")

@@ -143,7 +143,7 @@ def what_is_asked(right: Right) -> str:
         return "administer"
     if right.allows & OPERATES:
         return "operate"
-    keys = _tree(right.key) if right.scope == TREE else keys_text(right.key, right.range_end)
+    keys = path_text(right.key) if right.scope == TREE else keys_text(right.key, right.range_end)
     return f"{'write' if right.allows & WRITES else 'read'} {keys}"
 
 
@@ -163,11 +163,12 @@ def keys_text(key: bytes, range_end: bytes) -> str:
 def _described(right: Right) -> str:
     if right.allows & (OPERATES | ADMINISTERS):
         return "administer" if right.allows & ADMINISTERS else "operate"
-    keys = _tree(right.key) if right.scope == TREE else keys_text(right.key, right.range_end)
+    keys = path_text(right.key) if right.scope == TREE else keys_text(right.key, right.range_end)
     return f"{_VERBS[right.allows]} {keys}"
 
 
-def _tree(path: bytes) -> str:
+def path_text(path: bytes) -> str:
+    """Returns a path in normal form as a refusal shows it."""
     return _shown(path) or "/"
 
 

@@ -5,7 +5,8 @@ state, so each decision depends on the order of the log alone. Everything is bou
 dropped gets an error, and is never applied a second time.
 
 A user has at most half of all sessions and of the memory for results. Beyond that, its own oldest sessions
-end, so no user can end those of all others.
+end. When the table is full, the old rules end the oldest session of anybody. The new rules let a user that
+holds little go into a reserve, and end its own oldest session for a user that holds much.
 """
 
 from __future__ import annotations
@@ -21,12 +22,16 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.protocol import MAX_UNACKNOWLEDGED
+from kvstore.protocol.limits import Bound, is_nearly_full
+from kvstore.state_machine.reserve import has_room
 from kvstore.state_machine.snapshot_format import SessionState
+from kvstore.state_machine.users import Users
 
 MAX_SESSIONS: Final = 65_536
 MAX_REMEMBERED_BYTES: Final = 256 << 20  # of all sessions; beyond it, the least recently used is closed
 MAX_SESSION_BYTES: Final = 16 << 20  # of one session; beyond it, the older half of its results is dropped
 RESULT_OVERHEAD_BYTES: Final = 128  # of one remembered result, beside its own bytes
+_LITTLE: Final = 64  # a user that holds less than this part of a bound keeps its sessions
 FEW_OF_A_FRAME: Final = 3  # from this many commands per session on average, looking for runs pays off
 
 _Changing: TypeAlias = tuple[int, list[tuple[int, bytes]]]
@@ -42,13 +47,20 @@ FOREIGN: Final = _pack((protocol.PERMISSION_DENIED, "another user has opened a s
 
 
 class Share:
-    """The sessions of one user, and the memory that they use. Owned by Sessions."""
+    """The sessions of one user or of root, and the memory that they use. Owned by Sessions."""
 
-    __slots__ = ("remembered_bytes", "session_ids")
+    __slots__ = ("owner", "remembered_bytes", "session_ids")
 
-    def __init__(self) -> None:
+    def __init__(self, owner: int) -> None:
+        self.owner = owner
         self.session_ids: OrderedDict[int, None] = OrderedDict()  # least recently used first
         self.remembered_bytes = 0  # sum over its sessions
+
+    def count(self) -> int:
+        return len(self.session_ids)
+
+    def size_bytes(self) -> int:
+        return self.remembered_bytes
 
 
 class Session:
@@ -56,11 +68,11 @@ class Session:
 
     __slots__ = ("floor", "nonce", "opened", "owner", "remembered_bytes", "results", "share")
 
-    def __init__(self, nonce: bytes, opened: bytes, owner: int = 0) -> None:
+    def __init__(self, nonce: bytes, opened: bytes, share: Share) -> None:
         self.nonce = nonce
         self.opened = opened  # the result of the opening, for a retry
-        self.owner = owner  # the number of the user that opened it; 0: the client needed no rights
-        self.share: Share | None = None  # of its owner, if that is a user
+        self.owner = share.owner  # the number of the user that opened it; 0: the client needed no rights
+        self.share = share
         self.floor = 1  # never decreases; sequences below it are acknowledged or forgotten
         self.results: dict[int, bytes] = {}  # at most MAX_UNACKNOWLEDGED, all within one such span
         self.remembered_bytes = 0  # of `results`, overhead included
@@ -108,7 +120,8 @@ class Sessions:
         self._max_session_bytes = max_session_bytes
         self._sessions: OrderedDict[int, Session] = OrderedDict()  # least recently used first
         self._by_nonce: dict[bytes, int] = {}  # exactly the nonces of _sessions
-        self._shares: dict[int, Share] = {}  # by user: exactly those that have a session
+        self._shares: dict[int, Share] = {}  # by owner: exactly those that have a session
+        self.has_reserve = False  # True under the new rules
         self._remembered_bytes = 0  # sum over _sessions
         self._readers: list[ref[FrozenSessions]] = []  # the frozen views that still exist
 
@@ -123,27 +136,28 @@ class Sessions:
                 return FOREIGN
             self._use(known, self._sessions[known])
             return self._sessions[known].opened
-        share = self._shares.get(owner)
-        while share is not None and len(share.session_ids) >= max(1, self._max_sessions // 2):
+        share = self._shares.get(owner) or Share(owner)
+        while owner and len(share.session_ids) >= max(1, self._max_sessions // 2):
             self.close(next(iter(share.session_ids)))
         if len(self._sessions) >= self._max_sessions:
-            self._evict()
+            # The reserve is as large as the table, so that a user gets its half beside a full table, too.
+            self._make_room(
+                share, Share.count, len(self._sessions), self._max_sessions, self._max_sessions, 0
+            )
         opened = _pack((protocol.OK, revision, index))
-        self._add(index, Session(nonce, opened, owner))
+        self._add(index, Session(nonce, opened, share))
         return opened
 
     def _add(self, session_id: int, session: Session) -> None:
         self._sessions[session_id] = session
         self._by_nonce[session.nonce] = session_id
-        if session.owner:
-            session.share = self._shares.setdefault(session.owner, Share())
-            session.share.session_ids[session_id] = None
+        self._shares[session.owner] = session.share
+        session.share.session_ids[session_id] = None
 
     def _use(self, session_id: int, session: Session) -> None:
         """Makes a session the one that was used last."""
         self._sessions.move_to_end(session_id)
-        if session.share is not None:
-            session.share.session_ids.move_to_end(session_id)
+        session.share.session_ids.move_to_end(session_id)
 
     def owner_of(self, session_id: int) -> int:
         """Returns the number of the user that opened a session; 0 also if there is no such session."""
@@ -157,11 +171,10 @@ class Sessions:
             return False
         del self._by_nonce[session.nonce]
         self._remembered_bytes -= session.remembered_bytes
-        if session.share is not None:
-            session.share.remembered_bytes -= session.remembered_bytes
-            del session.share.session_ids[session_id]
-            if not session.share.session_ids:
-                del self._shares[session.owner]
+        session.share.remembered_bytes -= session.remembered_bytes
+        del session.share.session_ids[session_id]
+        if not session.share.session_ids:
+            del self._shares[session.owner]
         return True
 
     def admit(self, session_id: int, sequence: int, acknowledged_below: int) -> Session | bytes:
@@ -204,10 +217,12 @@ class Sessions:
             self._forget(session, known[len(known) // 2])
         # The session in use is last in both orders, so it is never closed here.
         share = session.share
-        while share is not None and self._is_too_much(share.remembered_bytes) and len(share.session_ids) > 1:
+        while share.owner and self._is_too_much(share.remembered_bytes) and len(share.session_ids) > 1:
             self.close(next(iter(share.session_ids)))
-        while self._remembered_bytes > self._max_remembered_bytes and len(self._sessions) > 1:
-            self._evict()
+        most = self._max_remembered_bytes
+        while self._remembered_bytes > most and len(self._sessions) > 1:
+            if not self._make_room(share, Share.size_bytes, self._remembered_bytes, most, most // 4, 1):
+                break
 
     def remember_new(self, session_id: int, sequence: int, acknowledged_below: int, result: bytes) -> bool:
         """Does admit() and remember() in one call, for a command whose result is known before it is applied.
@@ -285,7 +300,7 @@ class Sessions:
             or not session.results.keys().isdisjoint(sequences)
             or session.remembered_bytes + size_bytes > self._max_session_bytes
             or self._remembered_bytes + size_bytes > self._max_remembered_bytes
-            or (session.share and self._is_too_much(session.share.remembered_bytes + size_bytes))
+            or (session.owner and self._is_too_much(session.share.remembered_bytes + size_bytes))
         ):
             return False
         self._use(session_id, session)
@@ -316,12 +331,51 @@ class Sessions:
         """Counts more or fewer remembered bytes."""
         session.remembered_bytes += size_bytes
         self._remembered_bytes += size_bytes
-        if session.share is not None:
-            session.share.remembered_bytes += size_bytes
+        session.share.remembered_bytes += size_bytes
 
     def _is_too_much(self, remembered_bytes: int) -> bool:
         """Tells whether this is more than one user may have."""
         return remembered_bytes > self._max_remembered_bytes // 2
+
+    def _make_room(
+        self, share: Share, held_by: Callable[[Share], int], used: int, most: int, reserve: int, in_use: int
+    ) -> bool:
+        """Ends one session for a user that goes beyond a bound. Returns False if none has to end.
+
+        The user's last `in_use` sessions stay. Another user's session ends only if the whole reserve is gone
+        and this user has next to nothing. It is then the oldest of the user that holds most.
+        """
+        if not self.has_reserve:
+            self._evict()
+            return True
+        if has_room(used, held_by(share), most, reserve):
+            return False
+        if share.count() <= in_use or held_by(share) < most // _LITTLE:
+            others = [
+                each for each in self._shares.values() if each.count() > (in_use if each is share else 0)
+            ]
+            if used < most + reserve or not others:
+                return False
+            share = max(others, key=lambda each: (held_by(each), each.owner))
+        return self.close(next(iter(share.session_ids)))
+
+    @property
+    def is_filling_up(self) -> bool:
+        """Tells whether sessions may soon have to end to make room."""
+        many = 2 * len(self._sessions) >= self._max_sessions
+        return many or 4 * self._remembered_bytes >= self._max_remembered_bytes
+
+    def nearly_full(self, users: Users) -> list[Bound]:
+        """Returns the users that have nearly as many sessions or results as one user may have."""
+        found = []
+        for kind, held_by, used, most in (
+            ("sessions", Share.count, len(self._sessions), self._max_sessions),
+            ("results", Share.size_bytes, self._remembered_bytes, self._max_remembered_bytes),
+        ):
+            for share in self._shares.values() if is_nearly_full(used, most // 2) else ():
+                if share.owner in users and is_nearly_full(held_by(share), most // 2):
+                    found.append(Bound(kind, "", used, most, users.name_of(share.owner), held_by(share)))
+        return found
 
     def _evict(self) -> None:
         self.close(next(iter(self._sessions)))
@@ -355,7 +409,7 @@ class Sessions:
         session_id, nonce, opened, floor, results, owner = state
         if session_id in self._sessions or nonce in self._by_nonce:
             raise ValueError(f"session {session_id} is there twice")
-        session = Session(nonce, opened, owner)
+        session = Session(nonce, opened, self._shares.get(owner) or Share(owner))
         session.floor = floor
         session.results = dict(results)
         self._add(session_id, session)

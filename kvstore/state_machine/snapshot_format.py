@@ -25,6 +25,10 @@ lease and each session ends with the number of its user, 0 for none.
 
 A store that was restored from a backup writes version 5. Its header has those of version 4 and two more
 items: `awaits_raise` and `id_offset`. Leases and sessions have their user only if `users_revision` is not 0.
+
+A store under the new rules writes version 6. Its header has one more item than that of version 5: the number
+of the rules. One array follows the header: `[limits, quotas]`. A limit is the number of a user and its four
+bounds. A quota is `[path, max_bytes, max_keys, bytes, keys, the first key that is not counted yet]`.
 """
 
 from __future__ import annotations
@@ -37,10 +41,13 @@ import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.users import User, user_item
+from kvstore.protocol_codes import NEW_RULES
 from kvstore.state_machine.leases import LeaseState
+from kvstore.state_machine.rules import Rules
 
-FORMAT_VERSION: Final = 5
+FORMAT_VERSION: Final = 6
 # A store writes the oldest version that can hold its state, so that nodes of earlier releases can read it.
+WITH_OLD_RULES: Final = 5
 NEVER_RESTORED: Final = 4
 WITHOUT_USERS: Final = 3
 BATCH_BYTES: Final = 64 << 10  # of keys and values in one slice, or one record if that is larger
@@ -87,16 +94,20 @@ class StateHeader(NamedTuple):
     # Only from version 5 on:
     awaits_raise: int = 0
     id_offset: int = 0
+    # Only from version 6 on:
+    rules: int = 0  # 0: the old ones
 
     @property
     def format_version(self) -> int:
-        if self.awaits_raise or self.id_offset:
+        if self.rules == NEW_RULES:
             return FORMAT_VERSION
+        if self.awaits_raise or self.id_offset:
+            return WITH_OLD_RULES
         return NEVER_RESTORED if self.users_revision else WITHOUT_USERS
 
 
 # How many items the header of each version has. The first is the version.
-_HEADER_ITEMS: Final = {WITHOUT_USERS: 10, NEVER_RESTORED: 13, FORMAT_VERSION: 15}
+_HEADER_ITEMS: Final = {WITHOUT_USERS: 10, NEVER_RESTORED: 13, WITH_OLD_RULES: 15, FORMAT_VERSION: 16}
 
 
 def encode_state(
@@ -105,6 +116,7 @@ def encode_state(
     leases: Iterable[LeaseState],
     slices: Iterable[Sequence[KeyValue]],
     sessions: Iterable[SessionState],
+    rules: Rules | None = None,
 ) -> Iterator[bytes]:
     """Yields the slices of a snapshot, and an empty slice after much work without output.
 
@@ -112,6 +124,8 @@ def encode_state(
     """
     has_users = header.users_revision > 0
     yield _pack((header.format_version, *header)[: _HEADER_ITEMS[header.format_version]])
+    if rules is not None and header.rules:
+        yield _pack((rules.limits, rules.quotas))
     known = iter(users)
     while group := list(islice(known, BATCH_USERS)):
         yield _pack([user_item(user) for user in group])
@@ -181,6 +195,7 @@ class StateReader:
         self._take_versions = take_versions
         self._take_session = take_session
         self._header: StateHeader | None = None
+        self.rules = Rules()  # of the snapshot, once they have been read
         self._users_left = 0
         self._leases_left = 0
         self._more_versions = False
@@ -210,6 +225,9 @@ class StateReader:
     def _take(self, item: Any) -> None:
         if self._header is None:
             self._take_header(item)
+        elif self._header.rules > self.rules.version:
+            limits, quotas = item
+            self.rules = Rules(self._header.rules, limits, quotas)
         elif self._users_left:
             if not 0 < len(item) <= self._users_left:
                 raise CorruptState(f"{len(item)} users where {self._users_left} are missing")
@@ -255,6 +273,7 @@ def _checked_header(item: Any) -> StateHeader:
         raise CorruptState(f"a snapshot begins with {item!r}, expected whole numbers")
     header = StateHeader(*item[1:])
     if version != header.format_version:
-        expected = "the mark of a restore" if version == FORMAT_VERSION else "a revision of its users"
+        marks = {FORMAT_VERSION: "the number of its rules", WITH_OLD_RULES: "the mark of a restore"}
+        expected = marks.get(version, "a revision of its users")
         raise CorruptState(f"a snapshot begins with {item!r}, expected {expected}")
     return header

@@ -25,10 +25,21 @@ from kvstore.protocol import (
     PUT,
 )
 from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_write, error_result
-from kvstore.protocol.limits import Bound
+from kvstore.protocol.limits import MOST_LISTED, Bound
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_mark
-from kvstore.protocol_codes import CHANGE_USER, DELETE, MARK, MARK_BYTES, RAISE_RESTORED, TXN
+from kvstore.protocol_codes import (
+    CHANGE_USER,
+    COUNT_QUOTAS,
+    DELETE,
+    MARK,
+    MARK_BYTES,
+    OLD_RULES,
+    RAISE_RESTORED,
+    SET_QUOTA,
+    SWITCH_RULES,
+    TXN,
+)
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
@@ -44,9 +55,11 @@ from kvstore.state_machine.put_batches import (
     without_mark,
 )
 from kvstore.state_machine.query_budget import QueryBudget, whole_answer
+from kvstore.state_machine.quotas import count_quotas, counts_left, nearly_full_quotas, set_quota, why_no_room
 from kvstore.state_machine.reads import Reads
 from kvstore.state_machine.restore import State, StoreRestorer
 from kvstore.state_machine.rights import UNKNOWN, Rights
+from kvstore.state_machine.rules import NOT_SWITCHED, new_bounds
 from kvstore.state_machine.sessions import EXPIRED, Sessions
 from kvstore.state_machine.snapshot_format import StateHeader, encode_state
 from kvstore.state_machine.transactions import (
@@ -95,7 +108,8 @@ Note = tuple[int, int, list[Any], bytes]
 class StoreMachine(BaseStateMachine):
     """Implements raft's StateMachine; owned by one applier. Its `watch_plane` is the applier's announcer."""
 
-    # Changes whenever fingerprints are computed in another way, or a command has another effect.
+    # Changes whenever fingerprints are computed in another way, or a command has another effect. The new
+    # rules are no such change: they hold only on nodes that all know them.
     fingerprint_version: Final = 8
 
     def __init__(
@@ -114,7 +128,10 @@ class StoreMachine(BaseStateMachine):
         self.users = Users()  # others may read them; a restored snapshot replaces them
         self.leases = Leases()  # LeaseExpiry reads them
         self.numbering = NEVER_RESTORED
-        self._leases = LeaseCommands(self._store, self.leases)
+        self.rules = OLD_RULES
+        # Not replicated: what has happened since the applier asked last.
+        self._was_refused = self._was_switched = False
+        self._leases = LeaseCommands(self._store, self.leases, self.users)
         self._judge = Judge(self._leases)
         self._reads = Reads(
             self._store,
@@ -129,6 +146,13 @@ class StoreMachine(BaseStateMachine):
         self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
         self._put_bytes = 0  # the fixed cost of a put, counted in bytes; higher if there are many watchers
         self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are not
+        self._commands = self._all_commands()
+        # For an audit log: actions of operators and administrators that were not collected yet. None: there
+        # is no such log. Not part of the replicated state.
+        self.notes: deque[Note] | None = None
+        self._mark = b""  # of the last marked command
+
+    def _all_commands(self) -> dict[int, Callable[[list[Any]], bytes]]:
         commands: dict[int, Callable[[list[Any]], bytes]] = {
             PUT: self._put,
             DELETE: self._delete,
@@ -137,16 +161,15 @@ class StoreMachine(BaseStateMachine):
             protocol.RAISE_REVISION: self._raise_revision,
             RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
             CHANGE_USER: self._change_user,
+            SET_QUOTA: lambda command: set_quota(self._store, *command[4:]),
+            COUNT_QUOTAS: lambda _: count_quotas(self._store),
+            SWITCH_RULES: self._switch_rules,
             **self._leases.writes,
         }
-        self._commands = {
+        return {
             operation: partial(self._noted, execute) if WRITES[operation].audited else execute
             for operation, execute in commands.items()
         }
-        # For an audit log: actions of operators and administrators that were not collected yet. None: there
-        # is no such log. Not part of the replicated state.
-        self.notes: deque[Note] | None = None
-        self._mark = b""  # of the last marked command
 
     @property
     def revision(self) -> int:
@@ -244,7 +267,12 @@ class StoreMachine(BaseStateMachine):
         if not run:
             return []
         puts = decode_puts([*map(without_mark, run)] if mark_bytes else run)
-        if puts is None or (mark_bytes and not are_allowed(self.users, self._sessions, run, puts)):
+        quotas = self._store.quotas
+        if (
+            puts is None
+            or (mark_bytes and not are_allowed(self.users, self._sessions, run, puts))
+            or (quotas.by_path and not quotas.have_room(puts.keys, sum(map(len, run))))
+        ):
             self._singly_until = first_index + len(run) - 1
             return []
         results, touched_bytes = apply_puts(
@@ -301,7 +329,8 @@ class StoreMachine(BaseStateMachine):
                 # without this shortcut a put that comes alone would take a fifth longer.
                 store = self._store
                 result = _pack((OK, store.revision + 1, None))
-                if self._sessions.remember_new(session_id, sequence, acknowledged_below, result):
+                fits = not (store.quotas.by_path and why_no_room(store, key, value))
+                if fits and self._sessions.remember_new(session_id, sequence, acknowledged_below, result):
                     previous = store.put_all(((key, value, 0),))
                     if previous is not None:
                         self._unasked_bytes -= len(previous[1])
@@ -315,6 +344,8 @@ class StoreMachine(BaseStateMachine):
             self.other_commands += 1
             if not (command[4].is_short() if operation == TXN else operation == DELETE and not command[5]):
                 self._unasked_bytes = -1
+            if self.rules == OLD_RULES and (bounds := new_bounds(command)) is not None:
+                return self._before_switch(command, bounds, rights)
         execute = self._commands.get(operation)
         self._leases.index, self._leases.owner = index, 0 if rights is None else rights.number
         if execute is None:
@@ -331,6 +362,34 @@ class StoreMachine(BaseStateMachine):
         if session is not None:
             self._sessions.remember(session, sequence, result)
         return result
+
+    def _before_switch(self, command: list[Any], bounds: list[int], rights: Rights | None) -> bytes:
+        """Answers a command that needs the new rules. As on a node of 0.2, not even its session changes."""
+        if rights is not None and (refusal := self._judge.refusal(rights, command[3:])):
+            return refusal
+        if not any(bounds):
+            return _pack((OK, self._store.revision, 0, 0))  # there is nothing to remove
+        self._was_refused = True
+        return NOT_SWITCHED
+
+    def _switch_rules(self, command: list[Any]) -> bytes:
+        self._was_switched |= self.rules != command[4]
+        self._follow_rules(command[4])
+        return _pack((OK, self._store.revision))
+
+    def _follow_rules(self, version: int) -> None:
+        self.rules = version
+        self._leases.has_reserve = self._sessions.has_reserve = version != OLD_RULES
+
+    def take_rules_news(self) -> tuple[bool, bool, bool]:
+        """Returns whether the new rules may be needed one day, are needed now, and were just switched on.
+
+        Reserves matter only between users, and are needed well before a bound is reached.
+        """
+        is_old, was_refused, was_switched = self.rules == OLD_RULES, self._was_refused, self._was_switched
+        self._was_refused = self._was_switched = False
+        is_crowded = len(self.users) > 0 and (self._leases.is_half_full or self._sessions.is_filling_up)
+        return is_old and len(self.users) > 0, is_old and (was_refused or is_crowded), was_switched
 
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
         """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
@@ -362,6 +421,8 @@ class StoreMachine(BaseStateMachine):
                 value, lease = resolved_put(self._leases, store.get(key), key, value, lease, flags)
             except Refused as refused:
                 return refused.result
+        if store.quotas.by_path and (refusal := why_no_room(store, key, value)):
+            return refusal
         previous = store.put(key, value, lease)
         if previous is not None:
             self._unasked_bytes -= len(previous[1])
@@ -434,6 +495,10 @@ class StoreMachine(BaseStateMachine):
         """Returns how many keys a lease has. Used by LeaseExpiry."""
         return len(self._store.leased_keys(lease))
 
+    def counts_left(self) -> int:
+        """Returns how many commands it takes to count the keys of new quotas. Used by Chores."""
+        return counts_left(self._store)
+
     def kept_history(self) -> KeptHistory:
         """Returns what the compaction policy has to know."""
         store = self._store
@@ -484,8 +549,10 @@ class StoreMachine(BaseStateMachine):
             len(self.users),
             int(self.numbering.awaits_raise),
             self.numbering.id_offset,
+            0 if self.rules == OLD_RULES else self.rules,
         )
-        return encode_state(header, self.users.frozen(), leases.frozen(), store.frozen().slices(), sessions)
+        parts = self.users.frozen(), leases.frozen(), store.frozen().slices(), sessions
+        return encode_state(header, *parts, self._state().rules())
 
     def restorer(self) -> StoreRestorer:
         """Returns a restorer, which builds a new state beside the current one and replaces it at the end."""
@@ -495,10 +562,11 @@ class StoreMachine(BaseStateMachine):
         """Replaces the whole state. Watchers learn that they missed events, and ask for the history."""
         self._disposal = Disposal(self._store, self._sessions)
         self._use(state.store)
-        self.users = self._reads.users = state.users
+        self.users = self._reads.users = self._leases.users = state.users
         self._sessions = self._reads.sessions = state.sessions
         self.leases = self._leases.leases = state.leases
         self._number(state.numbering)
+        self._follow_rules(state.rules_version)
         self.applied_index = state.applied_index
         self.watch_plane.restart(state.store.revision)
 
@@ -531,7 +599,9 @@ class StoreMachine(BaseStateMachine):
 
     def nearly_full(self) -> list[Bound]:
         """Returns the limits that are nearly used up, the fullest first."""
-        return self._leases.nearly_full(self.users)
+        found = self._leases.nearly_full() + self._sessions.nearly_full(self.users)
+        found += nearly_full_quotas(self._store)
+        return sorted(found, key=lambda bound: (-bound.used / bound.most, bound))[:MOST_LISTED]
 
     def status(self) -> dict[str, object]:
         return {
@@ -543,6 +613,7 @@ class StoreMachine(BaseStateMachine):
             "compact_revision": self._store.compact_revision,
             "history_bytes": self._store.history_bytes,
             "store_bytes": self._store.data_bytes,
+            "rules": self.rules,
             "nearly_full": self.nearly_full(),
             **self.watch_plane.status(),
         }
@@ -554,12 +625,13 @@ class StoreMachine(BaseStateMachine):
 
     def fingerprint(self) -> int:
         """Returns 64 bits that are equal on replicas with the same applied_index. Does not read the store."""
-        state = State(
-            self.applied_index, self._store, self.users, self._sessions, self.leases, self.numbering
-        )
-        return state.fingerprint()
+        return self._state().fingerprint()
+
+    def _state(self) -> State:
+        parts = self._store, self.users, self._sessions, self.leases, self.numbering
+        return State(self.applied_index, *parts, self.rules)
 
     def digest(self) -> bytes:
         """Returns a hash of everything that replicas with the same applied_index must agree on."""
         parts = self._store.digest(), self.users.digest(), self._sessions.digest(), self.leases.digest()
-        return hashlib.sha256(b"".join(parts)).digest()
+        return hashlib.sha256(b"".join(parts) + _pack(self._state().rules())).digest()

@@ -42,6 +42,7 @@ from kvstore.state_machine.long_range_reads import (
     is_cut_by_size,
     read_as_of,
 )
+from kvstore.state_machine.quotas import why_no_room_for_all
 from kvstore.state_machine.sorted_range_reads import (
     TOO_MANY_SORT,
     TOO_MANY_TO_SORT,
@@ -196,6 +197,10 @@ class Writing:
         """Carries out the transaction, and returns its result. An error result changes nothing."""
         try:
             result = self._carry_out(*self._choose(transaction))
+            if self.puts and self._store.quotas.by_path:
+                refusal = why_no_room_for_all(self._store, self.puts.values(), self.removed.values())
+                if refusal is not None:
+                    raise Refused(refusal)
         except Refused as refused:
             self.touched_bytes += MAX_CHANGE_REPLY_BYTES - self._bytes_left
             self.puts, self.removed = {}, {}

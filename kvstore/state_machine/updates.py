@@ -28,6 +28,7 @@ from kvstore.protocol_codes import (
     TXN,
 )
 from kvstore.state_machine.lease_commands import LeaseCommands
+from kvstore.state_machine.quotas import why_no_room
 from kvstore.state_machine.rights import Rights
 from kvstore.state_machine.sessions import Sessions
 
@@ -102,7 +103,9 @@ def apply_update(
     elif value is None:
         revision += record is not None
         parts = ((OK, revision, int(record is not None), ()),)
-    elif lease and leases.why_unattachable(lease, key, 0):
+    elif (lease and leases.why_unattachable(lease, key, 0)) or (
+        store.quotas.by_path and why_no_room(store, key, value)
+    ):
         return None
     else:
         revision += 1

@@ -28,6 +28,7 @@ from kvstore.protocol_codes import (
     REMOVE_KEY,
     REMOVE_USER,
     REVOKE,
+    SET_LIMIT,
     SET_LOGIN,
     SET_PASSWORD,
     TOO_MANY_USERS,
@@ -83,6 +84,10 @@ class Users:
 
     def __len__(self) -> int:
         return len(self._users)
+
+    def __contains__(self, number: int) -> bool:
+        """Tells whether a user or a key has this number."""
+        return number in self._names
 
     # -- questions -------------------------------------------------------------------------------------
 
@@ -175,6 +180,8 @@ class Users:
         user = self._users.get(name)
         if user is None:
             raise Unchanged(NOT_FOUND)
+        if action == SET_LIMIT:
+            return user.number, self._note(index, self._limit(user.number, *arguments))
         heirs = self._heirs(name)
         if action == REMOVE_USER:
             self._remove(user)
@@ -240,7 +247,16 @@ class Users:
     def _set_password(self, user: User, password: bytes) -> User:
         return user._replace(password=password)
 
+    def _limit(self, number: int, place: int, value: int) -> bool:
+        """Sets one limit of a user. Returns whether that is a change."""
+        before = self.limits.pop(number, Limits())
+        after = before._replace(**{Limits._fields[place]: value})
+        if any(after):
+            self.limits[number] = after
+        return after != before
+
     def _remove(self, user: User) -> None:
+        self.limits.pop(user.number, None)
         self._replace(user, None)
         for other in [other for other in self._users.values() if user.name in other.includes]:
             self._replace(other, self._exclude(other, user.name.encode()))

@@ -24,6 +24,7 @@ from kvstore.store.checksums import LARGE_VALUE_BYTES, LargeSums
 from kvstore.store.compaction import Compaction
 from kvstore.store.fast_sorted_inserts import add_key, keys_between
 from kvstore.store.frozen_view import FrozenView
+from kvstore.store.quotas import Quotas
 from kvstore.store.versions import (
     ALL_FROM_KEY,
     FIRST_REVISION,
@@ -62,6 +63,7 @@ class Store:
         self._changes = self.history.changes
         self.taken_revision = FIRST_REVISION  # watchers no longer need the changes up to here
         self.data_bytes = 0  # keys and values of the current records
+        self.quotas = Quotas()  # told of each change; the state machine refuses what exceeds them
         self._checksum = 0  # sum of record_sum over the current records
         self._large_sums = LargeSums()
         self._leased: dict[int, set[bytes]] = {}  # exactly the keys of _records with a lease, by lease
@@ -85,7 +87,7 @@ class Store:
         """
         records, older, changes = self._records, self._older, self._changes
         revision, checksum, data_bytes, older_bytes = self.revision, self._checksum, self.data_bytes, 0
-        previous = None
+        previous, has_quotas = None, bool(self.quotas.by_path)
         for key, value, lease in puts:
             revision += 1
             size_bytes = len(value)
@@ -94,10 +96,9 @@ class Store:
                 if key in older:
                     key = self._versions.revive(key)
                 add_key(self._keys, key)
-                version, old_lease = 1, 0
+                version, old_lease, old_bytes = 1, 0, -len(key)
                 record = (key, value, revision, revision, 1, lease)
                 checksum += crc32(key, revision) * revision
-                data_bytes += len(key) + size_bytes
             else:
                 # The key object of the first put stays: index, table and history share it.
                 key, old_value, create_revision, old_revision, old_version, old_lease = previous
@@ -111,8 +112,10 @@ class Store:
                     checksum -= crc32(old_value, old_revision + old_version + old_lease) * old_revision
                 else:
                     checksum -= self._large_sums.remove(previous)
-                data_bytes += size_bytes - old_bytes
                 older_bytes += len(key) + old_bytes + VERSION_OVERHEAD_BYTES
+            data_bytes += size_bytes - old_bytes
+            if has_quotas:
+                self.quotas.count(key, size_bytes - old_bytes, previous is None)
             if size_bytes <= LARGE_VALUE_BYTES:
                 checksum += crc32(value, revision + version + lease) * revision
             else:
@@ -189,6 +192,9 @@ class Store:
             size_bytes += len(value)
             keys_bytes += len(name)
             tombstones.append(end)
+        if self.quotas.by_path:
+            for record in removed:
+                self.quotas.count(record[0], -len(record[0]) - len(record[1]), -1)
         self._checksum -= self._large_sums.remove_all(removed)
         self.data_bytes -= keys_bytes + size_bytes
         self._versions.size_bytes += size_bytes + 2 * (keys_bytes + VERSION_OVERHEAD_BYTES * len(removed))
@@ -430,9 +436,11 @@ class Store:
         if self._readers:
             records, keys = dict(records), SortedList(keys)
         leased, sums = self._leased, (self._checksum, self.data_bytes, self._large_sums)
-        return Store.assembled(
+        store = Store.assembled(
             (revision, revision), records, keys, leased, ({}, SortedList(), 0), [(revision, [])], sums
         )
+        store.quotas = self.quotas
+        return store
 
     @classmethod
     def assembled(

@@ -216,6 +216,11 @@ CLIENT: dict[str, tuple[Method, set[str]]] = {
     "users.remove_key": (lambda client: client.users.remove_key("admin", "test"), ADMIN),
     "users.set_password": (lambda client: client.users.set_password("admin", ""), ADMIN),
     "users.require_login": (lambda client: client.users.require_login(), ADMIN),
+    "users.limit": (lambda client: client.users.limit("admin", leases=1), ADMIN),
+    "users.limits": (lambda client: client.users.limits(), ADMIN),
+    "usage": (lambda client: client.usage("/app"), READERS),
+    "lease_owners": (lambda client: client.lease_owners(), OPERATORS),
+    "quotas": (lambda client: client.quotas.set("/app", keys=1), OPERATORS),
     "initialise": (lambda client: client.initialise(endpoint_of(client)), ROOT_ALONE),
 }
 # What concerns the client itself, what every user may do, and the names of the two groups.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import leases
+from kvstore.protocol import leases, limits
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
 from tests.kvstore.state_machine.machine_log import Log
@@ -39,9 +39,29 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     ):
         apply(body)
     _users(log, apply)
+    for body in new_rules():
+        apply(body)
     half()
     for body in (*_leases(log), *_transactions(session), *_endings(session)):
         apply(body)
+
+
+def new_rules() -> list[bytes]:
+    """A quota that comes too early, the switch, quotas and a limit, and commands that exceed them."""
+    quota = limits.set_quota_body(0, 0, 0, b"/full", 20, 2)
+    return [
+        protocol.put_body(0, 0, 0, b"/full/a", b"1"),
+        quota,
+        limits.switch_rules_body(protocol_codes.NEW_RULES),
+        quota,
+        limits.set_quota_body(0, 0, 0, b"", 0, 1000),
+        limits.count_quotas_body(1),
+        protocol.put_body(0, 0, 0, b"/full/b", b"too many bytes"),
+        protocol.put_body(0, 0, 0, b"/full", b""),
+        protocol.put_body(0, 0, 0, b"/full/", b""),
+        user_body(0, 0, 0, protocol_codes.ADD_USER, "limited"),
+        user_body(0, 0, 0, protocol_codes.SET_LIMIT, "limited", 2, 1),
+    ]
 
 
 def _users(log: Log, apply: Callable[[bytes | None], object]) -> None:

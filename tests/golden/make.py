@@ -253,6 +253,7 @@ def make_state(target: Path) -> dict[str, object]:
         mark + leases.grant_body(0, 0, 0, 60, 79),
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
+    log.apply(*commands.new_rules())
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
@@ -307,7 +308,7 @@ def make_durable_end(target: Path) -> dict[str, object]:
 
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
-NODE_FILES, BACKUP_FILE = "node-3", "backup-3.bin"
+NODE_FILES, BACKUP_FILE = "node-4", "backup-4.bin"
 MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {
     f"log-{LOG_VERSION}": make_log,
     f"installed-{LOG_VERSION}": make_installed,

@@ -266,7 +266,10 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         data.close()
     assert found == WRITES.keys() - {protocol_codes.RAISE_RESTORED}, "which the restored node has"
     assert READS.keys() == operations._READ_CHECKS.keys()
-    assert found == operations._WRITE_CHECKS.keys() | {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
+    assert found == operations._WRITE_CHECKS.keys() | {
+        *(protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE),
+        *(protocol_codes.SWITCH_RULES, protocol_codes.COUNT_QUOTAS),
+    }
 
 
 @pytest.mark.parametrize("name", BACKUPS)

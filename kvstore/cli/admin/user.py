@@ -18,10 +18,11 @@ import click
 
 from kvstore.cli import Group, output
 from kvstore.cli.options import Invocation, read_standard_input
+from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.errors import RequestFailed, UserExists, UserNotFound
 
 if TYPE_CHECKING:
-    from kvstore.client import Client, User
+    from kvstore.client import Client, Limits, User
     from kvstore.client.ops.users import Rights
     from kvstore.key_files import ClientKeys
 
@@ -122,12 +123,34 @@ def list_users(ctx: click.Context) -> None:
 @click.argument("name")
 @click.pass_context
 def show(ctx: click.Context, name: str) -> None:
-    """Show what a user may do, and its keys.
+    """Show what a user may do, its limits and its keys.
 
     A key has a label, a number that identifies it in logs, and its public part.
     """
     with ctx.obj.client() as client:
-        _show(ctx.obj, client.users.show(name))
+        _show(ctx.obj, client.users.show(name), limits=client.users.limits(name).get(name))
+
+
+@user.command("limit")
+@click.argument("name")
+@click.option("--requests-per-second", type=NOT_NEGATIVE, help="The most requests a second, at each node.")
+@click.option("--bytes-per-second", type=Size(0), help="The most bytes a second, at each node, such as 5MiB.")
+@click.option("--leases", type=NOT_NEGATIVE, help="The most leases. Each lock has one.")
+@click.option("--watches", type=NOT_NEGATIVE, help="The most watches, at each node.")
+@click.pass_context
+def limit(ctx: click.Context, /, name: str, **limits: Any) -> None:
+    """Limit how much a user may ask of the cluster.
+
+    The limits hold at once, for all keys of the user together. 0 removes a limit, and those that are not
+    named stay as they are.
+
+    Example: assent user limit web --requests-per-second 500 --leases 100
+    """
+    if all(value is None for value in limits.values()):
+        raise click.UsageError(f"name a limit, such as --leases N. `assent user show {name}` shows them.")
+    with ctx.obj.client() as client:
+        client.users.limit(name, **limits)
+        _show(ctx.obj, client.users.show(name), limits=client.users.limits(name).get(name))
 
 
 @user.command("remove")
@@ -136,7 +159,7 @@ def show(ctx: click.Context, name: str) -> None:
 def remove(ctx: click.Context, name: str) -> None:
     """Remove a user and its keys.
 
-    Whoever is connected with one of them is disconnected.
+    Whoever is connected with one of them is disconnected. The user's leases and locks end a moment later.
     """
     with ctx.obj.client() as client:
         client.users.remove(name)
@@ -410,13 +433,19 @@ def _facts(one: User) -> dict[str, object]:
     }
 
 
-def _show(invocation: Invocation, one: User, written: _UserKey | None = None) -> None:
+def _show(
+    invocation: Invocation, one: User, written: _UserKey | None = None, limits: Limits | None = None
+) -> None:
     from kvstore.key_files import key_text
 
     if invocation.write_out == "json":
-        output.write_json(_facts(one) | ({"file": written.path} if written is not None else {}))
+        facts = _facts(one) | ({"limits": limits._asdict()} if limits else {})
+        output.write_json(facts | ({"file": written.path} if written is not None else {}))
         return
     rows = [("user", one.name), ("may", _may(one))]
+    if limits:
+        parts = [f"{most} {what.replace('_', ' ')}" for what, most in limits._asdict().items() if most]
+        rows.append(("limits", ", ".join(parts)))
     rows += [("key", f"{each.label} {each.number} {key_text(each.public_key)}") for each in one.keys]
     rows += [("file", written.path)] if written is not None else []
     if invocation.write_out == "table":

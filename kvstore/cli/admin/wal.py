@@ -333,6 +333,8 @@ def _operation(operation: list[Any], values: bool) -> dict[str, Any]:
         row["compares"] = [_plain(compare) for compare in compares]
         row["then"] = [_operation(each, values) for each in then]
         row["else"] = [_operation(each, values) for each in otherwise]
+    elif kind == protocol_codes.SET_QUOTA:
+        row |= {"key": output.json_bytes(arguments[0]), "max_bytes": arguments[1], "max_keys": arguments[2]}
     elif kind == protocol_codes.CHANGE_USER:
         row |= change_fields(arguments)
     elif kind != protocol_codes.OPEN_SESSION and arguments:

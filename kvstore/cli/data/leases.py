@@ -5,6 +5,7 @@ Knows the blocking client and how results are written. The id of a lease is writ
 
 from __future__ import annotations
 
+import sys
 import time
 from typing import TYPE_CHECKING
 
@@ -13,7 +14,8 @@ import click
 from kvstore.cli import Group, output
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.client_lease_clock import lease_now
-from kvstore.errors import AssentError, LeaseNotFound
+from kvstore.errors import AssentError, LeaseNotFound, UpgradeNeeded
+from kvstore.protocol.limits import NO_USER
 
 if TYPE_CHECKING:
     from kvstore.client import Client
@@ -109,32 +111,63 @@ def _renew(client: Client, lease_id: int, lost_at: float) -> int:
 def time_to_live(ctx: click.Context, lease_id: int, keys: bool) -> None:
     """Show how many seconds a lease has left.
 
-    Also shows its TTL and how many keys it has. A missing lease has -1 seconds left, which is no failure.
+    Also shows its TTL, how many keys it has, and the user that owns it. A missing lease has -1 seconds left,
+    which is no failure.
     """
     with ctx.obj.client() as client:
         info = client.lease_info(lease_id, keys=keys)
+        owner = user_of(client, lease_id)
     remaining = -1 if info.remaining_seconds is None else info.remaining_seconds
     ttl_seconds = info.ttl_seconds or 0
     if ctx.obj.write_out == "json":
         shown: dict[str, object] = {"id": lease_id, "remaining": remaining, "ttl": ttl_seconds}
         shown["key_count"] = info.key_count
+        if owner:
+            shown["owner"] = owner
         if keys:
             shown["keys"] = [output.json_bytes(key) for key in info.keys]
         output.write_json(shown)
         return
-    output.write_line(f"remaining {remaining} ttl {ttl_seconds} keys {info.key_count}".encode())
+    line = f"remaining {remaining} ttl {ttl_seconds} keys {info.key_count}"
+    output.write_line((f"{line} owner {owner}" if owner else line).encode())
     for key in info.keys:
         output.write_line(key)
 
 
+def user_of(client: Client, lease_id: int) -> str:
+    """Returns the user that owns a lease; empty if it has none, or if the node is too old to tell."""
+    try:
+        owner = client.lease_owners([lease_id]).get(lease_id, NO_USER)
+    except UpgradeNeeded:
+        return ""
+    return "" if owner == NO_USER else owner
+
+
 @lease.command("list")
+@click.option("--owners", "shows_owners", is_flag=True, help="Also show owners if the output is no terminal.")
+@click.option("--user", metavar="NAME", help="Show only the leases of this user.")
 @click.pass_context
-def list_leases(ctx: click.Context) -> None:
-    """Show the ids of all leases."""
+def list_leases(ctx: click.Context, shows_owners: bool, user: str | None) -> None:
+    """Show the ids of all leases.
+
+    On a terminal, the user that owns a lease follows its id.
+    """
+    owners: dict[int, str] = {}
+    is_shown = shows_owners or ctx.obj.write_out != "simple" or sys.stdout.isatty()
     with ctx.obj.client() as client:
         found = client.leases()
+        try:
+            owners = client.lease_owners() if is_shown or user is not None else {}
+        except UpgradeNeeded:
+            if shows_owners or user is not None:
+                raise
+    ids = [number for number in found.ids if user is None or owners.get(number) == user]
     if ctx.obj.write_out == "json":
-        output.write_json({"revision": found.revision, "ids": found.ids})
+        of_users = {str(each): owners[each] for each in ids if owners.get(each, NO_USER) != NO_USER}
+        output.write_json(
+            {"revision": found.revision, "ids": ids} | ({"owners": of_users} if of_users else {})
+        )
         return
-    for number in found.ids:
-        output.write_line(str(number).encode())
+    has_users = shows_owners or (is_shown and any(owner != NO_USER for owner in owners.values()))
+    for number in ids:
+        output.write_line(b"%d" % number, *([owners.get(number, "-").encode()] if has_users else []))

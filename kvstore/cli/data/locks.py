@@ -15,13 +15,14 @@ import click
 from kvstore.cli import output
 from kvstore.cli.data.child import CommandAfterDashes, check_command, leave_on_signals
 from kvstore.cli.data.kv import key_bytes
+from kvstore.cli.data.leases import user_of
 from kvstore.cli.data.lock_guard import Guard
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Seconds
 from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
-    from kvstore.client import Election, KeyValue, Leadership
+    from kvstore.client import Client, Election, KeyValue, Leadership
 
 FAR_SECONDS = 10**9  # more than the cluster grants, so that its refusal names the limit
 ALERT_SECONDS = 0.5  # the longest wait, because a signal right before a wait does not end it
@@ -32,9 +33,10 @@ class HeldBy(AssentError):
 
     __slots__ = ()
 
-    def __init__(self, name: str, holder: KeyValue) -> None:
+    def __init__(self, name: str, holder: KeyValue, user: str = "") -> None:
         who = (holder.value or holder.key).decode(errors="replace")
-        super().__init__(f"{name} is held by {who} (token {holder.create_revision})")
+        of_user = f"user {user}, " if user else ""
+        super().__init__(f"{name} is held by {who} ({of_user}token {holder.create_revision})")
 
 
 class LockLost(AssentError):
@@ -152,7 +154,7 @@ def _hold(
     leave_on_signals()
     with ctx.obj.client() as client:
         election = client.election(key_bytes(name), ttl_seconds=ttl_seconds)
-        with _campaign(election, name, value, wait_seconds, guard) as held:
+        with _campaign(client, election, name, value, wait_seconds, guard) as held:
             code = None
             if guard is None:
                 _hold_alone(ctx.obj, held)
@@ -165,12 +167,12 @@ def _hold(
 
 
 def _campaign(
-    election: Election, name: str, value: bytes, wait_seconds: float, guard: Guard | None
+    client: Client, election: Election, name: str, value: bytes, wait_seconds: float, guard: Guard | None
 ) -> Leadership:
     from kvstore.client import HeldByAnother
 
     if sys.stderr.isatty() and (holder := election.leader()) is not None:
-        output.say(f"assent: waiting: {HeldBy(name, holder)}")
+        output.say(f"assent: waiting: {HeldBy(name, holder, user_of(client, holder.lease))}")
     on_lost = None if guard is None else guard.end
     try:
         return election.campaign(value, wait_seconds=wait_seconds, on_lost=on_lost)
@@ -178,7 +180,7 @@ def _campaign(
         holder = election.leader()
         if holder is None:
             raise
-        raise HeldBy(name, holder) from None
+        raise HeldBy(name, holder, user_of(client, holder.lease)) from None
 
 
 def _environment(invocation: Invocation, held: Leadership) -> dict[bytes, bytes]:

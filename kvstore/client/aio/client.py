@@ -10,7 +10,7 @@ import asyncio
 import inspect
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, Self, TypeAlias, TypeVar, Unpack
@@ -32,6 +32,7 @@ from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check, checked
+from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
 from kvstore.client.ops.txn import Txn, TxnResult
 from kvstore.client.results import (
     ChildrenResult,
@@ -309,6 +310,19 @@ class AsyncClient(AsyncRequester):
             return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
         return self._ask(call, timeout_seconds)
 
+    def usage(
+        self,
+        path: str | bytes = "/",
+        *,
+        limit: int = 100,
+        consistency: Consistency = "linearizable",
+        timeout_seconds: float | None = None,
+    ) -> asyncio.Future[Usage]:
+        """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
+        return self._running_loop().create_task(
+            self.lowlevel.run(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
+        )
+
     async def walk(
         self,
         path: str | bytes,
@@ -461,6 +475,21 @@ class AsyncClient(AsyncRequester):
         """Returns the ids of all leases of the cluster."""
         return self._ask(lease_calls.leases_call(consistency), timeout_seconds)
 
+    def lease_owners(
+        self,
+        leases: Iterable[int] | None = None,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout_seconds: float | None = None,
+    ) -> asyncio.Future[dict[int, str]]:
+        """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
+
+        A lease is left out if it does not exist, or is another user's and has no key that this one may read.
+        """
+        return self._running_loop().create_task(
+            self.lowlevel.run(owners_steps(leases, consistency), timeout_seconds)
+        )
+
     def lock(
         self,
         name: str | bytes,
@@ -545,6 +574,11 @@ class AsyncClient(AsyncRequester):
         from kvstore.client.ops.users import Users
 
         return Users(self.lowlevel.run)
+
+    @property
+    def quotas(self) -> Quotas[Coroutine[Any, Any, bool], Coroutine[Any, Any, list[Quota]]]:
+        """The commands that limit how much a path may hold."""
+        return Quotas(self.lowlevel.run)
 
     @property
     def cluster(self) -> AsyncCluster:

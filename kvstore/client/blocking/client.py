@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
@@ -30,6 +30,7 @@ from kvstore.client.ops.cluster import BlockingCluster
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
 from kvstore.client.results import (
     ChildrenResult,
     CompactResult,
@@ -330,6 +331,17 @@ class Client(Requester):
         result: ChildrenResult = self._ask(call, timeout_seconds)
         return result
 
+    def usage(
+        self,
+        path: str | bytes = "/",
+        *,
+        limit: int = 100,
+        consistency: Consistency = "linearizable",
+        timeout_seconds: float | None = None,
+    ) -> Usage:
+        """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
+        return self.lowlevel.run(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
+
     def walk(
         self,
         path: str | bytes,
@@ -502,6 +514,19 @@ class Client(Requester):
         result: LeaseList = self._ask(lease_calls.leases_call(consistency), timeout_seconds)
         return result
 
+    def lease_owners(
+        self,
+        leases: Iterable[int] | None = None,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout_seconds: float | None = None,
+    ) -> dict[int, str]:
+        """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
+
+        A lease is left out if it does not exist, or is another user's and has no key that this one may read.
+        """
+        return self.lowlevel.run(owners_steps(leases, consistency), timeout_seconds)
+
     def lock(
         self,
         name: str | bytes,
@@ -594,6 +619,11 @@ class Client(Requester):
         from kvstore.client.ops.users import Users  # most programs need none
 
         return Users(self.lowlevel.run)
+
+    @property
+    def quotas(self) -> Quotas[bool, list[Quota]]:
+        """The commands that limit how much a path may hold."""
+        return Quotas(self.lowlevel.run)
 
     @property
     def cluster(self) -> BlockingCluster:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack
 
 from kvstore import protocol_codes
@@ -17,12 +18,15 @@ from kvstore.client.errors import UsersUnsupported
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, admin_call, key_prefix, read_kind, status_call, to_bytes
 from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.quotas import check_bound
 from kvstore.client.ops.tree import tree_path
+from kvstore.client.ops.upgrades import once_upgraded
 from kvstore.client.results import NodeStatus
 from kvstore.client.steps import Sleep, Steps
 from kvstore.errors import AssentError, BadRequest, UserNotFound
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.admin import ListMembers, Member, Membership
+from kvstore.protocol.users import Limits as Limits
 from kvstore.protocol.users import Right, User, decode_user, user_body, users_body
 from kvstore.protocol.users import UserKey as UserKey
 
@@ -136,7 +140,7 @@ class Users(Generic[Changed, Found, Listed]):
         return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
     def remove(self, name: str, *, timeout_seconds: float | None = None) -> Changed:
-        """Removes a user, and with it all its keys."""
+        """Removes a user, and with it all its keys. Its leases and locks end a moment later."""
         return self._change([(protocol_codes.REMOVE_USER, _name(name))], timeout_seconds)
 
     def grant(self, name: str, *, timeout_seconds: float | None = None, **rights: Unpack[Rights]) -> Changed:
@@ -187,6 +191,30 @@ class Users(Generic[Changed, Found, Listed]):
                 "Pass what kvstore.etcd.passwords.hashed(password) returns"
             )
         return self._change([(protocol_codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
+
+    def limit(
+        self,
+        name: str,
+        *,
+        requests_per_second: int | None = None,
+        bytes_per_second: int | None = None,
+        leases: int | None = None,
+        watches: int | None = None,
+        timeout_seconds: float | None = None,
+    ) -> Changed:
+        """Sets limits of a user. None keeps a limit as it is, and 0 removes it. Raises UpgradeNeeded."""
+        values = enumerate((requests_per_second, bytes_per_second, leases, watches))
+        given = {place: value for place, value in values if value is not None}
+        if not given:
+            raise TypeError(f"no limit is named: expected {', '.join(Limits._fields)}")
+        for place, value in given.items():
+            check_bound(Limits._fields[place], value)
+        changed: Changed = self._carry_out(_limit_steps(_name(name), given), timeout_seconds)
+        return changed
+
+    def limits(self, name: str = "", *, timeout_seconds: float | None = None) -> Any:
+        """Returns a dict from names to Limits: of this user or of all, as far as they have any limit."""
+        return self._carry_out(_limits_steps(name and _name(name)), timeout_seconds)
 
     def require_login(self, *, required: bool = True, timeout_seconds: float | None = None) -> Changed:
         """Sets whether clients of etcd must log in."""
@@ -249,6 +277,31 @@ def _change_steps(changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes
             others = [arguments[0].decode()] if action == protocol_codes.INCLUDE else []
             raise _not_found(name, *others) from None
     return UserChange(done[-1].revision, done[0].number, any(each.changed for each in done))
+
+
+def _limit_steps(name: str, values: dict[int, int]) -> Steps[UserChange]:
+    yield from _show_steps(name)  # a mistyped name must not switch the new rules on
+    done: list[UserChange] = []
+    for limit in values.items():
+        done.append((yield from once_upgraded(partial(_change_call, protocol_codes.SET_LIMIT, name, *limit))))
+    return done[-1]._replace(changed=any(each.changed for each in done))
+
+
+def _limits_steps(name: str) -> Steps[dict[str, Limits]]:
+    call = users_call(name)
+    call.decode = _decode_limits
+    found: dict[str, Limits] = yield call
+    return found
+
+
+def _decode_limits(result: list[Any]) -> dict[str, Limits]:
+    rows = result[5] if len(result) > 5 else []
+    types = [str, *(int for _ in Limits._fields)]
+    if type(rows) is not list or not all(
+        type(row) is list and [*map(type, row[:5])] == types for row in rows
+    ):
+        raise MalformedFrame("the limits of a user are its name and four numbers")
+    return {row[0]: Limits(*row[1:5]) for row in rows}
 
 
 def _not_found(*names: str) -> UserNotFound:

@@ -38,6 +38,7 @@ def steps_of(store):
     yield "pages", lambda: list(store.pages("/"))
     yield "children", lambda: [store.children("/"), store.children("t", start_after="2", limit=3)]
     yield "walk", lambda: [list(store.walk("/")), list(store.walk("t")), list(store.walk("/a"))]
+    yield "usage", lambda: [store.usage("/").child_count, store.usage("/t").keys]
     yield "txn", lambda: transaction(store)
     yield "atomically", lambda: store.atomically(move)
     yield "lease", lambda: lease(store)
@@ -117,12 +118,14 @@ def without_leases(batches):
 OTHERS = {
     *("grant_lease", "revoke_lease", "keep_alive", "lease_info", "leases", "close", "counters", "state"),
     *("add_listener", "remove_listener", "status", "status_all", "metrics", "watch_cluster", "lowlevel"),
+    "lease_owners",
 }
 # What concerns more than the keys of a part.
 REFUSED = {
     "compact": lambda store: store.compact(2),
     "cluster": lambda store: store.cluster.members(),
     "users": lambda store: store.users.list(),
+    "quotas": lambda store: store.quotas.list(),
     "initialise": lambda store: store.initialise("tcp://127.0.0.1:9"),
 }
 

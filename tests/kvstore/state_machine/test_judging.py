@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import leases
+from kvstore.protocol import leases, limits
 from kvstore.protocol.command_decoding import _READ_CHECKS, _WRITE_CHECKS
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body
@@ -55,6 +55,7 @@ class World:
 
     def __init__(self) -> None:
         self.log = UserLog()
+        self.log.apply(limits.switch_rules_body(protocol_codes.NEW_RULES))
         mark = mark_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
@@ -247,6 +248,16 @@ TABLE: dict[str, Row] = {
         {"admin"},
     ),
     "list leases": Row(protocol_codes.LEASE_LIST, lambda _: leases.list_body(), OPERATORS),
+    "list the owners of all leases": Row(
+        protocol_codes.LEASE_OWNERS, lambda _: limits.lease_owners_body(), OPERATORS
+    ),
+    "ask for the owner of own lease": Row(
+        protocol_codes.LEASE_OWNERS, lambda asker: limits.lease_owners_body([asker.lease]), EVERYBODY
+    ),
+    "set a quota": Row(protocol_codes.SET_QUOTA, write(protocol_codes.SET_QUOTA, b"/app", 9, 9), OPERATORS),
+    "list quotas": Row(protocol_codes.QUOTAS, lambda _: limits.quotas_body(), EVERYBODY),
+    "sum up a path": Row(protocol_codes.USAGE, lambda _: limits.usage_body(b"/app/"), READERS),
+    "sum up the root": Row(protocol_codes.USAGE, lambda _: limits.usage_body(b""), {"admin"}),
     "see oneself": Row(protocol_codes.USERS, lambda asker: users_body(asker.name), EVERYBODY),
     "see another user": Row(protocol_codes.USERS, lambda _: users_body("admin"), {"admin"}),
     "see all users": Row(protocol_codes.USERS, lambda _: users_body(), {"admin"}),

@@ -13,7 +13,16 @@ from kvstore.protocol import IGNORE_VALUE, MAX_PUT_BYTES, PREV_KV, put_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
 from kvstore.protocol.watch import stream_topic
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, CHANGE_USER, RAISE_RESTORED
+from kvstore.protocol_codes import (
+    ADD_KEY,
+    ADD_USER,
+    CHANGE_USER,
+    COUNT_QUOTAS,
+    NEW_RULES,
+    RAISE_RESTORED,
+    SET_QUOTA,
+    SWITCH_RULES,
+)
 from kvstore.state_machine.state_machine import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
 from tests.kvstore.state_machine.machine_log import Log
 
@@ -64,6 +73,9 @@ OTHERS: dict[int, bytes] = {
     protocol.OPEN_SESSION: protocol.open_session_body(b"0123456789abcdef"),
     protocol.CLOSE_SESSION: of(protocol.CLOSE_SESSION),
     CHANGE_USER: user_body(0, 0, 0, ADD_USER, "web"),
+    SET_QUOTA: of(SET_QUOTA, b"", 9, 9),
+    COUNT_QUOTAS: internal(COUNT_QUOTAS, 1),
+    SWITCH_RULES: internal(SWITCH_RULES, NEW_RULES),
 }
 
 

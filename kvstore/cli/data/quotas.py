@@ -1,0 +1,128 @@
+"""du and quota: how much a path holds, and how much it may hold.
+
+Knows the blocking client and how results are written. A size is that of keys and values, without history.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kvstore.cli import Group, output
+from kvstore.cli.data.kv import key_bytes, path_bytes
+from kvstore.cli.options import Invocation
+from kvstore.cli.params import POSITIVE, Size
+from kvstore.protocol.key_paths import SEPARATOR, normal_path
+from kvstore.protocol_codes import MAX_USAGE_CHILDREN
+
+if TYPE_CHECKING:
+    from kvstore.client import Quota
+
+_UNITS: Final = ("KiB", "MiB", "GiB", "TiB")
+
+
+@click.command("du")
+@click.argument("path", default="/")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, MAX_USAGE_CHILDREN),
+    default=30,
+    show_default=True,
+    metavar="N",
+    help="Show the N largest children.",
+)
+@click.pass_obj
+def du(invocation: Invocation, path: str, limit: int) -> None:
+    """Show how many bytes and keys PATH holds, and which of its children hold most.
+
+    Each line has the bytes of keys and values, the number of keys, and a path. A path with a slash at its end
+    stands for all keys below it. The last line has the total.
+    """
+    with invocation.client() as client:
+        root = normal_path(path_bytes(client, path))
+        usage = client.usage(root, limit=limit)
+    if invocation.write_out == "json":
+        children = [each._asdict() | {"name": output.json_bytes(each.name)} for each in usage.children]
+        shown = {"path": output.json_bytes(root or SEPARATOR), **usage._asdict(), "children": children}
+        output.write_json(shown)
+        return
+    rows = [(each.size_bytes, each.keys, root + SEPARATOR + each.name) for each in usage.children]
+    rows.append((usage.size_bytes, usage.keys, b"total"))
+    if invocation.write_out == "table":
+        output.write_table(
+            ("SIZE", "KEYS", "PATH"), [(_size(size), str(keys), name) for size, keys, name in rows]
+        )
+    else:
+        for size, keys, name in rows:
+            output.write_line(b"%d" % size, b"%d" % keys, name)
+    if left_out := usage.child_count - len(usage.children):
+        output.flush()
+        output.say(f"assent: the total includes {left_out} more, none of them larger: --limit shows more")
+
+
+@click.group("quota", cls=Group)
+def quota() -> None:
+    """Limit how much a path may hold.
+
+    A quota covers the path and all keys below it. A full path refuses only writes that would grow it.
+    """
+
+
+@quota.command("set")
+@click.argument("path")
+@click.option(
+    "--bytes", "size_bytes", type=Size(1), help="The most bytes of keys and values, such as 100MiB."
+)
+@click.option("--keys", type=POSITIVE, help="The most keys.")
+@click.pass_obj
+def set_quota(invocation: Invocation, path: str, size_bytes: int | None, keys: int | None) -> None:
+    """Set the quota of PATH, in place of the one that it has.
+
+    Example: assent quota set /billing --bytes 100MiB --keys 50000
+    """
+    if not (size_bytes or keys):
+        raise click.UsageError("name a bound: --bytes SIZE, --keys N, or both.")
+    with invocation.client() as client:
+        root = normal_path(path_bytes(client, path)) or SEPARATOR
+        client.quotas.set(root, size_bytes=size_bytes or 0, keys=keys or 0)
+        _show(invocation, [each for each in client.quotas.list() if each.path == root])
+
+
+@quota.command("list")
+@click.pass_obj
+def list_quotas(invocation: Invocation) -> None:
+    """Show the quotas, and how much each path holds."""
+    with invocation.client() as client:
+        _show(invocation, client.quotas.list())
+
+
+@quota.command("remove")
+@click.argument("path")
+@click.pass_obj
+def remove(invocation: Invocation, path: str) -> None:
+    """Remove the quota of PATH. Its keys stay."""
+    with invocation.client() as client:
+        if not client.quotas.remove(key_bytes(path)):
+            output.say(f"assent: {path} has no quota, so none was removed")
+
+
+def _show(invocation: Invocation, quotas: list[Quota]) -> None:
+    if invocation.write_out == "json":
+        output.write_json([each._asdict() | {"path": output.json_bytes(each.path)} for each in quotas])
+        return
+    rows = []
+    for each in quotas:
+        size = _size(each.size_bytes) + (f" of {_size(each.max_bytes)}" if each.max_bytes else "")
+        keys = f"{each.keys} of {each.max_keys}" if each.max_keys else str(each.keys)
+        rows.append((each.path, size.encode(), f"{keys} keys{'' if each.is_counted else ' so far'}".encode()))
+    if invocation.write_out == "table":
+        output.write_table(("PATH", "SIZE", "KEYS"), rows)
+    else:
+        for row in rows:
+            output.write_line(*row)
+
+
+def _size(size_bytes: int) -> str:
+    power = min(len(_UNITS), (size_bytes.bit_length() - 1) // 10)
+    return f"{size_bytes / 1024**power:.1f} {_UNITS[power - 1]}" if power > 0 else f"{size_bytes} bytes"

@@ -1,0 +1,161 @@
+"""`client.quotas`, `client.usage()` and `client.lease_owners()`: who holds how much, and the bounds of paths.
+
+May know: calls, steps, and how these results are encoded. `Changed` and `Listed` are the results for the
+blocking client, and coroutines of them for asyncio.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from kvstore.client.arguments import wrong
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import AnyLease, Consistency, check_limit, lease_id, read_kind
+from kvstore.client.ops.paths import bare_name, check, checked
+from kvstore.client.ops.tree import tree_path
+from kvstore.client.ops.upgrades import once_upgraded
+from kvstore.client.steps import Steps
+from kvstore.protocol import MalformedFrame, is_integer, limits
+from kvstore.protocol_codes import MAX_KEEPALIVES, WRITE
+
+Changed = TypeVar("Changed")
+Listed = TypeVar("Listed")
+
+
+class Quota(NamedTuple):
+    """The bounds of a path, of which 0 is none, and what the path holds: its own key and all below it.
+
+    A new quota on a large path needs some seconds until it `is_counted`. Until then it shows too little.
+    """
+
+    path: bytes
+    max_bytes: int
+    max_keys: int
+    size_bytes: int
+    keys: int
+    is_counted: bool
+
+
+class ChildUsage(NamedTuple):
+    """A `name` with a slash at its end stands for all keys below it. Any other is a single key."""
+
+    name: bytes
+    keys: int
+    size_bytes: int
+
+
+class Usage(NamedTuple):
+    """The keys of a path and below it, and their size with values. `children` are the largest of
+    `child_count`, the largest first."""
+
+    revision: int
+    keys: int
+    size_bytes: int
+    child_count: int
+    children: list[ChildUsage]
+
+
+class Quotas(Generic[Changed, Listed]):
+    """The commands for quotas. Changes need `operate`, and raise UpgradeNeeded while a member is too old."""
+
+    def __init__(self, carry_out: Callable[[Steps[Any], float | None], Any]) -> None:
+        self._carry_out = carry_out
+
+    def set(
+        self, path: str | bytes, *, size_bytes: int = 0, keys: int = 0, timeout_seconds: float | None = None
+    ) -> Changed:
+        """Bounds a path and all keys below it, in place of its former bounds. Returns whether they differ."""
+        check_bound("size_bytes", size_bytes)
+        check_bound("keys", keys)
+        if not (size_bytes or keys):
+            raise TypeError("no bound is named: expected size_bytes or keys. remove() removes a quota")
+        steps = once_upgraded(partial(_set_call, tree_path(path), size_bytes, keys))
+        changed: Changed = self._carry_out(checked(check(bare_name(path)), steps), timeout_seconds)
+        return changed
+
+    def remove(self, path: str | bytes, *, timeout_seconds: float | None = None) -> Changed:
+        """Removes the quota of a path. Returns whether there was one."""
+        steps = once_upgraded(partial(_set_call, tree_path(path), 0, 0))
+        changed: Changed = self._carry_out(steps, timeout_seconds)
+        return changed
+
+    def list(self, *, timeout_seconds: float | None = None) -> Listed:
+        """Returns the quotas of all paths that the user may read; for an operator, all quotas."""
+        steps = _read_steps(limits.quotas_body(), "linearizable", _decode_quotas)
+        listed: Listed = self._carry_out(steps, timeout_seconds)
+        return listed
+
+
+def check_bound(name: str, value: int) -> None:
+    if not is_integer(value):
+        raise ValueError(wrong(name, value, "a whole number from 0 on"))
+
+
+def usage_steps(path: str | bytes, bare: bytes, limit: int, consistency: Consistency) -> Steps[Usage]:
+    """`bare` is what bare_name() says of the path."""
+    check_limit(limit)
+    steps = _read_steps(limits.usage_body(tree_path(path), limit), consistency, _decode_usage)
+    return checked(check(bare, consistency), steps)
+
+
+def owners_steps(leases: Iterable[int | AnyLease] | None, consistency: Consistency) -> Steps[dict[int, str]]:
+    ids = [] if leases is None else [*map(lease_id, leases)]
+    owners: dict[int, str] = {}
+    for start in (0,) if leases is None else range(0, len(ids), MAX_KEEPALIVES):
+        body = limits.lease_owners_body(ids[start : start + MAX_KEEPALIVES])
+        owners |= yield from _read_steps(body, consistency, _decode_owners)
+    return owners
+
+
+def _read_steps(body: bytes, consistency: Consistency, decode: Callable[[list[Any]], Any]) -> Steps[Any]:
+    kind = read_kind(consistency)
+
+    def make_call() -> Call:
+        call = Call(kind, decode, len(body))
+        call.body = body
+        return call
+
+    return once_upgraded(make_call)
+
+
+def _set_call(path: bytes, max_bytes: int, max_keys: int) -> Call:
+    def encode(session_id: int, sequence: int, below: int, *_: bytes, flags: int) -> bytes:
+        return limits.set_quota_body(session_id, sequence, below, path, max_bytes, max_keys)
+
+    call = Call(WRITE, _decode_changed, 64 + len(path))
+    call.encode = encode
+    return call
+
+
+def _fields(item: Any, *types: type) -> list[Any]:
+    """Returns the first fields of an array, if they have these types. Later versions may add others."""
+    if type(item) is not list or tuple(map(type, item[: len(types)])) != types:
+        raise MalformedFrame("a result about quotas, usage or owners has another shape")
+    return item[: len(types)]
+
+
+def _decode_changed(result: list[Any]) -> bool:
+    return bool(_fields(result, int, int, int)[2])
+
+
+def _decode_quotas(result: list[Any]) -> list[Quota]:
+    rows = (_fields(item, bytes, int, int, int, int, bool) for item in _fields(result, int, int, list)[2])
+    return [Quota(path or b"/", *figures) for path, *figures in rows]
+
+
+def _decode_usage(result: list[Any]) -> Usage:
+    _, revision, keys, size_bytes, child_count, items = _fields(result, int, int, int, int, int, list)
+    children = [ChildUsage(*_fields(item, bytes, int, int)) for item in items]
+    return Usage(revision, keys, size_bytes, child_count, children)
+
+
+def _decode_owners(result: list[Any]) -> dict[int, str]:
+    owners: dict[int, str] = {}
+    for item in _fields(result, int, int, list)[2]:
+        name, ids = _fields(item, str, list)
+        if not all(map(is_integer, ids)):
+            raise MalformedFrame("the leases of an owner are not ids")
+        owners |= dict.fromkeys(ids, name)
+    return owners

@@ -1,0 +1,13 @@
+"""The rule by which users share a bound of the replicated state: leases, sessions or remembered results.
+
+Up to the bound, anybody may take. Beyond it lies a reserve, and a user may take from it only while the user
+holds less than is left there. So one user can fill the bound, but never the reserve: a second greedy user
+gets half of it at most, and a third one half of the rest.
+"""
+
+from __future__ import annotations
+
+
+def has_room(used: int, held: int, most: int, reserve: int) -> bool:
+    """Tells whether a user may take more. All users together have `used`, and this one has `held` of that."""
+    return used < most or held < most + reserve - used

@@ -1,0 +1,114 @@
+"""Limits and quotas in real clusters: the switch to the new rules, the clients and the command line."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from kvstore.client import AsyncClient, Client, Limits, QuotaExceeded, TooManyLeases, UpgradeNeeded
+from kvstore.key_files import write_client_keys
+from tests.cluster.test_rolling_upgrade import WAIT_SECONDS, MixedCluster
+from tests.golden.releases import unpack_program
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ROOT
+
+
+def assent(cluster: KeyedCluster, *words: str, key: str = "root.key") -> str:
+    """Returns what the command writes to either stream."""
+    start = ["--keys", key, "--timeout", "30", "--endpoints", ",".join(cluster.endpoints)]
+    done = subprocess.run(
+        [sys.executable, "-m", "kvstore.cli", *start, *words],
+        cwd=cluster.directory,
+        capture_output=True,
+        text=True,
+        timeout=WAIT_SECONDS,
+    )
+    return done.stdout + done.stderr
+
+
+def root_of(cluster: KeyedCluster) -> Client:
+    write_client_keys(cluster.directory / "root.key", cluster.keys.root_client())
+    return client_of(cluster, "root.key")
+
+
+def client_of(cluster: KeyedCluster, key: str) -> Client:
+    return Client(cluster.endpoints, keys=cluster.directory / key, timeout_seconds=WAIT_SECONDS)
+
+
+@pytest.mark.slow
+def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: Path) -> None:
+    with KeyedCluster(tmp_path, 1) as cluster, root_of(cluster) as root:
+        assent(cluster, "user", "add", "web", "--write", "/app")
+        assert root.status().rules == 2
+        assert "limits\t2 leases, 9 watches\n" in assent(
+            cluster, "user", "limit", "web", "--leases", "2", "--watches", "9"
+        )
+        assert root.status().rules == 3
+        assert root.users.limits() == {"web": Limits(leases=2, watches=9)}
+        assert (
+            assent(cluster, "quota", "set", "/app", "--bytes", "1KiB") == "/app\t0 bytes of 1.0 KiB\t0 keys\n"
+        )
+        with client_of(cluster, "web.key") as web:
+            web.put("/app/data/a", bytes(900))
+            with pytest.raises(QuotaExceeded, match="/app holds 911 of 1024 bytes"):
+                web.put("/app/data/b", bytes(900))
+            assert assent(cluster, "du", "/app") == "911\t1\t/app/data/\n911\t1\ttotal\n"
+            lease = web.grant_lease(600, id=77).id
+            web.put("/app/lock/4d", "host-a", lease=lease)
+            web.grant_lease(600, id=78)
+            with pytest.raises(TooManyLeases, match="web holds 2 leases"):
+                web.grant_lease(600)
+        assert {bound.kind for bound in root.status().nearly_full} == {"user_leases", "quota_bytes"}
+        assert "held by host-a (user web, token" in assent(cluster, "lock", "/app/lock", "--wait", "0")
+        assert assent(cluster, "lease", "ttl", "77").endswith(" owner web\n")
+        listed = json.loads(assent(cluster, "-w", "json", "lease", "list", "--user", "web"))
+        assert (listed["ids"], listed["owners"]) == ([77, 78], {"77": "web", "78": "web"})
+
+        async def with_asyncio() -> None:
+            async with AsyncClient(
+                cluster.endpoints, keys=tmp_path / "root.key", timeout_seconds=30
+            ) as client:
+                assert (await client.under("/app").usage()).children[0] == (b"data/", 1, 911)
+                assert await client.lease_owners([77, 5]) == {77: "web"}
+                assert [await client.quotas.remove("/app") for _ in range(2)] == [True, False]
+
+        asyncio.run(with_asyncio())
+        root.users.remove("web")
+        cluster.wait_for("the end of its leases", lambda: not root.leases().ids, WAIT_SECONDS)
+        assert root.get("/app/lock/4d") is None
+
+
+@pytest.mark.slow
+def test_the_new_rules_wait_for_the_last_old_node_and_then_keep_old_nodes_out(tmp_path: Path) -> None:
+    released = unpack_program(tmp_path / "released")
+    cluster = MixedCluster(tmp_path, released)
+    cluster.programs |= {"n1": ROOT, "n2": ROOT}
+    with cluster, root_of(cluster) as root:
+        root.cluster.move_leader("n1")
+        with pytest.raises(UpgradeNeeded, match="and n3 has an older one"):
+            root.quotas.set("/app", keys=1)
+        root.put("/app/a", "1")
+        cluster.wait_until_caught_up("n3", WAIT_SECONDS)
+        assert cluster.terminate("n3", WAIT_SECONDS) == 0
+        cluster.programs["n3"] = ROOT
+        cluster.start("n3")
+        cluster.wait_until_caught_up("n3", WAIT_SECONDS)
+        assert root.quotas.set("/app", keys=1)
+        with pytest.raises(QuotaExceeded):
+            root.put("/app/b", "1")
+        for name in cluster.names:
+            cluster.wait_for(
+                "a log without its beginning",
+                lambda n=name: cluster.number(n, "log_first_index") > 1,
+                WAIT_SECONDS,
+            )
+            assert (cluster.status(name)["fenced"], cluster.status(name)["divergence"]) == (None, {})
+        assert cluster.terminate("n3", WAIT_SECONDS) == 0
+        cluster.programs["n3"] = released
+        cluster.start("n3")
+        assert cluster._processes.pop("n3").wait(WAIT_SECONDS) == 11
