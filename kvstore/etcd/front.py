@@ -18,12 +18,14 @@ from kvstore.etcd.counters import CallCounters
 from kvstore.etcd.errors import NO_LEADER, Refusal
 from kvstore.etcd.feeds import Taps
 from kvstore.etcd.identity import Logins
+from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.passwords import PasswordThreads
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
 from kvstore.etcd.turns import Turns
-from kvstore.etcd.unread import LOOK_SECONDS, Unread
+from kvstore.etcd.unread import LOOK_SECONDS, MAX_ANSWER_BYTES, Unread
+from kvstore.etcd.watch_counts import WatchCounts
 from kvstore.protocol_codes import MAX_INTEGER, READ
 
 # Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
@@ -89,6 +91,8 @@ class Front:
         self.turns = Turns(client)
         self.taps = Taps(client, self.contact)
         self.unread = Unread()
+        self.lists = Lists()
+        self.watch_counts = WatchCounts()
         self.passwords = PasswordThreads()
         self.node = node
         self.is_beside_node = bool(node)
@@ -143,6 +147,17 @@ class Front:
             await asyncio.sleep(LOOK_SECONDS)
             self.unread.look(self.client.lowlevel.watches)
             self.taps.sweep()
+            self.lists.sweep()
+
+    def limits(self) -> list[tuple[str, int, int, str, int]]:
+        """For each limit of this front: its name, what is used, what may be, who holds most, and how much."""
+        used, most, holder = self.watch_counts.fullest(len(self.statuses) or 1)
+        unread = self.unread.answer_bytes
+        [(reader, unread_bytes)] = unread.most_common(1) or [("", 0)]
+        return [
+            ("front_watches", used, most, holder, min(used, self.watch_counts.watches[holder])),
+            ("front_unread_bytes", unread.total(), MAX_ANSWER_BYTES, reader, unread_bytes),
+        ]
 
     async def _follow_terms(self) -> None:
         while True:
@@ -219,6 +234,11 @@ class Front:
             if self.logins.identify(caller):
                 return method.answer(self, request, caller)
         return self._answer_later(method, request, caller)
+
+    def lets_pass(self, caller: Caller) -> bool:
+        """Whether begin() would call a method at once with a valid request. Raises Refusal, as it would."""
+        is_calm = self.member_id and not (self.alarms.active or self.contact.is_lost)
+        return bool(is_calm) and self.logins.identify(caller)
 
     async def answer_when_possible(self, method: Method, request: Any, caller: Caller) -> Any:
         """Retries a one-step call while the cluster is overloaded."""

@@ -20,7 +20,7 @@ from kvstore import client as assent
 from kvstore.client import AsyncClient, User, UserList
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.ops.kv import Consistency
-from kvstore.client.ops.users import users_call
+from kvstore.client.ops.users import decode_limits, users_call
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, WRONG_PASSWORD, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.seals import Seals
@@ -51,6 +51,7 @@ class Logins:
         self.revision = -1  # the users revision at which the caches below are valid
         self.store_revision = 0  # `revision` has all changes of users that the log has before this one
         self._users: dict[str, User | None] = {}  # by name; None: there is no such user
+        self._watch_limits: dict[str, int] = {}  # of the same users
         self._genuine: dict[str, Token] = {}  # verified tokens, by the text that clients send
         self._known_at = float("-inf")  # when the cluster was asked last
         self._heard_at = float("-inf")  # when a single node was asked last
@@ -177,8 +178,12 @@ class Logins:
         asked_at = monotonic()
         if self._seals.renew():
             self._genuine.clear()
+        call, limits = users_call(name, consistency), {}
+        decode = call.decode
+        call.decode = lambda result: (decode(result), decode_limits(result))
         try:
-            found: UserList = await self._client.lowlevel.ask(users_call(name, consistency), timeout_seconds)
+            found: UserList
+            found, limits = await self._client.lowlevel.ask(call, timeout_seconds)
         except assent.BadRequest:
             if name != ROOT:  # no user can have such a name
                 await self.learn(ROOT, consistency, timeout_seconds)
@@ -193,6 +198,7 @@ class Logins:
         user = next(iter(found.users), None)
         if found.users_revision > self.revision or len(self._users) >= MOST_USERS:
             self._users.clear()
+            self._watch_limits.clear()
             self._genuine.clear()
         if found.users_revision >= self.revision:
             self.revision = found.users_revision
@@ -201,8 +207,13 @@ class Logins:
             if consistency == "linearizable":
                 self._known_at = max(self._known_at, asked_at)
             self._users[name] = user
+            self._watch_limits[name] = limits[name].watches if name in limits else 0
         self.store_revision = max(self.store_revision, found.revision)
         return user
+
+    def watch_limit(self, caller: Caller) -> int:
+        """How many watches an operator allows a caller that was just identified; 0: any number."""
+        return self._watch_limits.get(caller.user_name, 0)
 
     def client_of(self, caller: Caller) -> AsyncClient:
         """Returns the client whose calls are judged by the rights of the caller's user."""

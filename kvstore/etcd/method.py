@@ -43,6 +43,11 @@ class Caller:
         return self.metadata.get("hasleader") == "true"
 
     @property
+    def holder(self) -> str:
+        """Who the caller is, for people: its user, or else its connection."""
+        return f"user {self.user_name}" if self.user_name else self.address
+
+    @property
     def token(self) -> str:
         """The client's login token, or empty if it sent none. The JSON gateway uses another header."""
         return (self.metadata.get("token") or self.metadata.get("authorization", "")).removeprefix("Bearer ")

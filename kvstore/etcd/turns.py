@@ -106,7 +106,7 @@ class Share:
         units = 1 + (call.size_bytes + answer_bytes) // UNIT_BYTES
         call.token = callback, call.token, units
         call.callback, call.mark, call.is_paced = self._on_end, self._mark, True
-        if not self._waiting and (self._units < WINDOW_SHARED or self._has_room(now)):
+        if not self._waiting and (self._units + units <= WINDOW_SHARED or self._has_room(units, now)):
             turns.send(call, seconds)
             self._units += units
         elif self._waiting_bytes + call.size_bytes > MAX_WAITING_BYTES:
@@ -116,14 +116,14 @@ class Share:
             self._waiting.append(call)
             self._waiting_bytes += call.size_bytes + CALL_BYTES
 
-    def _has_room(self, now: float) -> bool:
-        if now >= self._turns.shared_until:
+    def _has_room(self, units: int, now: float) -> bool:
+        if not self._units or now >= self._turns.shared_until:
             return self._units < WINDOW_ALONE
         if now >= self._moment_ends_at:
             is_next = now < self._moment_ends_at + MOMENT_SECONDS
             self._answered_before, self._answered = self._answered if is_next else 0, 0
             self._moment_ends_at = now + MOMENT_SECONDS
-        return self._units < min(WINDOW_SHARED + self._answered_before, WINDOW_ALONE)
+        return self._units + units <= min(WINDOW_SHARED + self._answered_before, WINDOW_ALONE)
 
     def _on_end(self, call: Call) -> None:
         callback, token, units = call.token
@@ -155,7 +155,7 @@ class Share:
     def _send_waiting(self) -> None:
         """Ends the pause. If calls go on waiting, others are at the cluster, whose ends lead here again."""
         self._is_paused, now = False, monotonic()
-        while self._waiting and self._has_room(now):
+        while self._waiting and self._has_room(self._waiting[0].token[2], now):
             call = self._waiting.popleft()
             self._waiting_bytes -= call.size_bytes + CALL_BYTES
             callback, token, units = call.token

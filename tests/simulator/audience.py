@@ -174,6 +174,7 @@ class Client:
         endpoints = [client_endpoint(name) for name in sorted(cluster.nodes)]
         rng.shuffle(endpoints)
         self.core = ClientCore(endpoints, self.wire, rng=Random(rng.getrandbits(64)), max_outstanding=64)
+        self.core.links.reads_near = endpoints[0] < endpoints[-1]  # every second client
         self.watches = Watches(self.core, self.wire)
         self._wake_at: float | None = None
         self._is_closed = False

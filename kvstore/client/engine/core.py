@@ -15,6 +15,8 @@ from __future__ import annotations
 import random
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
+from itertools import takewhile
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import errors, protocol
@@ -49,6 +51,8 @@ MAX_PAUSE_SECONDS: Final = 0.05
 MOST_HOLD_SECONDS: Final = 1.0
 FAR_SECONDS: Final = 0.05  # if the cluster takes longer to open a session, nobody waits until it is closed
 READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
+
+_sequence_of = attrgetter("sequence")
 
 
 class ClientCore:
@@ -584,6 +588,12 @@ class ClientCore:
                 self._queues[call.kind].appendleft(call)
             else:
                 call.pinned.waiting.append(call)  # in any order: pinned calls are sent one by one
+        writes = self._queues.get(protocol.WRITE)
+        if writes and writes[0].sequence:  # frames are refused one after the other, the oldest first
+            sent = sorted(takewhile(_sequence_of, writes), key=_sequence_of, reverse=True)
+            for _ in sent:
+                writes.popleft()
+            writes.extendleft(sent)
 
     def _pause(self, now: float) -> None:
         """Backs off: pauses sending briefly, and longer each time, until a node answers."""

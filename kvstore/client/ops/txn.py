@@ -25,6 +25,7 @@ from kvstore.protocol.transaction_encoding import encode_list, read_transaction_
 
 Sign = Literal["=", "!=", ">", "<"]
 Answer = TypeVar("Answer")
+Items = list[tuple[Any, ...]]
 
 _SIGNS: Final[dict[str, int]] = {
     "=": protocol.EQUAL,
@@ -322,6 +323,14 @@ def transaction_call(tree: Tree, consistency: Consistency = "linearizable") -> C
         call.encode = partial(_encode, lists)
     else:
         call.body = read_transaction_body(*lists)
+    return call
+
+
+def writing_call(compares: Items, then: Items, otherwise: Items, decode: Callable[[list[Any]], Any]) -> Call:
+    """The call for a small transaction that writes, and is given as the protocol has it."""
+    lists = encode_list(compares), encode_list(then), encode_list(otherwise)
+    call = Call(protocol.WRITE, decode, sum(map(len, lists)) + _OVERHEAD_BYTES)
+    call.encode = partial(_encode, lists)
     return call
 
 

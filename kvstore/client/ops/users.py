@@ -289,12 +289,12 @@ def _limit_steps(name: str, values: dict[int, int]) -> Steps[UserChange]:
 
 def _limits_steps(name: str) -> Steps[dict[str, Limits]]:
     call = users_call(name)
-    call.decode = _decode_limits
+    call.decode = decode_limits
     found: dict[str, Limits] = yield call
     return found
 
 
-def _decode_limits(result: list[Any]) -> dict[str, Limits]:
+def decode_limits(result: list[Any]) -> dict[str, Limits]:
     rows = result[5] if len(result) > 5 else []
     types = [str, *(int for _ in Limits._fields)]
     if type(rows) is not list or not all(

@@ -176,7 +176,7 @@ def _fill(message: Message, data: bytes, at: int, end: int, bounds: _Bounds) -> 
         tag = data[at]
         at += 1
         if tag > 127:
-            tag, at = _read_varint(data, at - 1)
+            tag, at = read_varint(data, at - 1)
         known = readers.get(tag)
         if known is None:
             at = _skip(message, tag, data, at, end, bounds)
@@ -189,7 +189,7 @@ def _fill(message: Message, data: bytes, at: int, end: int, bounds: _Bounds) -> 
                 number += (data[at] - 1) << 7
                 at += 1
             else:
-                number, at = _read_varint(data, at - 1)
+                number, at = read_varint(data, at - 1)
         if rivals:
             for rival in rivals:
                 values.pop(rival, None)
@@ -207,7 +207,7 @@ def _fill(message: Message, data: bytes, at: int, end: int, bounds: _Bounds) -> 
         raise Malformed("a number is longer than its message")
 
 
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+def read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Returns the number and the position after it."""
     number = shift = 0
     while True:
@@ -230,9 +230,9 @@ def _skip(message: Message, tag: int, data: bytes, at: int, end: int, bounds: _B
     if number == 0 or wire_type > _FIXED32 or wire_type == _GROUP_END:
         raise Malformed(f"there is no field {number} of wire type {wire_type}")
     if wire_type == _VARINT:
-        at = _read_varint(data, at)[1]
+        at = read_varint(data, at)[1]
     elif wire_type == _SIZED:
-        length, at = _read_varint(data, at)
+        length, at = read_varint(data, at)
         at += length
     elif wire_type == _GROUP:
         at = _skip_group(number, data, at, end, bounds)
@@ -247,7 +247,7 @@ def _skip_group(number: int, data: bytes, at: int, end: int, bounds: _Bounds) ->
     """Groups are fields between two tags. New messages have none, but old decoders read them."""
     bounds.enter()
     while at < end:
-        tag, at = _read_varint(data, at)
+        tag, at = read_varint(data, at)
         if tag == number << 3 | _GROUP_END:
             bounds.depth -= 1
             return at
@@ -362,7 +362,7 @@ def _packed(read: _Reader) -> _Reader:
     def add_all(data: bytes, start: int, end: int, items: list[Any] | None, bounds: _Bounds) -> list[Any]:
         items = items or []
         while start < end:
-            number, start = _read_varint(data, start)
+            number, start = read_varint(data, start)
             items.append(read(number, None))
         if start > end:
             raise Malformed("a number is longer than its list")

@@ -26,7 +26,7 @@ TRAILERS: Final[Headers] = (("grpc-status", "0"), ("grpc-message", ""))
 
 NO_MESSAGE: Final = Refusal(UNKNOWN, "EOF")
 _HEAD: Final = struct.Struct(">BI")  # compressed flag and length
-_HEAD_BYTES: Final = _HEAD.size
+HEAD_BYTES: Final = _HEAD.size
 _TIMEOUT: Final = re.compile(r"(\d{1,8})([HMSmun])")
 _SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 _GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS  # the `wbits` value that selects gzip
@@ -53,16 +53,16 @@ def only_message(kind: type[Message], data: bytes, encoding: str = IDENTITY) -> 
     """Decodes the single message of a unary request. Raises Refusal."""
     if not data:
         raise NO_MESSAGE
-    if len(data) < _HEAD_BYTES or len(data) < (end := _end(data)):
+    if len(data) < HEAD_BYTES or len(data) < (end := _end(data)):
         raise Refusal(INTERNAL, "unexpected EOF")
     if len(data) > end:
         raise Refusal(INTERNAL, "more than one message")
-    return decoded(kind, _plain(data[0], data[_HEAD_BYTES:], encoding))
+    return decoded(kind, _plain(data[0], data[HEAD_BYTES:], encoding))
 
 
 def check_part(first: bytes, size: int) -> None:
     """Refuses an oversized message before all of it has arrived. `size` is the bytes received so far."""
-    end = _end(first) if len(first) >= _HEAD_BYTES else _HEAD_BYTES + MOST_REQUEST_BYTES
+    end = _end(first) if len(first) >= HEAD_BYTES else HEAD_BYTES + MOST_REQUEST_BYTES
     if size > end:
         raise Refusal(INTERNAL, "more than one message")
 
@@ -104,8 +104,8 @@ class Unframer:
         """Yields the messages that `data` completes. Raises Refusal."""
         data = self._data + data
         start = 0
-        while len(data) >= start + _HEAD_BYTES and len(data) >= (end := _end(data, start)):
-            yield _plain(data[start], data[start + _HEAD_BYTES : end], self._encoding)
+        while len(data) >= start + HEAD_BYTES and len(data) >= (end := _end(data, start)):
+            yield _plain(data[start], data[start + HEAD_BYTES : end], self._encoding)
             start = end
         self._data = data[start:]
 
@@ -125,7 +125,7 @@ def _end(data: bytes, start: int = 0) -> int:
     if size > MOST_REQUEST_BYTES:
         wrong = f"grpc: received message larger than max ({size} vs. {MOST_REQUEST_BYTES})"
         raise Refusal(RESOURCE_EXHAUSTED, wrong)
-    return start + _HEAD_BYTES + int(size)
+    return start + HEAD_BYTES + int(size)
 
 
 def method_at(methods: Mapping[str, Method], path: str) -> Method:

@@ -31,12 +31,13 @@ from kvstore.etcd.errors import (
 from kvstore.etcd.front import Front
 from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted
 from kvstore.etcd.http2.frames import ErrorCode
-from kvstore.etcd.http2.responses import envelope
+from kvstore.etcd.http2.responses import MAX_TAKE_BYTES, envelope
 from kvstore.etcd.http2.rules import Headers as Http2Headers
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
 from kvstore.etcd.server import grpc
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers
+from kvstore.etcd.services import quick
 
 log = logging.getLogger("assent.etcd")
 
@@ -131,7 +132,7 @@ class Http2Protocol(Connection):
 
     @property
     def holder(self) -> str:
-        return f"user {self._caller.user_name}" if self._caller.user_name else super().holder
+        return self._caller.holder if self._caller.user_name else super().holder
 
     def unread_bytes(self) -> int:
         return super().unread_bytes() + self._http2.waiting_bytes()
@@ -290,9 +291,11 @@ class Http2Protocol(Connection):
     def _begin_answer(self, stream_id: int, call: _Unary, data: bytes) -> None:
         """Starts answering a unary call. No task is needed if the method returns a single Call."""
         self._answering += not call.method.may_wait_long
+        call.data = data
         try:
-            call.request = grpc.only_message(call.method.request, data, call.encoding)
-            answer = self._front.begin(call.method, call.request, call.caller)
+            answer = self._quick_call(call, data) or self._front.begin(
+                call.method, call.decoded(), call.caller
+            )
             if isinstance(answer, Call):
                 answer.token = stream_id, call
                 self._front.turns.of(call.caller).submit(answer, self._on_call_end, call.caller.wait_seconds)
@@ -303,6 +306,13 @@ class Http2Protocol(Connection):
             return
         self._await(stream_id, call, answer)
 
+    def _quick_call(self, call: _Unary, data: bytes) -> Call | None:
+        path = quick.BY_PATH.get(call.method.path)
+        if path is None or not data.startswith(grpc.frame_head(max(len(data) - grpc.HEAD_BYTES, 0))):
+            return None
+        answer = path(self._front, data[grpc.HEAD_BYTES :])
+        return answer if answer is not None and self._front.lets_pass(call.caller) else None
+
     def _await(self, stream_id: int, call: _Unary, answer: Awaitable[Any]) -> None:
         self._work[stream_id] = answering = asyncio.ensure_future(answer)
         answering.add_done_callback(partial(self._on_task_end, stream_id, call))
@@ -310,7 +320,7 @@ class Http2Protocol(Connection):
     def _on_call_end(self, ended: Call) -> None:
         stream_id, call = ended.token
         if isinstance(ended.error, TooLarge) and call.method.in_pieces and self._is_awaited(stream_id):
-            self._await(stream_id, call, call.method.in_pieces(self._front, call.request, call.caller))
+            self._await(stream_id, call, call.method.in_pieces(self._front, call.decoded(), call.caller))
         else:
             self._answer(stream_id, call, ended.value, ended.error)
 
@@ -335,7 +345,9 @@ class Http2Protocol(Connection):
         if error is None:
             self._respond(stream_id, message)
         elif isinstance(error, Overloaded) and method.is_one_step and self._may_repeat(stream_id, call):
-            self._await(stream_id, call, self._front.answer_when_possible(method, call.request, call.caller))
+            self._await(
+                stream_id, call, self._front.answer_when_possible(method, call.decoded(), call.caller)
+            )
             return
         else:
             refusal = _refusal(method.path, error)
@@ -501,6 +513,9 @@ class Http2Protocol(Connection):
             self._traffic.row[SENT_BYTES] += len(data)
             self.transport.write(data)
             self.stuck_looks = 0
+            if len(data) >= MAX_TAKE_BYTES:  # other connections have their turn within a long answer
+                self._flush_soon()
+                break
         self.is_backed_up = self._is_full or self._http2.waiting_bytes() > 0
         if self._held:
             self._begin_held()
@@ -528,17 +543,35 @@ class Http2Protocol(Connection):
 class _Unary:
     """A call with a single request message."""
 
-    __slots__ = ("caller", "encoding", "heard_at", "is_repeated", "kept_bytes", "method", "parts", "request")
+    __slots__ = (
+        "_request",
+        "caller",
+        "data",
+        "encoding",
+        "heard_at",
+        "is_repeated",
+        "kept_bytes",
+        "method",
+        "parts",
+    )
 
     def __init__(self, method: Method, caller: Caller, encoding: str, heard_at: float) -> None:
         self.method = method
         self.caller = caller
         self.encoding = encoding
-        self.request: Any = None  # the message, once all of it has come
+        self.data = b""  # all of it, until it is decoded
+        self._request: Any = None
         self.is_repeated = False  # retried because the cluster was overloaded
         self.parts: list[bytes] = []
         self.kept_bytes = 0  # the size of these parts
         self.heard_at = heard_at  # when the last part came, by the clock of the loop
+
+    def decoded(self) -> Any:
+        """Returns the message. Raises Refusal."""
+        if self._request is None:
+            data, self.data = self.data, b""
+            self._request = grpc.only_message(self.method.request, data, self.encoding)
+        return self._request
 
 
 class _Stream:

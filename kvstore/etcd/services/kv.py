@@ -41,7 +41,9 @@ from kvstore.etcd.proto.messages import (
     SortOrder,
     SortTarget,
 )
+from kvstore.etcd.services import repeated
 from kvstore.etcd.services.checks import check_key, check_put
+from kvstore.protocol_codes import MAX_RANGE_REPLY_BYTES
 
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
 
@@ -66,11 +68,11 @@ def range_keys(
         call = kv.key_call(request.key, is_local=request.serializable)
     else:
         call = _first_page(request)  # and the only one
-    call.decode = partial(_decode_range, front)
+    call.decode = partial(read_answer, front)
     return call
 
 
-def _decode_range(front: Front, result: list[Any]) -> bytes:
+def read_answer(front: Front, result: list[Any]) -> bytes:
     found = decode_range(result)
     return range_answer(front.encoded_header(found.revision), found)
 
@@ -87,7 +89,7 @@ async def _range_of_many(
             if request.sort_target:
                 found = await _read_sorted(front, request, caller)
                 return _response_in_parts(front, found, record_parts(_taken(found.items)))
-            return await _read_by_key(front, request, caller)
+            return await repeated.read(front, request, caller) or await _read_by_key(front, request, caller)
         except (client.Compacted, client.FutureRevision):
             if not attempts:
                 raise
@@ -102,11 +104,11 @@ async def _read_by_key(
     begins with its size.
     """
     kvs: list[bytes] = []
-    held = counted = 0
+    held = counted = count = 0
     unheld: RangeRequest | None = None
     async for page, rest in _pages(front, request, caller):
         parts = record_parts(page.items)
-        page.items = []
+        count, page.items = count + len(page.items), []
         size = sum(map(len, parts))
         if unheld is not None:
             counted += size
@@ -116,6 +118,8 @@ async def _read_by_key(
         if held > LONG_ANSWER_BYTES:
             unheld = rest
     if unheld is None:
+        if held <= MAX_RANGE_REPLY_BYTES:
+            repeated.note(front, request, count, held)
         return _response_in_parts(front, page, kvs)
     first, last = range_response(front.encoded_header(page.revision), [], more=page.more, count=page.count)
     size = len(first) + held + counted + len(last)
@@ -286,11 +290,11 @@ def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
         ignore_value=request.ignore_value,
         ignore_lease=request.ignore_lease,
     )
-    call.decode = partial(_decode_put, front)
+    call.decode = partial(put_answer, front)
     return call
 
 
-def _decode_put(front: Front, result: list[Any]) -> bytes:
+def put_answer(front: Front, result: list[Any]) -> bytes:
     done = decode_put(result)
     header = front.encoded_header(done.revision)
     if done.previous is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import takewhile
 from typing import Any, Final
 
@@ -29,6 +29,7 @@ from kvstore.etcd.services.watcher import (
     check_right,
     tapped_feed,
 )
+from kvstore.etcd.watch_counts import Range
 
 NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream
 HOLD_SECONDS: Final = 2.0  # how long events may wait for the answer to a progress request
@@ -64,6 +65,7 @@ class _Stream:
         self._tasks = tasks
         self._watches: dict[int, Watcher] = {}
         self._following: dict[int, asyncio.Task[None]] = {}
+        self._counted: dict[int, tuple[str, Range]] = {}  # as the front's WatchCounts has each watch
         self._next_id = 0
         self._is_progress_asked = False
         self._reporting: asyncio.Task[None] | None = None
@@ -72,22 +74,12 @@ class _Stream:
     async def create(self, request: WatchCreateRequest) -> None:
         """Creates a watch, and answers once it can miss no event. So answers are in request order."""
         front = self._front
-        known_revision, feed, is_wider = front.revision, None, False
+        known_revision = front.revision
         try:
             await front.identify(self._caller, may_wait_long=True)
             users_revision = front.logins.revision
-            if self._caller.user:
-                front.client.lowlevel.watches.on_users = front.logins.hear
-            feed = await tapped_feed(front, self._caller, request)
-            if feed is None:
-                await check_right(front, self._caller, request)
-            number = self._take_id(request.watch_id)
-            if feed is None:
-                watching, is_wider = await _begin(front, request, self._caller)
-                feed = Feed(watching)
+            number, feed, is_wider = await self._open(request)
         except (client.RequestFailed, Refusal, ValueError) as error:
-            if feed is not None:
-                feed.cancel()
             await self._outlet.send(
                 WatchResponse(
                     header=front.header(),
@@ -112,6 +104,30 @@ class _Stream:
         self._following[number] = self._tasks.create_task(self._follow(created))
         if self._judging is None:
             self._judging = asyncio.create_task(self._judge_again(users_revision))
+
+    async def _open(self, request: WatchCreateRequest) -> tuple[int, Feed, bool]:
+        """Returns the id and the feed of a new watch, and whether that has more keys than were requested."""
+        front, caller, is_wider = self._front, self._caller, False
+        counted = caller.holder, (request.key, request.range_end, request.prev_kv)
+        front.watch_counts.add(
+            *counted, nodes=len(front.statuses) or 1, limit=front.logins.watch_limit(caller)
+        )
+        with ExitStack() as undo:
+            undo.callback(front.watch_counts.remove, *counted)
+            if caller.user:
+                front.client.lowlevel.watches.on_users = front.logins.hear
+            feed = await tapped_feed(front, caller, request)
+            if feed is None:
+                await check_right(front, caller, request)
+            else:
+                undo.callback(feed.cancel)
+            number = self._take_id(request.watch_id)
+            if feed is None:
+                watching, is_wider = await _begin(front, request, caller)
+                feed = Feed(watching)
+            undo.pop_all()
+        self._counted[number] = counted
+        return number, feed, is_wider
 
     async def _judge_again(self, users_revision: int) -> None:
         """Ends the watches that have lost their right, also if they have no events to send."""
@@ -142,6 +158,7 @@ class _Stream:
         finally:
             self._front.traffic.row[WATCHES] -= 1
             del self._watches[watch.number], self._following[watch.number]
+            self._front.watch_counts.remove(*self._counted.pop(watch.number))
 
     async def cancel(self, number: int) -> None:
         """Returns when the watch has ended, so the next request may use its id again."""
@@ -155,6 +172,8 @@ class _Stream:
             self._judging.cancel()
         for watch in self._watches.values():
             watch.cancel()
+        while self._counted:
+            self._front.watch_counts.remove(*self._counted.popitem()[1])
 
     # -- progress ----------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, Compare, KeyValue, Operation, TxnResult
 from kvstore.client.ops.txn import Tree, Txn, transaction_call
+from kvstore.client.results import decode_key_value, decode_range
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.command_decoding import decode_write
 from tests.kvstore.client.fake_server import FakeCluster, Plan
@@ -255,3 +256,19 @@ def test_each_compare_is_what_the_protocol_has() -> None:
         [4, 3, b"/a", b"", b"4"],
         [5, 0, b"/a", b"/b", 5],
     ]
+
+
+@pytest.mark.parametrize("wrong", [None, -1, 2**63, True, "text", b"", 1.0, []])
+def test_a_long_list_is_checked_as_its_records_are(wrong) -> None:
+    def outcome(decode):
+        try:
+            return decode()
+        except protocol.MalformedFrame:
+            return None
+
+    for position in range(7):
+        items = [[b"k%d" % number, b"v", 2, 3, 1, 0] for number in range(40)]
+        items[20][position : position + 1] = [wrong]
+        for each in (items, [*items[:20], wrong]):
+            whole = outcome(lambda each=each: decode_range([0, 9, 40, False, each]).items)
+            assert whole == outcome(lambda each=each: [*map(decode_key_value, each)])

@@ -14,6 +14,7 @@ from kvstore.etcd.proto.encoders import (
     HeaderWriter,
     events_response,
     range_response,
+    record_parts,
     records,
     response_of_one,
 )
@@ -45,6 +46,7 @@ def test_records() -> None:
     items = [any_record(rng) for _ in range(300)]
     encoded = records(SECOND, items)
     assert encoded == encode(RangeResponse(kvs=list(map(record, items))))
+    assert b"".join(record_parts(items)) == encoded and 4 < len(record_parts(items)) < 100
     for more, count in ((True, 300), (False, 0)):
         header = ResponseHeader(cluster_id=7, member_id=8, revision=9, raft_term=3)
         parts = range_response(HeaderWriter(7, 8, 3).header(9), [encoded], more=more, count=count)

@@ -1,0 +1,101 @@
+"""No bound of a front belongs to one caller: watches, unread events and unread answers."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+import pytest
+
+from kvstore.etcd import unread, watch_counts
+from kvstore.etcd.proto.admin import AuthEnableRequest
+from kvstore.etcd.proto.messages import WatchCancelRequest, WatchRequest
+from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.test_feeds import revisions_until
+from tests.kvstore.etcd.test_logins import add_users, fresh, log_in  # noqa: F401
+from tests.kvstore.etcd.test_watch_service import created, put
+
+
+async def stream_of(front, name):
+    await log_in(front, name, name[0])
+    return front.converse("Watch/Watch")
+
+
+@pytest.mark.parametrize("bound", ["MAX_RANGES", "MAX_WATCHES", "user limit"])
+def test_a_user_that_has_all_its_watches_is_refused_by_name_and_another_is_not(bound, monkeypatch):
+    async def scenario(front):
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        ann, root = await stream_of(front, "ann"), await stream_of(front, "root")
+        if bound == "user limit":
+            monkeypatch.setattr(
+                front.front.logins, "watch_limit", lambda caller: 3 * (caller.user_name == "ann")
+            )
+        else:
+            monkeypatch.setattr(watch_counts, bound, 3)
+        assert (await created(ann, key=b"b")).canceled, "a watch that is refused does not count"
+        for number in range(3):
+            assert not (await created(ann, key=b"a%d" % number)).canceled
+        assert "too many requests: user ann" in (await created(ann, key=b"a3")).cancel_reason
+        assert not (await created(root, key=b"a3")).canceled
+        assert front.front.limits()[0][3:] == ("user ann", 3)
+        ann.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
+        assert (await ann.next()).canceled
+        assert not (await created(ann, key=b"a3")).canceled
+        for stream in (ann, root):
+            stream.running.cancel()
+        await asyncio.wait([ann.running, root.running])
+        assert not front.front.watch_counts.watches
+
+    with_front(scenario)
+
+
+@pytest.mark.slow
+def test_watches_that_are_not_read_lose_their_queues_and_miss_nothing(monkeypatch):
+    monkeypatch.setattr(unread, "MAX_EVENT_BYTES", 100_000)
+
+    async def scenario(front):
+        streams = [front.converse("Watch/Watch") for _ in range(4)]
+        for stream in streams:
+            await created(stream, key=b"a")
+            stream.can_read.clear()
+        revisions = [await put(front, b"a", b"x" * 20_000) for _ in range(60)]
+        watches = front.front.client.lowlevel.watches
+        while sum(watch.queued_bytes for watch in watches.active()) > 200_000:
+            await asyncio.sleep(0.01)
+        for stream in streams:
+            stream.can_read.set()
+            assert await revisions_until(stream, revisions[-1]) == revisions
+            stream.running.cancel()
+
+    with_front(scenario)
+
+
+@dataclass(eq=False)
+class Reader:
+    holder: str
+    mib: int
+    is_backed_up: bool = True
+    stuck_looks: int = 0
+
+    def unread_bytes(self):
+        return self.mib << 20
+
+    def abort(self):
+        self.is_backed_up = False
+
+
+def test_the_caller_that_holds_most_unread_answers_loses_connections_that_are_stuck():
+    bounds, looks = unread.Unread(), unread.STUCK_LOOKS
+    quiet, moving = Reader("user ann", 30), Reader("user bob", 25)
+    bounds.readers = [quiet, moving, *(Reader("user bob", 20) for _ in range(10))]
+    for look in range(looks + 1):
+        assert all(each.is_backed_up for each in bounds.readers), look
+        moving.stuck_looks = 0
+        bounds._end_connections()
+    assert [each.mib for each in bounds.readers if each.is_backed_up] == [30, 25, 20, 20, 20]
+    bounds.readers += [Reader("user bob", 20) for _ in range(40)]
+    quiet.stuck_looks = 0
+    bounds._end_connections()
+    assert sum(each.unread_bytes() for each in bounds.readers if each.is_backed_up) <= unread.MAX_MOVING_BYTES
+    assert quiet.is_backed_up

@@ -1,0 +1,120 @@
+"""Short watches of one key are served by a tap, and hear exactly what a watch of their own would."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+
+import pytest
+
+from kvstore.etcd import feeds
+from kvstore.etcd.proto.admin import AuthEnableRequest
+from kvstore.etcd.proto.messages import CompactionRequest, WatchProgressRequest, WatchRequest
+from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.test_logins import add_users, fresh, log_in  # noqa: F401
+from tests.kvstore.etcd.test_watch_service import created, put, shown
+
+KEY = b"/locks/db/1"
+
+
+async def tapped(front, key=KEY):
+    while (tap := front.front.taps.serving(key)) is None:
+        await asyncio.sleep(0.005)
+    return tap
+
+
+async def revisions_until(stream, last):
+    found = []
+    while not found or found[-1] < last:
+        found += [event.kv.mod_revision for event in (await stream.next()).events]
+    return found
+
+
+def test_a_short_watch_needs_no_stream_of_its_own():
+    async def scenario(front):
+        first = await put(front, KEY)
+        await tapped(front)
+        stream = front.converse("Watch/Watch")
+        await created(stream, key=KEY, start_revision=first)
+        await put(front, b"/locks/db/2")
+        last = await put(front, KEY)
+        assert await revisions_until(stream, last) == [first, last]
+        assert not any(KEY in topic for topic in front.cluster.nodes["n1"]._topics)
+        stream.running.cancel()
+
+    with_front(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_each_watch_gets_each_revision_once_whatever_becomes_of_the_tap(seed, monkeypatch):
+    monkeypatch.setattr(feeds, "BARRED_SECONDS", 0.0)
+
+    async def scenario(front):
+        rng, keys = Random(seed), [b"/locks/db/%d" % each for each in range(3)]
+        written, watches, revision = {key: [] for key in keys}, [], 1
+        for _ in range(150):
+            key, choice = rng.choice(keys), rng.random()
+            if choice < 0.2:
+                tap = await tapped(front)
+                stream, start = front.converse("Watch/Watch"), max(1, revision + rng.randint(-6, 3))
+                await created(stream, key=key, start_revision=start)
+                (stream.can_read.clear if rng.random() < 0.3 else stream.can_read.set)()
+                watches.append((stream, key, start))
+            elif choice < 0.24 and watches:
+                rng.choice(watches)[0].ask(WatchRequest(progress_request=WatchProgressRequest()))
+            elif choice < 0.27 and watches:
+                tap.running.cancel()
+            else:
+                written[key].append(revision := await put(front, key))
+        for key in keys * 3:
+            written[key].append(await put(front, key))
+        for stream, key, start in watches:
+            stream.can_read.set()
+            wanted = [each for each in written[key] if each >= start]
+            assert await revisions_until(stream, wanted[-1]) == wanted
+            stream.running.cancel()
+
+    with_front(scenario)
+
+
+def test_a_busy_directory_loses_its_tap_and_an_old_watch_goes_on_behind_a_compaction():
+    async def scenario(front):
+        tap = await tapped(front)
+        stream = front.converse("Watch/Watch")
+        await created(stream, key=KEY, start_revision=1)
+        await put(front, b"/locks/other")
+        await front.call("KV/Compact", CompactionRequest(revision=await put(front, b"/locks/other")))
+        await put(front, b"/locks/other", b"x" * 2 * feeds.FIRST_CREDIT_BYTES)
+        await tap.running
+        last = await put(front, KEY)
+        assert await revisions_until(stream, last) == [last]
+        assert await tapped(front) is not tap, "the key's own directory is tapped instead"
+        late = front.converse("Watch/Watch")
+        await created(late, key=KEY, start_revision=1)
+        assert (await late.next()).compact_revision == 3
+        for each in (stream, late):
+            each.running.cancel()
+
+    with_front(scenario)
+
+
+def test_a_tap_shows_nobody_more_than_its_user_may_read():
+    async def scenario(front):
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "ann", "a")
+        await tapped(front, b"a/x")
+        await tapped(front, b"b/x")
+        stream, client = front.converse("Watch/Watch"), front.front.client
+        assert "permission denied" in (await created(stream, key=b"b/x", start_revision=1)).cancel_reason
+        await created(stream, key=b"a/x", start_revision=1)
+        revision = (await client.put("a/x", "1")).revision
+        assert shown(await stream.next()) == (0, revision, [f"put a/x@{revision}"])
+        await client.users.revoke("ann", write_prefix="a")
+        await client.put("a/x", "2")
+        end = await stream.next()
+        assert end.canceled and not end.events
+        stream.running.cancel()
+
+    with_front(scenario)

@@ -1,0 +1,90 @@
+"""The quick paths accept only what the general ones accept, and make the same call and the same answer."""
+
+from __future__ import annotations
+
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from kvstore.etcd.method import Caller
+from kvstore.etcd.proto.codec import decode, encode
+from kvstore.etcd.proto.encoders import HeaderWriter
+from kvstore.etcd.proto.messages import (
+    Compare,
+    CompareTarget,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+)
+from kvstore.etcd.services import quick
+from kvstore.etcd.services.table import BY_PATH
+from kvstore.protocol import MalformedFrame
+
+FRONT = SimpleNamespace(encoded_header=HeaderWriter(7, 8, 3).header)
+NUMBERS = (0, 1, 127, 128, 16_384, 2**63 - 1, -1)
+SIZES = (0, 1, 1, 20, 20, 100, 127, 128, 4096, 4097, 16_383, 16_384)
+RECORD = [b"k", b"v", 2, 3, 1, 0]
+
+
+def any_request(rng, path):
+    key, value = rng.randbytes(rng.choice(SIZES)), rng.randbytes(rng.choice(SIZES))
+
+    def rarely(other, usual):
+        return other if rng.random() < 0.08 else usual
+
+    put = PutRequest(key=rarely(b"other", key), value=value, lease=rarely(5, 0), prev_kv=rarely(True, False))
+    get = RangeRequest(
+        key=rarely(b"other", key), range_end=rarely(b"z", b""), serializable=rarely(True, False)
+    )
+    if not path.endswith("Txn"):
+        return put if path.endswith("Put") else get
+    target = rarely(CompareTarget.CREATE, CompareTarget.MOD)
+    compare = Compare(target=target, result=rarely(1, 0), key=key, mod_revision=rng.choice(NUMBERS))
+    return TxnRequest(
+        compare=[compare] * rarely(2, 1),
+        success=[RequestOp(request_put=put)] * rarely(2, 1),
+        failure=[RequestOp(request_range=get)] * rng.choice((0, 1, 1, 2)),
+    )
+
+
+def damaged(rng, data):
+    at = rng.choice(
+        (rng.randrange(min(len(data), 60) + 1), len(data) - rng.randrange(min(len(data), 40) + 1))
+    )
+    byte = bytes([rng.choice((0, 1, 0x0A, 0x12, 0x1A, 0x80, rng.randrange(256)))])
+    return rng.choice((data[:at], data[:at] + byte + data[at:], data[:at] + byte + data[at + 1 :]))
+
+
+def answer_of(call, result):
+    try:
+        return call.decode(result)
+    except MalformedFrame:
+        return None
+
+
+def results(revision):
+    put, found = [0, revision, None], [0, revision, 1, False, [RECORD]]
+    outcomes = [(True, [put]), (False, [found]), (False, []), (1, [put]), (True, [[0, 9, None]]), (True, [])]
+    return [put, found, [0], [0, "x", True, []], *([0, revision, *outcome] for outcome in outcomes)]
+
+
+@pytest.mark.parametrize("path", quick.BY_PATH)
+def test_a_quick_path_does_what_the_general_one_does(path):
+    rng, method, taken = Random(41), BY_PATH[path], 0
+    for _ in range(1500):
+        data = encode(any_request(rng, path))
+        data = damaged(rng, data) if rng.random() < 0.5 else data
+        call = quick.BY_PATH[path](FRONT, data)
+        if call is None:
+            continue
+        taken += 1
+        request = decode(method.request, data)
+        method.check(request)
+        general = method.answer(FRONT, request, Caller())
+        assert (call.kind, call.size_bytes) == (general.kind, general.size_bytes)
+        assert call.next_body(1) == general.next_body(1)
+        for result in results(rng.choice((2, 127, 128, 2**40, 2**63 - 1))):
+            assert answer_of(call, result) == answer_of(general, result)
+    assert 100 < taken < 1400

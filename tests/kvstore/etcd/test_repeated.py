@@ -1,0 +1,98 @@
+"""A large list that is repeated is answered from kept records, and is always what the store has."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from kvstore.etcd import lists
+from kvstore.etcd.errors import DENIED
+from kvstore.etcd.front import record
+from kvstore.etcd.proto.admin import AuthEnableRequest
+from kvstore.etcd.proto.messages import RangeRequest
+from kvstore.etcd.services import repeated
+from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.test_logins import add_users, fresh, log_in  # noqa: F401
+
+WHOLE = {"key": b"k", "range_end": b"l"}
+
+
+async def fill(front, count=20, size=5000):
+    for number in range(count):
+        await front.front.client.put(b"k%02d" % number, b"%d" % number * size)
+
+
+def count_values(front, monkeypatch):
+    """Returns a list that gets the number of values in each page that comes from the cluster."""
+    ask, counts = front.front.ask_page, []
+
+    async def counting(call, caller):
+        page = await ask(call, caller)
+        counts.append(sum(bool(item.value) for item in page.items))
+        return page
+
+    monkeypatch.setattr(front.front, "ask_page", counting)
+    return counts
+
+
+def test_only_changed_values_travel_again(monkeypatch):
+    async def scenario(front):
+        await fill(front)
+        counts = count_values(front, monkeypatch)
+        for _ in range(3):
+            await front.call("KV/Range", RangeRequest(**WHOLE))
+        await front.front.client.put(b"k07", b"new")
+        found = await front.call("KV/Range", RangeRequest(**WHOLE))
+        assert counts == [20, 0, 20, 0, 0, 1] and found.kvs[7].value == b"new"
+
+    with_front(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_a_repeated_list_is_what_the_store_has(seed, monkeypatch):
+    monkeypatch.setattr(repeated, "MAX_RECORDS", 22)
+
+    async def scenario(front):
+        rng, client = Random(seed), front.front.client
+        await fill(front)
+        counts = count_values(front, monkeypatch)
+        for _ in range(120):
+            for _ in range(rng.choice((0, 0, 1, 1, 2, 15))):
+                key, size = b"k%02d" % rng.randrange(26), rng.choice((0, *[8000] * 30, 1 << 20))
+                await (client.delete(key) if rng.random() < 0.2 else client.put(key, rng.randbytes(size)))
+            limit, revision = rng.choice((0, 15)), rng.choice((0, 0, max(client.lowlevel.revision - 5, 1)))
+            request = RangeRequest(**WHOLE, limit=limit, revision=revision, serializable=rng.random() < 0.2)
+            found = await front.call("KV/Range", request)
+            stored = [item async for page in client.pages(b"k", revision=revision) for item in page.items]
+            assert found.kvs == [*map(record, stored[: limit or None])]
+            assert (found.count, found.more) == (len(stored), 0 < limit < len(stored))
+        assert counts.count(0) > 30
+
+    with_front(scenario)
+
+
+def test_kept_records_need_the_right_to_read():
+    async def scenario(front):
+        await fill(front)
+        for _ in range(2):
+            await front.call("KV/Range", RangeRequest(**WHOLE))
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "ann", "a")
+        assert await front.refused("KV/Range", RangeRequest(**WHOLE)) == DENIED
+
+    with_front(scenario)
+
+
+def test_what_is_kept_has_a_bound_in_bytes_and_in_time(monkeypatch):
+    kept, now = lists.Lists(), [0.0]
+    monkeypatch.setattr(lists, "monotonic", lambda: now[0])
+    records = {lists.KeyValue(b"k", b"", 1, 1, 1, 0): bytes(lists.MAX_BYTES // 3)}
+    for limit in (1, 2, 1, 3):
+        kept.keep((b"a", b"b", limit), records)
+    assert [kept.get((b"a", b"b", limit)) is not None for limit in (1, 2, 3)] == [True, False, True]
+    now[0] += lists.KEEP_SECONDS
+    kept.sweep()
+    assert kept.get((b"a", b"b", 3)) is None
