@@ -24,6 +24,7 @@ from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, rep
 from kvstore.http.observer import Observer
 from kvstore.http.overview_data import overview
 from kvstore.http.store_as_json import closed_store_routes, store_routes
+from kvstore.http.usage_as_json import usage_routes
 
 PAGE: Final = Path(__file__).with_name("page")
 SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
@@ -52,7 +53,7 @@ class App:
         self._store = (
             closed_store_routes(closed_because)
             if closed_because
-            else store_routes(client, self.observer, user=user)
+            else [*store_routes(client, self.observer, user=user), *usage_routes(client, self.observer)]
         )
 
     def routes(self) -> Starlette:

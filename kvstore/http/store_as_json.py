@@ -31,6 +31,7 @@ from kvstore.client import (
     RequestRefused,
     TooLarge,
     Unreachable,
+    UpgradeNeeded,
 )
 from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.tree import tree_path
@@ -105,7 +106,7 @@ def store_routes(client: AsyncClient, observer: ObserverView, *, user: str = "")
         "locks": store.locks,
         "watches": store.watches,
     }
-    return [Route(f"/api/{path}", _endpoint(answer), methods=["GET"]) for path, answer in answers.items()]
+    return [route(path, answer) for path, answer in answers.items()]
 
 
 def closed_store_routes(reason: str) -> list[Route]:
@@ -114,10 +115,11 @@ def closed_store_routes(reason: str) -> list[Route]:
     async def refuse(_: Request) -> Response:
         return _json({"error": reason}, 403)
 
-    return [Route(f"/api/{part}{{rest:path}}", refuse) for part in ("keys", "leases", "locks", "watches")]
+    parts = ("keys", "leases", "locks", "watches", "clients", "space")
+    return [Route(f"/api/{part}{{rest:path}}", refuse) for part in parts]
 
 
-def _endpoint(answer: Answer) -> Callable[[Request], Awaitable[Response]]:
+def route(path: str, answer: Answer) -> Route:
     async def respond(request: Request) -> Response:
         try:
             question = Question(request.scope["query_string"])
@@ -128,7 +130,7 @@ def _endpoint(answer: Answer) -> Callable[[Request], Awaitable[Response]]:
         except (AssentError, ValueError) as error:
             return _json({"error": str(error)}, _status_of(error))
 
-    return respond
+    return Route(f"/api/{path}", respond, methods=["GET"])
 
 
 def _json(found: Found, status: int = 200) -> Response:
@@ -305,27 +307,38 @@ class _Store:
         first = bisect_right(ids, asked.number("after"))
         some = ids[first : first + PAGE_LEASES]
         seen = await read_leases(self._client, some, FEW_KEYS, reading)
-        leases = [_lease(lease, SHOWN_KEYS) for lease in seen]
+        owners = await self._owners(some, reading)
+        leases = [_lease(lease, SHOWN_KEYS, owners) for lease in seen]
         last = str(some[-1]) if first + PAGE_LEASES < len(ids) else ""
         return {"leases": leases, "count": len(ids), "more_after": last}
 
     async def keys_of_lease(self, asked: Question, reading: Reading) -> Found:
         """The lease with this `id`, and all of its keys."""
         seen = await read_leases(self._client, [asked.number("id")], MOST_KEYS, reading)
-        return {"lease": _lease(seen[0], MOST_KEYS) if seen else None}
+        owners = await self._owners([lease.id for lease in seen], reading)
+        return {"lease": _lease(seen[0], MOST_KEYS, owners) if seen else None}
+
+    async def _owners(self, ids: Sequence[int], reading: Reading) -> dict[int, str]:
+        """Returns the users of these leases. A node of an earlier version does not tell them."""
+        try:
+            return await self._client.lease_owners(ids, **reading) if ids else {}
+        except UpgradeNeeded:
+            return {}
 
     async def locks(self, asked: Question, reading: Reading) -> Found:
         """All locks and elections, or the one with this `name`."""
         name = asked.key("name").rstrip(b"/")
         names, is_all = ([name], True) if name else await self._locks.find(reading)
         queues = await asyncio.gather(*(self._locks.read(each, reading) for each in names[:PAGE]))
+        shown = [each for queue in queues for each in queue.contenders[: None if name else 1]]
+        owners = await self._owners([each.lease for each in shown], reading)
         return {
-            "locks": [self._lock(queue) for queue in queues if queue.size],
+            "locks": [self._lock(queue, owners) for queue in queues if queue.size],
             "count": len(names),
             "is_all": is_all and len(names) <= PAGE,
         }
 
-    def _lock(self, queue: Queue) -> Found:
+    def _lock(self, queue: Queue, owners: dict[int, str]) -> Found:
         since = self._observer.revision_times.moment(queue.held_since) if queue.held_since else None
         if since and not queue.is_since_exact:
             since = since._replace(is_exact=False)
@@ -340,6 +353,7 @@ class _Store:
                     "says": text_of(beginning_of(each.value, LABEL_BYTES)),
                     "token": each.create_revision,
                     "lease": str(each.lease or ""),
+                    "owner": owners.get(each.lease),
                 }
                 for each in queue.contenders
             ],
@@ -366,9 +380,10 @@ def _watch_figures(node: SeenNode, now: float) -> Found:
     }
 
 
-def _lease(lease: SeenLease, most_keys: int) -> Found:
+def _lease(lease: SeenLease, most_keys: int, owners: dict[int, str]) -> Found:
     return {
         "id": str(lease.id),
+        "owner": owners.get(lease.id),
         "remaining": lease.remaining_seconds,
         "ttl": lease.ttl_seconds,
         "count": lease.key_count,

@@ -23,6 +23,7 @@ from kvstore.http.request_protection import Protection
 from kvstore.http.revision_times import RevisionTimes
 from kvstore.http.server import serve
 from kvstore.http.store_as_json import store_routes
+from kvstore.http.usage_as_json import usage_routes
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
@@ -86,7 +87,12 @@ class StoreServer:
 
     def _routes(self, client: AsyncClient, user: str = "") -> list[BaseRoute]:
         page = Mount("/", StaticFiles(directory=ROOT / "kvstore/http/page", html=True))
-        return [Route("/api/cluster", self._overview), *store_routes(client, self, user=user), page]
+        return [
+            Route("/api/cluster", self._overview),
+            *store_routes(client, self, user=user),
+            *usage_routes(client, self),
+            page,
+        ]
 
     async def _serve(self) -> None:
         self._loop, self._stopping = asyncio.get_running_loop(), asyncio.Event()

@@ -164,6 +164,7 @@ TABLE = {
     "kvstore/http": Room(
         (
             "kvstore.protocol_codes",
+            "kvstore.protocol.clients",
             "kvstore.protocol.metric_names",
             "kvstore.client",
             "kvstore.health",

@@ -4,10 +4,12 @@ import { make, table, update } from "./elements.js";
 import { count, duration } from "./format.js";
 import { refusal, stale } from "./notices.js";
 import { askEach } from "./server.js";
-import { addressOf, keyText, parseAddress, query } from "./text.js";
+import { addressOf, keyText, parseAddress, query, userText } from "./text.js";
 
 const PERIOD_MS = 2000;
-const COLUMNS = [["Lease"], ["Left", "number"], ["Renewed for", "number"], ["Keys", "number"], ["Their names", "keys"]];
+const COLUMNS = [
+  ["Lease"], ["User"], ["Left", "number"], ["Renewed for", "number"], ["Keys", "number"], ["Their names", "keys"],
+];
 const ADVICE = "A list of all leases needs the right “operate”.";
 let asking;
 
@@ -28,9 +30,10 @@ export function hide() {
 
 function allLeases({ leases, count: total, more_after }) {
   if (!total) return make("p", {}, "There are no leases.");
-  const row = ({ id, remaining, ttl, count: keyCount, keys }) => {
+  const row = ({ id, owner, remaining, ttl, count: keyCount, keys }) => {
     const link = make("a", { href: `#leases/${id}` }, id);
-    return { key: id, cells: [link, duration(remaining), duration(ttl), count(keyCount), someKeys(keys, keyCount)] };
+    const cells = [link, userText(owner), duration(remaining), duration(ttl), count(keyCount), someKeys(keys, keyCount)];
+    return { key: id, cells };
   };
   return [
     table("Leases", COLUMNS, leases.map(row)),
@@ -50,6 +53,7 @@ function oneLease({ lease }) {
   if (!lease) return make("p", {}, "This lease has ended, or never existed.");
   return [
     make("p", {},
+      lease.owner && ["It belongs to ", userText(lease.owner), ". "],
       `It ends in ${duration(lease.remaining)}, unless its owner renews it for another ${duration(lease.ttl)}.`),
     make("h3", {}, lease.count === 1 ? "1 key ends with it" : `${count(lease.count)} keys end with it`),
     lease.keys === null

@@ -5,11 +5,13 @@ import { count } from "./format.js";
 import { when } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { askEach } from "./server.js";
-import { addressOf, keyText, parseAddress, query, valueText } from "./text.js";
+import { addressOf, keyText, parseAddress, query, userText, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
-const COLUMNS = [["Name", "keys"], ["Held by", "keys"], ["Since"], ["Waiting", "number"]];
-const QUEUE_COLUMNS = [["Place"], ["Who", "keys"], ["Since"], ["Token", "number"], ["Lease", "number"], ["Key", "keys"]];
+const COLUMNS = [["Name", "keys"], ["Held by", "keys"], ["User"], ["Since"], ["Waiting", "number"]];
+const QUEUE_COLUMNS = [
+  ["Place"], ["Who", "keys"], ["User"], ["Since"], ["Token", "number"], ["Lease", "number"], ["Key", "keys"],
+];
 const ADVICE =
   "To find all locks, this page needs the right “operate”. One of them can be shown by its name, as in #locks/app/leader.";
 const HINT =
@@ -41,6 +43,7 @@ function allLocks({ locks, count: total, is_all }) {
     cells: [
       make("a", { href: addressOf(name, {}, "locks") }, keyText(name)),
       contenders.length ? who(contenders[0]) : "unknown",
+      userText(contenders[0]?.owner),
       when(since),
       count(places - 1),
     ],
@@ -66,6 +69,7 @@ function oneLock({ locks: [lock] }) {
     cells: [
       at ? `${at + 1}` : "holds it",
       who(contender),
+      userText(contender.owner),
       at ? "" : when(lock.since),
       contender.token,
       make("a", { href: `#leases/${contender.lease}` }, contender.lease),

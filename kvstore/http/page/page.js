@@ -14,6 +14,8 @@ const PARTS = {
   leases: () => import("./leases.js"),
   locks: () => import("./locks.js"),
   watches: () => import("./watches.js"),
+  clients: () => import("./clients.js"),
+  space: () => import("./space.js"),
 };
 const main = document.querySelector("main");
 const state = document.querySelector("#state");

@@ -33,6 +33,11 @@ export function nameText(name) {
   return make("bdi", {}, name ? visible(name, UNSEEN_IN_NAMES) : make("span", { class: "quiet" }, "(no name)"));
 }
 
+/** The name of a user, or a dash if there is none or it is unknown. */
+export function userText(user) {
+  return user ? nameText(user) : "–";
+}
+
 /** A whole key, which may break after each slash. */
 export function keyText(key) {
   const names = key.split("/").map((name) => name && nameText(name));
