@@ -111,8 +111,8 @@ class Runner:
         if isinstance(self.cluster, Assent):
             self.cluster.add_learners(trial.learners)
         if trial.loud is None:
-            with self._program(trial, trial.load, USERS[0]) as alone:
-                return self._measure(alone, trial.load, self.seconds)
+            with self._program(trial, trial.load, USERS[0]) as only:
+                return self._measure(only, trial.load, self.seconds)
         seconds = self.seconds * _LOUD_STRETCH
         # The quiet program starts first: beside a flood, that would take seconds.
         with (
