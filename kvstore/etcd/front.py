@@ -131,6 +131,7 @@ class Front:
             asyncio.create_task(self._hear_each_node()),
             asyncio.create_task(self.alarms.follow()),
             asyncio.create_task(self._tidy()),
+            asyncio.create_task(self.turns.callers.report(self.watch_counts.watches, self.limits)),
         ]
         self._has_started.set()
 

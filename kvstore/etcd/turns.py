@@ -18,7 +18,9 @@ from typing import Any, Final
 from kvstore.client import AssentError, AsyncClient, Overloaded
 from kvstore.client.aio.acting_for_user import mark_of
 from kvstore.client.ops.call import Call
+from kvstore.etcd.callers import Callers
 from kvstore.etcd.method import Caller
+from kvstore.protocol_codes import WRITE
 
 # Windows are counted in units: one for each call, and one for this many bytes of its request or answer.
 UNIT_BYTES: Final = 16 << 10
@@ -41,6 +43,7 @@ class Turns:
     def __init__(self, client: AsyncClient) -> None:
         self.send = client.lowlevel.submit
         self.timeout_seconds = client.lowlevel.timeout_seconds
+        self.callers = Callers(client)
         self.last: Share | None = None  # that has made a call
         self.shared_until = 0.0
         self._shares: dict[int | str, Share] = {}
@@ -56,6 +59,7 @@ class Turns:
                 self._shares = {other: each for other, each in self._shares.items() if not each.is_idle}
                 self._most_shares = KEPT_CALLERS + 2 * len(self._shares)
             share = self._shares[who] = Share(self, mark_of(caller.user) if caller.user else b"")
+        share.tally = self.callers.tallies[caller.user_name, caller.address]
         return share
 
     async def give_way(self) -> None:
@@ -70,6 +74,7 @@ class Share:
 
     def __init__(self, turns: Turns, mark: bytes) -> None:
         self.page_bytes = 0  # of the last page of a range, which is the estimate for the next one
+        self.tally = [0, 0, 0]  # of the connection that called last: see Callers
         self._turns = turns
         self._mark = mark
         self._units = 0  # of the calls at the cluster
@@ -104,6 +109,8 @@ class Share:
             turns.last = self
         seconds = turns.timeout_seconds if timeout_seconds is None else timeout_seconds
         units = 1 + (call.size_bytes + answer_bytes) // UNIT_BYTES
+        self.tally[call.kind == WRITE] += 1
+        self.tally[2] += call.size_bytes
         call.token = callback, call.token, units
         call.callback, call.mark, call.is_paced = self._on_end, self._mark, True
         if not self._waiting and (self._units + units <= WINDOW_SHARED or self._has_room(units, now)):

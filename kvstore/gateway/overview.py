@@ -31,6 +31,10 @@ LIMIT_ALARM: Final = "limit_near"
 OBSERVER_NUMBER: Final = 2**64 - 1
 REPORT_SECONDS: Final = 3.0  # an etcd proxy reports each second
 _HIDDEN: Final = "a limit is nearly used up; those who may operate see who holds it"
+_NEEDS: Final = {
+    clients.LIST: "the clients: that needs the right to operate",
+    clients.PATHS: "the busiest paths: that needs the right to read all keys",
+}
 _USER_SERIES: Final = (
     *("user_requests_total", "user_received_bytes_total", "user_sent_bytes_total"),
     *("user_refused_total", "user_watches"),
@@ -77,12 +81,12 @@ class Overview:
             return None
         if verb == clients.REPORT:
             if not number:
-                caller.report, self._proxies[caller] = (now, arguments[0], arguments[1]), None
+                limits = [each for each in arguments[1] if each.kind.isidentifier()]  # an alarm's subject
+                caller.report, self._proxies[caller] = (now, arguments[0], limits), None
             return None
         if not self._sources.may(number, OPERATION if verb == clients.LIST else READS_ALL):
-            need = "clients needs the right to operate"
-            need = need if verb == clients.LIST else "busiest paths needs the right to read all keys"
-            return error_result(PERMISSION_DENIED, f"the list of {need}")
+            who = self._callers.names_of(number)[1] or "this key"
+            return error_result(PERMISSION_DENIED, f"{who} may not see {_NEEDS[verb]}")
         if verb == clients.PATHS:
             answer: tuple[Any, ...] = (OK, self.paths.busiest(self._callers.recent(now)[1]))
         else:

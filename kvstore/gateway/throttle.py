@@ -12,7 +12,7 @@ from typing import Final
 
 from kvstore.protocol.limits import Bound
 
-BURST_SECONDS: Final = 1.0
+BURST_SECONDS: Final = 1.000_001  # rounding must not cost a limit of one request a second its only one
 STEP_SECONDS: Final = 0.05  # requests that are due within this time go on together
 
 
@@ -52,6 +52,7 @@ class Throttle:
 
     def bound(self, user: str) -> Bound:
         """Returns the limit that holds the user back."""
-        is_bytes = self._bytes_at > self._requests_at + 1 / self._request_rate
+        is_ahead = self._bytes_at > self._requests_at + 1 / self._request_rate
+        is_bytes = is_ahead if all(self.rates) else not self.rates[0]
         rate = self.rates[is_bytes]
         return Bound("user_bytes" if is_bytes else "user_requests", user, rate, rate, user, rate)

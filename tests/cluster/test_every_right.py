@@ -22,7 +22,7 @@ from kvstore.etcd.front import member_number
 from kvstore.etcd.passwords import hashed
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from kvstore.key_files import ClientKeys, key_text, new_pair
-from kvstore.protocol import Results, admin, snapshot_requests
+from kvstore.protocol import Results, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
@@ -140,6 +140,8 @@ def test_each_request_beside_the_log_is_refused_to_a_bare_socket(world: World) -
         snapshot_requests.Close(NONCE),
     ):
         rows.append((protocol.SNAPSHOT, snapshot_requests.encode_snapshot_request(request), ADMIN))
+    rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.LIST), OPERATORS))
+    rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.PATHS), ADMIN))
     for kind, body, allowed in rows:
         for name in others(allowed):
             assert world.ask(name, kind, [body])[0][0] == protocol_codes.PERMISSION_DENIED, (name, kind, body)

@@ -6,8 +6,9 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,9 @@ from kvstore.client import Client, KeyRefused, PermissionDenied, Throttled
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import READS, TREE, WRITES
+from kvstore.testing.ports import free_ports
 from kvstore.watch.streams_by_key import MAX_SCANNED_STREAMS
+from tests.etcd.dialogue import wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
 
@@ -82,10 +85,10 @@ def test_who_takes_all_watches_is_named_and_another_user_still_watches(shared: S
         watch = stack.enter_context(other.watch("/app/x-a", end="/app/x-c"))
         revision = other.put("/app/x-b", "1").revision
         assert watch.next(20.0).revision == revision
-        shared.cluster.wait_for("the alarm", lambda: shared.root.status().alarms)
+        shared.cluster.wait_for("the alarm", lambda: "watch_ranges" in str(shared.root.status().alarms))
         assert "greedy holds 64" in shared.assent("doctor")
-        [hidden] = other.status().alarms
-        assert hidden.subject == "watch_ranges" and "greedy" not in hidden.text
+        [hidden] = [alarm for alarm in other.status().alarms if alarm.subject == "watch_ranges"]
+        assert "greedy" not in hidden.text
         assert other.metrics()["user_watches"] == {"other": 1}
         assert shared.root.metrics()["user_watches"]["greedy"] == count
 
@@ -110,6 +113,21 @@ def test_the_operator_sees_programs_users_and_paths_and_a_user_does_not(shared: 
         for ask in (other.cluster.clients, other.cluster.busiest_paths):
             with pytest.raises(PermissionDenied):
                 ask(shared.endpoint)
+
+
+def test_the_limits_of_a_user_hold_at_once_and_for_nobody_else(shared: Shared) -> None:
+    with shared.client("greedy") as greedy, shared.client("other") as other, greedy.watch("/app/first"):
+        shared.root.users.limit("greedy", bytes_per_second=10, watches=1)
+        try:
+            with pytest.raises(Throttled, match="its limit is 1"):
+                greedy.watch("/app/second")
+            greedy.put("/app/large", bytes(10_000))
+            with pytest.raises(Throttled, match="greedy may send and receive 10 bytes a second"):
+                greedy.put("/app/small", "1", timeout_seconds=1.0)
+            other.put("/app/small", "2")
+        finally:
+            shared.root.users.limit("greedy", bytes_per_second=0, watches=0)
+        assert greedy.get("/app/small").value == b"2"
 
 
 def test_audit_lines_say_who_came_from_where(shared: Shared) -> None:
@@ -144,3 +162,23 @@ def test_without_keys_a_connection_holds_its_watches_and_leaves_a_reserve(tmp_pa
             return not any(load.name == "leaky" and load.connections for load in loads)
 
         cluster.wait_for("the end of its connections", is_gone)
+
+
+def test_a_client_of_etcd_is_listed_with_its_own_address(tmp_path: Path) -> None:
+    [port] = free_ports(1)
+    with (
+        ProcessCluster(tmp_path, 1, arguments=("--etcd", f"127.0.0.1:{port}")) as cluster,
+        Client(cluster.endpoints, timeout_seconds=20.0) as client,
+        closing(HTTPConnection("127.0.0.1", port, timeout=20.0)) as connection,
+    ):
+        wait_until_served(f"http://127.0.0.1:{port}")
+
+        def is_listed() -> bool:
+            connection.request("POST", "/v3/kv/put", json.dumps({"key": "YQ==", "value": "YQ=="}))
+            connection.getresponse().read()
+            loads = client.cluster.clients(cluster.endpoints[0]).clients
+            proxies = {load.address for load in loads if load.name == "assent etcd"}
+            address = "{}:{}".format(*connection.sock.getsockname())
+            return any(load.address == address and load.via in proxies and load.writes for load in loads)
+
+        cluster.wait_for("the report of the proxy", is_listed)

@@ -35,6 +35,8 @@ SERVICE = ("kvstore.protocol_codes", "kvstore.errors", "kvstore.protocol")
 MACHINE = ("kvstore.client_lease_clock", "kvstore.default_endpoints", "kvstore.key_files")
 FRONT = (
     "kvstore.protocol_codes",
+    "kvstore.protocol.clients",
+    "kvstore.protocol.limits",
     "kvstore.protocol.metric_names",
     "kvstore.protocol.transaction_encoding",
     "kvstore.client",

@@ -88,7 +88,7 @@ def ask_all(
 def _client_cells(node: str, load: ClientLoad) -> list[str]:
     user = f"{load.user}/{load.key}" if load.key else load.user
     name = f"{load.name}[{load.pid}]" if load.pid else load.name
-    address = f"{load.address} via {load.via}" if load.via else load.address
+    address = f"{load.address or '-'} via {load.via}" if load.via else load.address
     return [cell or "-" for cell in (node, user, name, load.host, address, *_rate_cells(load))]
 
 
