@@ -104,6 +104,13 @@ REMEDIES: Final = {
         "lists the programs:",
         "assent clients",
     ),
+    "quota_near": Remedy(
+        "warning",
+        "The quota of a path is nearly used up",
+        "See with `assent du PATH` what fills the path. Delete keys there, or raise its quota with `assent "
+        "quota set`. This lists the quotas:",
+        "assent quota list",
+    ),
     "waiting": Remedy(
         "warning",
         "{subject} waits to be added",
@@ -126,5 +133,7 @@ REMEDIES: Final = {
 
 
 def remedy_name(alarm_name: str, text: str) -> str:
-    """Returns the row of REMEDIES for an alarm. `insecure` has two causes."""
+    """Returns the row of REMEDIES for an alarm. `insecure` and `limit_near` have two causes each."""
+    if alarm_name == "limit_near" and "and its quota is" in text:
+        return "quota_near"
     return "without_tls" if alarm_name == "insecure" and "without TLS" in text else alarm_name

@@ -9,6 +9,7 @@ import pytest
 import kvstore.node.node
 from kvstore.client.results import Alarm, decode_status
 from kvstore.gateway.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, causes
+from kvstore.health.remedies import remedy_name
 from kvstore.protocol.limits import Bound
 from raft import Configuration
 from raft.applier.fingerprint_comparison import CHECK_EVERY
@@ -177,3 +178,9 @@ def test_alarms_that_make_no_sense_are_left_out() -> None:
     good = ["space_low", "n2", "the disk of n2 is nearly full", 1_700_000_000]
     for alarms, known in (([good, ["short"], 5, [*good[:3], "late"], [*good, "new"]], 2), (None, 0), (7, 0)):
         assert decode_status([0, {**status, "alarms": alarms}]).alarms == (Alarm(*good),) * known  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(("kind", "remedy"), [("quota_keys", "quota_near"), ("leases", "limit_near")])
+def test_a_full_path_has_another_remedy_than_a_greedy_user(kind: str, remedy: str) -> None:
+    [((name, subject), text)] = causes(view(nearly_full=[Bound(kind, "/app", 9, 10, "web", 9)])).items()
+    assert (subject, remedy_name(name, text)) == (kind, remedy)
