@@ -128,11 +128,15 @@ class LongQueries:
         at = began = now()
         self._drop_overdue(at)
         size_bytes = 0
+        # The owner of the oldest running query gets as much time as all other running ones, so that it ends.
+        running = [line for line in self._lines.values() if line.at_work]
+        oldest = min(running, key=lambda line: line.at_work[0].begun_seconds, default=None)
         while self._lines and at - began < TURN_SECONDS and size_bytes < TURN_BYTES:
             owner, line = next(iter(self._lines.items()))
             self._begin(line, at)
             if line.debt_seconds > 0.0 or not (line.fresh or line.at_work):
-                line.debt_seconds = max(line.debt_seconds, 0.0) - OWNER_SECONDS
+                weight = max(1, len(running) - 1) if line is oldest else 1
+                line.debt_seconds = max(line.debt_seconds, 0.0) - weight * OWNER_SECONDS
                 self._lines.move_to_end(owner)
                 continue
             is_fresh = line.fresh and (line.is_freshs_turn or not line.at_work)

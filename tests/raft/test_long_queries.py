@@ -238,3 +238,11 @@ def test_a_mass_of_quick_reads_is_answered_in_pieces_behind_a_single_one() -> No
     assert slices(world) == [(2, 0, 1, b"0")]
     world.wait()
     assert slices(world) == [(1, 0, 256, b"0" * 256), (1, 256, 256, b"0" * 256), (1, 512, 88, b"0" * 88)]
+
+
+def test_of_many_owners_with_very_long_queries_the_oldest_ends_in_time() -> None:
+    """With equal shares, all would be dropped together, again and again."""
+    world, _ = make()
+    steps = b"%d" % (LONGEST_WORK_SECONDS / 3 / STEP_SECONDS)
+    world.tell(LocalRead(list(range(8)), [1] * 8, [steps] * 8, list(range(8))))
+    assert turns(world, LONGEST_WORK_SECONDS)[0][:1] == [0]

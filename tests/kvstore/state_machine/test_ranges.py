@@ -151,7 +151,7 @@ def test_half_made_pages_of_many_readers_do_not_fill_the_memory(monkeypatch: pyt
     for _ in range(1200):
         log.put(b"z")
     for body in (read(b"k", b"l"), read(b"k", b"l", revision=past), read(b"k", b"l", limit=400)):
-        open_reads, at = LongQueries(), 0.0
+        open_reads, at = LongQueries(log.machine.begin_query), 0.0
 
         def now() -> float:
             nonlocal at
