@@ -53,11 +53,22 @@ class Outlet:
     def __init__(self, front: Front, send: Send, caller: Caller) -> None:
         self.front = front
         self.caller = caller
-        self.write = send  # not while another one holds `turn`
+        self._send = send
+        self.writes = 0  # that wait for the client to read
+        self.written = asyncio.Event()
         # Held over all fragments of a response: clients have one buffer, and drop what comes between.
         self.turn = asyncio.Lock()
         self.limit: float = float("inf")  # watches hold back later revisions, until `released` is set
         self.released = asyncio.Event()
+
+    async def write(self, response: WatchResponse | bytes) -> None:
+        """Not while another one holds `turn`."""
+        self.writes += 1
+        try:
+            await self._send(response)
+        finally:
+            self.writes -= 1
+            self.written.set()
 
     async def send(self, response: WatchResponse) -> None:
         async with self.turn:
@@ -193,6 +204,9 @@ class Watcher:
 
     async def _pass_on(self, batch: WatchBatch) -> None:
         outlet = self._outlet
+        while outlet.writes and batch.events:  # so a client that does not read costs one encoded response
+            outlet.written.clear()
+            await outlet.written.wait()
         while batch.revision > outlet.limit:
             self._reach(batch.revision - 1)
             await outlet.released.wait()

@@ -416,3 +416,14 @@ def test_an_observer_goes_on_though_what_it_missed_is_compacted(cluster: FakeClu
         await leaders.aclose()  # type: ignore[attr-defined]
 
     play(cluster, scenario)
+
+
+def test_a_lock_that_is_released_soon_watches_nothing(cluster: FakeCluster, monkeypatch) -> None:
+    monkeypatch.setattr("kvstore.client.locks.base.UNWATCHED_SECONDS", WAIT_SECONDS)
+
+    async def scenario(client: AsyncClient, other: AsyncClient) -> None:
+        async with client.lock("/lock"):
+            await client.put("/inside", "1")
+            assert not client.lowlevel.watches.active()
+
+    play(cluster, scenario)

@@ -99,3 +99,22 @@ def test_the_caller_that_holds_most_unread_answers_loses_connections_that_are_st
     bounds._end_connections()
     assert sum(each.unread_bytes() for each in bounds.readers if each.is_backed_up) <= unread.MAX_MOVING_BYTES
     assert quiet.is_backed_up
+
+
+def test_a_stream_that_is_not_read_has_one_response_encoded_however_many_watches_it_has():
+    async def scenario(front):
+        stream, witness, encoded = front.converse("Watch/Watch"), front.converse("Watch/Watch"), []
+        for each in (*[stream] * 5, witness):
+            await created(each, key=b"a")
+        events = front.front.event_writer.events
+        front.front.event_writer.events = lambda batch: encoded.append(batch) or events(batch)
+        stream.can_read.clear()
+        await put(front, b"a")
+        await witness.next()
+        assert len(encoded) == 2
+        stream.can_read.set()
+        assert {(await stream.next()).watch_id for _ in range(5)} == set(range(5))
+        for each in (stream, witness):
+            each.running.cancel()
+
+    with_front(scenario)

@@ -339,3 +339,14 @@ def test_the_end_of_the_server_ends_conversations_and_lets_calls_finish():
             await client.read()
 
     with_served(scenario)
+
+
+def test_a_ping_on_a_busy_connection_is_answered_even_if_no_answer_takes_it_along():
+    async def scenario(served: Served) -> None:
+        client = await served.connect()
+        await client.call("/test.KV/Echo", PutRequest())
+        client._h2.ping(b"12345678")
+        client._send()
+        await client._reader.readuntil(b"12345678")
+
+    with_served(scenario)

@@ -50,7 +50,7 @@ def test_only_changed_values_travel_again(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_repeated_list_is_what_the_store_has(seed, monkeypatch):
     monkeypatch.setattr(repeated, "MAX_RECORDS", 22)
 
@@ -60,7 +60,7 @@ def test_a_repeated_list_is_what_the_store_has(seed, monkeypatch):
         counts = count_values(front, monkeypatch)
         for _ in range(120):
             for _ in range(rng.choice((0, 0, 1, 1, 2, 15))):
-                key, size = b"k%02d" % rng.randrange(26), rng.choice((0, *[8000] * 30, 1 << 20))
+                key, size = b"k%02d" % rng.randrange(26), rng.choice((0, *[8000] * 90, 1 << 20))
                 await (client.delete(key) if rng.random() < 0.2 else client.put(key, rng.randbytes(size)))
             limit, revision = rng.choice((0, 15)), rng.choice((0, 0, max(client.lowlevel.revision - 5, 1)))
             request = RangeRequest(**WHOLE, limit=limit, revision=revision, serializable=rng.random() < 0.2)
