@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 import math
 import time
+from itertools import count
 from queue import Empty, Queue
 
 import pytest
 
+from actors.authenticated_connections import KeyedConnection, KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
@@ -113,3 +115,24 @@ def test_a_bad_file_leaves_the_keys_in_use(guard, tmp_path, monkeypatch, caplog)
         assert taken.get(timeout=WAIT_SECONDS) == (watch.name, changed)
     finally:
         watch.on_stop()
+
+
+def test_a_user_with_many_keys_leaves_connections_and_topic_memory_to_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("actors.authenticated_connections.MOST_TOPIC_BYTES", 100)
+    guard = NodeGuard(ClusterKeys(new_pair()))
+    guard.may = lambda number, right: True
+    keys = [(4, "web/a", b"a" * 32), (5, "web/b", b"b" * 32), (7, "other/a", b"c" * 32)]
+    guard.follow_users(KnownKeys(9, keys, [(3, "web"), (6, "other")], [3, 3, 6]))
+    port, descriptors = KeyedConnections("watch", guard, 4), count()
+
+    def connect(public_key: bytes) -> KeyedConnection:
+        port.open(descriptor := next(descriptors))
+        return port.meet(port.admit(public_key, 0.0), descriptor)
+
+    web = [connect(letter * 32) for letter in (b"a", b"a", b"a", b"a", b"b", b"b", b"b")]
+    with pytest.raises(NoRoom):
+        connect(b"b" * 32)
+    assert [port.subscribe(each, b"/app/" + bytes(60)) for each in web[:3]] == [True, True, False]
+    assert port.subscribe(connect(b"c" * 32), b"/app/")
