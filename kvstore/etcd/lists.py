@@ -18,6 +18,7 @@ MAX_BYTES: Final = 32 << 20
 LIST_BYTES: Final = 8 << 10  # what a list takes without its records
 RECORD_BYTES: Final = 384  # what a record takes beside its encoding and its key
 KEEP_SECONDS: Final = 120.0
+MAX_MISSES: Final = 3  # then a list is read whole, until it is forgotten
 
 Question = tuple[bytes, bytes, int]
 """The key, the end and the limit of a range."""
@@ -32,6 +33,7 @@ class _Kept(NamedTuple):
     records: Records
     size_bytes: int
     until: float
+    misses: int  # how many times in a row most of its records had changed
 
 
 class Lists:
@@ -42,19 +44,26 @@ class Lists:
         self._size_bytes = 0
 
     def get(self, question: Question) -> Records | None:
-        """Returns what is kept of a list, which may be no record yet. None: it was not asked for lately."""
+        """Returns what is kept of a list, which may be no record yet. None: it is to be read whole."""
         kept = self._kept.get(question)
-        return None if kept is None else kept.records
+        return None if kept is None or kept.misses >= MAX_MISSES else kept.records
 
-    def keep(self, question: Question, records: Records) -> None:
+    def note(self, question: Question) -> None:
+        """A list was read whole. Its records are kept if it is asked for again."""
+        if question not in self._kept:
+            self.keep(question, {})
+
+    def keep(self, question: Question, records: Records, *, is_miss: bool = False) -> None:
         before = self._kept.get(question)
         self.forget(question)
+        misses = (0 if before is None else before.misses) + 1 if is_miss else 0
+        records = {} if misses >= MAX_MISSES else records
         if before is not None and before.records is records:
             size_bytes = before.size_bytes
         else:
             size_bytes = sum(map(len, chain(records.values(), map(_key_of, records))))
             size_bytes += LIST_BYTES + len(records) * RECORD_BYTES
-        self._kept[question] = _Kept(records, size_bytes, monotonic() + KEEP_SECONDS)
+        self._kept[question] = _Kept(records, size_bytes, monotonic() + KEEP_SECONDS, misses)
         self._size_bytes += size_bytes
         self.sweep()
 

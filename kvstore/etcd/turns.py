@@ -75,6 +75,7 @@ class Share:
     def __init__(self, turns: Turns, mark: bytes) -> None:
         self.page_bytes = 0  # of the last page of a range, which is the estimate for the next one
         self.tally = [0, 0, 0]  # of the connection that called last: see Callers
+        self.fetching = asyncio.Lock()  # held while the changes of a kept list are read
         self._turns = turns
         self._mark = mark
         self._units = 0  # of the calls at the cluster

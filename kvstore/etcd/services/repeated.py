@@ -27,10 +27,10 @@ def _question(request: RangeRequest) -> Question | None:
 
 
 def note(front: Front, request: RangeRequest, count: int, size_bytes: int) -> None:
-    """Takes the size of a list that was read whole. Its records are kept if it is asked for again."""
+    """Takes the size of a list that was read whole."""
     is_worth_it = count <= MAX_RECORDS and size_bytes >= max(LEAST_BYTES, count * LEAST_RECORD_BYTES)
-    if is_worth_it and (question := _question(request)) is not None and front.lists.get(question) is None:
-        front.lists.keep(question, {})
+    if is_worth_it and (question := _question(request)) is not None:
+        front.lists.note(question)
 
 
 async def read(front: Front, request: RangeRequest, caller: Caller) -> list[bytes] | None:
@@ -45,20 +45,25 @@ async def read(front: Front, request: RangeRequest, caller: Caller) -> list[byte
     if outline.more and len(outline.items) != request.limit:
         front.lists.forget(question)
         return None
-    kept = front.lists.get(question) or kept  # another caller may have read the changes meanwhile
+    share = front.turns.of(caller)
     missing = _without(outline, kept)
-    is_churning = bool(kept) and 2 * len(missing) > len(outline.items)
     if missing:
-        kept = kept | await _read_records(front, caller, missing, consistency, revision or outline.revision)
+        async with share.fetching:  # many calls of one program would all read the same changes
+            kept = front.lists.get(question) or kept
+            if missing := _without(outline, kept):
+                kept = kept | await _read_records(
+                    front, caller, missing, consistency, revision or outline.revision
+                )
         if _without(outline, kept):  # they do not fit into one page
             front.lists.forget(question)
             return None
     encoded = [*map(kept.__getitem__, outline.items)]
-    size_bytes = front.turns.of(caller).page_bytes = sum(map(len, encoded))
-    if is_churning or not LEAST_BYTES <= size_bytes <= MAX_LIST_BYTES:
-        front.lists.forget(question)
+    size_bytes = share.page_bytes = sum(map(len, encoded))
+    if LEAST_BYTES <= size_bytes <= MAX_LIST_BYTES:
+        kept = kept if len(kept) == len(encoded) else dict(zip(outline.items, encoded))
+        front.lists.keep(question, kept, is_miss=2 * len(missing) > len(encoded))
     else:
-        front.lists.keep(question, kept if len(kept) == len(encoded) else dict(zip(outline.items, encoded)))
+        front.lists.forget(question)
     step = 1 + len(encoded) * PART_BYTES // (size_bytes + 1)
     parts = [b"".join(encoded[first : first + step]) for first in range(0, len(encoded), step)]
     return range_response(

@@ -96,3 +96,14 @@ def test_what_is_kept_has_a_bound_in_bytes_and_in_time(monkeypatch):
     now[0] += lists.KEEP_SECONDS
     kept.sweep()
     assert kept.get((b"a", b"b", 3)) is None
+
+
+def test_a_list_whose_values_all_change_is_read_whole_again(monkeypatch):
+    async def scenario(front):
+        counts = count_values(front, monkeypatch)
+        for _ in range(lists.MAX_MISSES + 3):
+            await fill(front)
+            await front.call("KV/Range", RangeRequest(**WHOLE))
+        assert counts == [20, *[0, 20] * lists.MAX_MISSES, 20, 20]
+
+    with_front(scenario)
