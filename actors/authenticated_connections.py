@@ -16,6 +16,7 @@ from collections.abc import Iterator, Set
 from typing import Final
 
 from actors.connection_permissions import EVERYTHING, DetailedGuard, Extent, Guard
+from actors.transport import topic_cost
 
 # These two numbers begin the name by which the owner of a port knows a connection.
 HANDLE: Final = struct.Struct(">QQ")
@@ -222,7 +223,7 @@ class KeyedConnections:
             self.handles.discard(connection.handle)
             self._shares[connection.key_number] -= 1
             self.left_topics += connection.topics
-            self._topic_bytes[connection.key_number] -= sum(map(len, connection.topics))
+            self._topic_bytes[connection.key_number] -= sum(map(topic_cost, connection.topics))
 
     # Subscriptions.
 
@@ -240,7 +241,7 @@ class KeyedConnections:
                 and self._topic_bytes[connection.key_number] > MOST_TOPIC_BYTES
             ):
                 return False
-            self._topic_bytes[connection.key_number] += len(topic)
+            self._topic_bytes[connection.key_number] += topic_cost(topic)
             if connection.key_number not in self._extents:
                 self._extents[connection.key_number] = self._guard.extent_of(connection.key_number)
             connection.topics.add(topic)
@@ -252,7 +253,7 @@ class KeyedConnections:
         if topic not in connection.topics:
             return False
         connection.topics.remove(topic)
-        self._topic_bytes[connection.key_number] -= len(topic)
+        self._topic_bytes[connection.key_number] -= topic_cost(topic)
         return self._lose_subscriber(topic)
 
     def take_gone_topics(self, most: int) -> list[bytes]:

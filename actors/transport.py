@@ -194,3 +194,11 @@ def read_subscription(frame: bytes) -> Subscription:
 
 def is_subscription(frame: bytes) -> bool:
     return frame[:1] in (b"\x00", b"\x01")
+
+
+def topic_cost(topic: bytes) -> int:
+    """Returns the bytes that a topic counts for. Those beyond the first 512 count sixteen times.
+
+    libzmq keeps about 100 bytes for each byte of a topic that it shares with no other one.
+    """
+    return len(topic) + 15 * max(0, len(topic) - 512)

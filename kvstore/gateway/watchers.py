@@ -11,11 +11,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from actors.reserve import has_room
+from actors.transport import topic_cost
 from kvstore.gateway.callers import KEY_NUMBER_BYTES, title_of
 from kvstore.protocol.clients import Program, parse_name_topic
 from kvstore.protocol.limits import Bound, is_nearly_full
 
-TOPIC_BYTES: Final = "watch_bytes"  # the limit that every topic counts for, by its length
+TOPIC_BYTES: Final = "watch_bytes"  # the limit that every topic counts for, by topic_cost()
 # A connection without a user may be an etcd proxy. It keeps a reserve among its own callers, so it gets more.
 _USER_WEIGHT: Final = 2
 _PROXY_WEIGHT: Final = 4
@@ -120,14 +121,14 @@ class Watchers:
             return Bound("user_watches", holder.title, holder.watches, most, holder.title, holder.watches)
         weight = _USER_WEIGHT if holder.number else _PROXY_WEIGHT
         for name in limits:
-            more = len(topic) if name == TOPIC_BYTES else 1
+            more = topic_cost(topic) if name == TOPIC_BYTES else 1
             if not has_room(holder.held[name] + more, self._used[name] + more, self._limits[name], weight):
                 return self._bound(name)
         return None
 
     def _charge(self, holder: _Holder, topic: bytes, sign: int) -> None:
         for name in self._topics[topic][0]:
-            amount = sign * len(topic) if name == TOPIC_BYTES else sign
+            amount = sign * topic_cost(topic) if name == TOPIC_BYTES else sign
             holder.held[name] += amount
             self._used[name] += amount
 

@@ -10,7 +10,7 @@ from kvstore.store.versions import ALL_FROM_KEY
 from kvstore.watch.streams_by_key import MAX_SCANNED_STREAMS, is_scanned
 from kvstore.watch.watch_plane import MAX_PATH_PREFIXES, MAX_STREAMS
 
-MAX_TOPIC_SUM_BYTES: Final = 16 << 20  # of all topics; ZeroMQ needs dozens of bytes for each byte of them
+MAX_TOPIC_SUM_BYTES: Final = 16 << 20  # of all topics; the bytes of long ones count several times
 
 WATCH_LIMITS: Final = {
     "watches": MAX_STREAMS,

@@ -108,3 +108,10 @@ def test_a_watch_is_paid_for_by_its_oldest_subscriber_and_a_limit_counts_a_user_
     watchers.is_open = lambda _: False
     watchers.sweep()
     assert watchers.nearly_full() == [] and not +watchers._used
+
+
+def test_a_user_gets_few_watches_of_very_long_keys() -> None:
+    watchers = Watchers(WATCH_LIMITS, limits_of, lambda key: (key, "web"), lambda user: 0)
+    watcher = watchers.watcher((1).to_bytes(8, "big"))
+    refusals = [watchers.join(watcher, stream_topic(b"%04d" % number * 1000, b"")) for number in range(400)]
+    assert 200 < refusals.count(None) < 400 and refusals[-1].kind == "watch_bytes"
