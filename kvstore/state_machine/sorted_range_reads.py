@@ -22,7 +22,8 @@ from kvstore.store.store import Store
 
 MAX_SORTED_RECORDS: Final = 262_144  # held by one read that sorts, without a limit
 MAX_SORTED_LIMIT: Final = MAX_SORTED_RECORDS // 2  # with a limit up to here, a range may be of any size
-MAX_HELD_RECORDS: Final = 1 << 20  # by all sorting reads of a node together
+# By all sorting reads of a node together. One user has four reads running, so a fifth one's room stays.
+MAX_HELD_RECORDS: Final = 5 * MAX_SORTED_RECORDS
 STEP_RECORDS: Final = 2048  # sorted by one step: a few milliseconds
 STEP_BYTES: Final = 4 << 20  # of their values: long values are slow to compare if they differ at the end
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import pickle
+import asyncio
+import copy
 
 import pytest
 
@@ -70,8 +71,12 @@ def test_the_leader_gets_the_reads_of_a_near_node_in_trouble_until_that_is_back(
 def test_the_choice_is_checked_and_goes_with_a_copy(face):
     with pytest.raises(ValueError, match="reads: 'far' is neither"):
         face("tcp://127.0.0.1:1", reads="far")
-    copy = pickle.loads(pickle.dumps(face("tcp://127.0.0.1:1", reads="near")))  # noqa: S301
-    assert copy._engine.core.links.reads_near
+    client = face("tcp://127.0.0.1:1", reads="near")
+    copied = copy.copy(client)
+    assert copied._engine.core.links.reads_near
+    for each in (client, copied):
+        if (closing := each.close()) is not None:
+            asyncio.run(closing)
 
 
 def test_a_paced_call_that_is_refused_ends_holds_up_nobody_and_can_be_sent_again():
