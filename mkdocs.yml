@@ -110,4 +110,5 @@ nav:
           - docs/decisions/0018-what-nobody-waits-for-comes-later.md
           - docs/decisions/0019-restore-raises-to-the-time.md
           - docs/decisions/0020-new-rules-when-first-needed.md
+          - docs/decisions/0021-save-work-never-wait.md
       - CHANGELOG.md

@@ -15,6 +15,7 @@ import msgpack
 from kvstore import protocol
 from kvstore.cli import exit_codes
 from kvstore.node.settings import derive_cluster_id
+from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from raft.core.entries import EntryBatch, HardState, SnapshotMeta
 from raft.core.membership import Configuration
 from raft.disk.checksummed_json import decode_fields, encode_fields
@@ -85,7 +86,7 @@ def bent_state(index: int) -> bytes:
 
 def later_state(index: int) -> bytes:
     """What a later version would write: of its content no more is known than that version."""
-    return b"".join(map(msgpack.packb, ([6, index, {"colour": "blue"}], "and so on")))
+    return b"".join(map(msgpack.packb, ([FORMAT_VERSION + 1, index, {"colour": "blue"}], "and so on")))
 
 
 def put_snapshot(

@@ -18,6 +18,7 @@ from kvstore.cli import cli, exit_codes
 from kvstore.client.errors import SnapshotOfLaterVersion
 from kvstore.node.settings import derive_cluster_id
 from kvstore.node.store_applier import StoreApplier
+from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.disk.snapshot_files import snapshot_name
@@ -52,7 +53,7 @@ UNUSABLE = {
     "cut": (state_at(AT)[:-1], "ends too early"),
 }
 EACH = pytest.mark.parametrize(("content", "reason"), UNUSABLE.values(), ids=UNUSABLE)
-LATER = "has format version 6, this program reads version 5"
+LATER = f"has format version {FORMAT_VERSION + 1}, this program reads version {FORMAT_VERSION}"
 
 
 def run(*words: str | Path, expect: int) -> Result:
@@ -187,7 +188,7 @@ def test_content_of_an_earlier_version_is_refused_with_a_way_to_keep_the_keys(tm
     file.write_bytes(file_in(home).read_bytes())
     inspected = run("snapshot", "inspect", file, expect=exit_codes.DATA_DIRECTORY).stderr
     for said in (inspected, restore(file, tmp_path / "new", exit_codes.DATA_DIRECTORY)):
-        assert "has format version 2, this program reads version 5" in said
+        assert f"has format version 2, this program reads version {FORMAT_VERSION}" in said
         assert "An earlier version of Assent wrote it" in said and "assent export" in said
 
 
@@ -208,7 +209,9 @@ def test_a_file_of_a_later_format_is_not_advised_to_be_started_on(tmp_path: Path
 
 
 def test_a_save_from_a_node_of_a_later_version_says_so() -> None:
-    with pytest.raises(SnapshotOfLaterVersion, match=r"content of version 6, .* version 5") as caught:
+    with pytest.raises(
+        SnapshotOfLaterVersion, match=f"content of version {FORMAT_VERSION + 1}, .* version {FORMAT_VERSION}"
+    ) as caught:
         Nodes(later_state(AT)).save(lambda data: None)
     assert exit_codes.code_of(caught.value) == exit_codes.DATA_DIRECTORY
     assert "Save it with the version of Assent that this node has" in str(caught.value)

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Client
+from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from tests.kvstore.backup.damaged import (
     DAMAGES,
     ENTRIES,
@@ -106,6 +107,6 @@ def test_a_snapshot_with_content_of_a_later_version_is_left_for_that_version(nod
     assert code == exit_codes.DATA_DIRECTORY
     [sentence] = [line for line in said.splitlines() if line.startswith("assent: ")]
     [snapshot] = (data / "wal").glob("snapshot-*")
-    assert f"the content of {snapshot} (log index 20) has format version 6" in sentence
+    assert f"the content of {snapshot} (log index 20) has format version {FORMAT_VERSION + 1}" in sentence
     assert "Start this node with the version of Assent that wrote it, or with a later one" in sentence
     assert "remove this member" not in sentence

@@ -21,9 +21,10 @@ class Cluster:
         self.calls = []
         monkeypatch.setattr(turns, "monotonic", lambda: self.now)
         monkeypatch.setattr(turns, "FIRST_PAUSE_SECONDS", 0.0)
-        self.turns = Turns(
-            SimpleNamespace(lowlevel=SimpleNamespace(submit=self._submit, timeout_seconds=5.0))
+        lowlevel = SimpleNamespace(
+            submit=self._submit, timeout_seconds=5.0, links=SimpleNamespace(program=None)
         )
+        self.turns = Turns(SimpleNamespace(lowlevel=lowlevel))
 
     def _submit(self, call, seconds):
         call.deadline = self.now + seconds

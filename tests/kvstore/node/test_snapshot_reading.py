@@ -145,10 +145,10 @@ def test_without_a_majority_there_is_no_moment_and_it_is_refused() -> None:
 
 
 @pytest.mark.slow
-def test_more_than_two_at_a_time_are_refused_until_one_is_closed_or_forgotten() -> None:
+def test_more_than_three_at_a_time_are_refused_until_one_is_closed_or_forgotten() -> None:
     cluster = MemoryCluster(5)
     leader = cluster.leader()
-    for number in (1, 2):
+    for number in (1, 2, 3):  # the third is the reserve for a client that has none
         open_at(cluster, leader, bytes([number]) * 16)
     result = ask(cluster, leader, Open(NONCE))
     assert isinstance(result, Refusal) and result.code == protocol.OVERLOADED
