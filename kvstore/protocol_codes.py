@@ -47,7 +47,10 @@ LEASE_REVOKE: Final = 8
 LEASE_KEEPALIVE: Final = 9
 RAISE_REVISION: Final = 10  # unknown to version 0.1.0, as is the next one
 CHANGE_USER: Final = 11  # bodies: protocol/users.py
-SET_QUOTA: Final = 12  # bodies: protocol/limits.py. Unknown to version 0.2, as are 23 to 25
+SET_QUOTA: Final = 12  # bodies: protocol/limits.py. Unknown to version 0.2, as are 13 to 15, and 23 to 31
+KEEP_HISTORY: Final = 13  # bodies: protocol/history.py, as for the next two and for 26 to 31
+PURGE_HISTORY: Final = 14
+WITH_MESSAGE: Final = 15  # wraps a PUT, DELETE or TXN
 # Operations of a read body.
 RANGE: Final = 16
 WATCH_HISTORY: Final = 17
@@ -59,6 +62,12 @@ USERS: Final = 22
 QUOTAS: Final = 23
 USAGE: Final = 24
 LEASE_OWNERS: Final = 25
+LOG: Final = 26
+CHANGE: Final = 27
+MOMENT: Final = 28
+STAMPS: Final = 29
+KEPT_PATHS: Final = 30
+FROM_KEPT: Final = 31  # wraps a RANGE or CHILDREN
 # Operations of the leader itself. Their bodies begin with a byte that msgpack never uses.
 INTERNAL_BYTE: Final = b"\xc1"
 LEASE_TICK: Final = 32
@@ -68,6 +77,10 @@ MAY: Final = 35  # also a read within a node: does the user have this right?
 RAISE_RESTORED: Final = 36  # only in the log of a restored cluster, which has no node before version 0.3
 SWITCH_RULES: Final = 37  # from this entry on, NEW_RULES hold: see state_machine/rules.py
 COUNT_QUOTAS: Final = 38
+BEGIN_HISTORY: Final = 39  # from this entry on, revisions get a time and an author
+TELL_TIME: Final = 40
+NAME_SESSION: Final = 41
+AGE_KEPT: Final = 42
 OLD_RULES: Final = 2  # those of versions 0.1 and 0.2
 NEW_RULES: Final = 3
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
@@ -128,8 +141,8 @@ SORT_MOD: Final = 4
 SORT_VALUE: Final = 5
 SORT_ASCENDING: Final = 0
 SORT_DESCENDING: Final = 1
-# A flag of WATCH_HISTORY, which also has PREV_KV: the range is that of a tree, and the neighbours in it, such
-# as "/a-b" for "/a", are left out. Version 0.1.0 does not know it.
+# A flag of WATCH_HISTORY, which also has PREV_KV, and of LOG, which also has KEYS_ONLY: the range is that of
+# a tree, and the neighbours in it, such as "/a-b" for "/a", are left out. Version 0.1.0 does not know it.
 TREE_ONLY: Final = 2
 # Flags of LEASE_TIME_TO_LIVE.
 LEASE_KEYS: Final = 1
@@ -254,6 +267,9 @@ MAX_USER_ITEMS: Final = 128  # rights of one user, its keys, and users whose rig
 MAX_USER_BYTES: Final = 4 << 20  # names, rights, keys and passwords of all users; they are read in one answer
 MAX_USER_NAME_BYTES: Final = 255  # also of a key's label
 MAX_QUOTAS: Final = 1000
+MAX_KEPT_PATHS: Final = 100
+MAX_MESSAGE_BYTES: Final = 256  # that a write carries
+MAX_STAMPS: Final = 1000  # that one read asks for
 MAX_USAGE_CHILDREN: Final = 1000  # in the answer to USAGE
 MAX_PASSWORD_BYTES: Final = 512  # of the salted hash
 PUBLIC_KEY_BYTES: Final = 32

@@ -20,7 +20,7 @@ from typing import Final
 from kvstore import protocol
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.gateway.permission_queries import taken_apart
-from kvstore.protocol.command_decoding import decode_write, error_result
+from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
 from kvstore.protocol.operations import WRITES
 from raft.actor_messages import StateSize
 
@@ -167,4 +167,5 @@ def _is_allowed(body: bytes) -> bool:
     command = decode_write(taken_apart(body)[1])
     if not isinstance(command, list):
         return False
+    command = unwrapped(command)
     return WRITES[command[3]].allowed_when_full or (command[3] == protocol.TXN and not command[4].has_put)

@@ -7,7 +7,8 @@ makes these functions raise.
 A decoded command is the list that docs/protocol.md describes: [session_id, sequence, acknowledged_below, op,
 argument, …]. A decoded read is [op, argument, …]. All elements have the right type and are in range. The
 argument of a TXN is a Transaction. That of a READ_TXN is decoded only when it is read, because it takes much
-more memory than its bytes.
+more memory than its bytes. The last argument of WITH_MESSAGE and FROM_KEPT is the decoded command or read
+that they wrap.
 """
 
 from __future__ import annotations
@@ -26,12 +27,15 @@ from kvstore.protocol.unpacking import GUARD, MOST_ITEMS, UNPACK_ERRORS, unpack_
 from kvstore.protocol.unpacking import error_result as error_result
 from kvstore.protocol.users import change_error, is_question, users_error
 from kvstore.protocol_codes import (
+    AGE_KEPT,
+    BEGIN_HISTORY,
     CHANGE_USER,
     CHILDREN,
     CLOSE_SESSION,
     COMPACT,
     COUNT_QUOTAS,
     DELETE,
+    FROM_KEPT,
     IGNORE_LEASE,
     IGNORE_VALUE,
     INTERNAL_BYTE,
@@ -49,8 +53,11 @@ from kvstore.protocol_codes import (
     MAX_INTEGER,
     MAX_KEEPALIVES,
     MAX_KEY_BYTES,
+    MAX_MESSAGE_BYTES,
     MAX_PUT_BYTES,
+    MAX_STAMPS,
     MAX_TTL_SECONDS,
+    NAME_SESSION,
     NEW_RULES,
     NONCE_BYTES,
     OPEN_SESSION,
@@ -68,12 +75,14 @@ from kvstore.protocol_codes import (
     SORT_NONE,
     SORT_VALUE,
     SWITCH_RULES,
+    TELL_TIME,
     TREE_ONLY,
     TXN,
     UNCOUNTED,
     USAGE,
     USERS,
     WATCH_HISTORY,
+    WITH_MESSAGE,
 )
 
 # In a write up to this size, nested arrays are found after it was unpacked, which is faster. They take at
@@ -86,6 +95,8 @@ _unpack_own: Callable[[bytes], Any] = msgpack.unpackb  # for bodies that nodes c
 _NOT_PLAIN: Final = frozenset({list, dict, msgpack.ExtType, msgpack.Timestamp})
 _PUT_TYPES: Final = [int, int, int, int, bytes, bytes, int, int]
 _RANGE_TYPES: Final = [int, bytes, bytes, int, int, int]
+_NAMING_TYPES: Final = [int, int, str, str, str]
+_MOST_NAMING_BYTES: Final = 4096
 _PUT_FLAGS: Final = PREV_KV | IGNORE_VALUE | IGNORE_LEASE
 _RANGE_FLAGS: Final = protocol_codes.KEYS_ONLY | protocol_codes.COUNT_ONLY | UNCOUNTED
 _NO_SELECTION: Final = [0] * 6  # the other arguments of the long form of RANGE
@@ -117,6 +128,9 @@ KEY_EMPTY: Final = error_result(protocol_codes.EMPTY_KEY, "key is not provided")
 KEY_TOO_LARGE: Final = error_result(protocol_codes.TOO_LARGE, f"a key has at most {MAX_KEY_BYTES} bytes")
 BODY_TOO_LARGE: Final = error_result(
     protocol_codes.TOO_LARGE, f"a request has at most {MAX_BODY_BYTES} bytes"
+)
+BAD_MESSAGE: Final = error_result(
+    protocol_codes.BAD_REQUEST, f"a message is text of at most {MAX_MESSAGE_BYTES} bytes"
 )
 TTL_TOO_LARGE: Final = error_result(protocol_codes.LEASE_TTL_TOO_LARGE, "too large lease TTL")
 NO_TREE: Final = error_result(protocol_codes.BAD_REQUEST, "the range of a tree ends at its path with a 0")
@@ -179,12 +193,20 @@ def _decode_internal(body: bytes) -> list[Any] | bytes:
         command = _unpack_own(body[1:])
     except UNPACK_ERRORS:
         return MALFORMED
-    if type(command) is not list or not _are_integers(command):
+    if type(command) is not list:
+        return MALFORMED
+    if [*map(type, command)] == _NAMING_TYPES and command[0] == NAME_SESSION:
+        return [0, 0, 0, *command] if len(body) <= _MOST_NAMING_BYTES else MALFORMED
+    if not _are_integers(command):
         return MALFORMED
     if (
         (command[:1] == [LEASE_TICK] and len(command) >= 3 and len(command) % 2)
         or (command[:1] == [LEASE_EXPIRE] and len(command) >= 2)
-        or (command[:1] in ([RAISE_RESTORED], [COUNT_QUOTAS]) and len(command) == 2)
+        or (
+            command[:1] in ([RAISE_RESTORED], [COUNT_QUOTAS], [TELL_TIME], [BEGIN_HISTORY])
+            and len(command) == 2
+        )
+        or (command[:1] == [AGE_KEPT] and len(command) == 3)
         or command == [SWITCH_RULES, NEW_RULES]
     ):
         return [0, 0, 0, *command]
@@ -326,12 +348,35 @@ def _check_keepalive(command: list[Any]) -> bytes | None:
     return None if 5 <= len(command) <= 4 + MAX_KEEPALIVES and _are_integers(command[4:]) else BAD_ARGUMENTS
 
 
-def _check_quota(command: list[Any]) -> bytes | None:
+def _check_bounds(command: list[Any]) -> bytes | None:
+    """Checks a path and two numbers."""
     if len(command) != 7 or type(command[4]) is not bytes or not _are_integers(command[5:]):
         return BAD_ARGUMENTS
     if len(command[4]) > MAX_KEY_BYTES:
         return KEY_TOO_LARGE
     return None if command[4] == normal_path(command[4]) else BAD_ARGUMENTS
+
+
+def _check_purge(command: list[Any]) -> bytes | None:
+    return _check_range(command[4], b"", 0, 0, 0) if len(command) == 5 else BAD_ARGUMENTS
+
+
+def _check_message(command: list[Any]) -> bytes | None:
+    if len(command) < 6 or type(command[5]) is not int or command[5] not in (PUT, DELETE, TXN):
+        return BAD_ARGUMENTS
+    if type(command[4]) is not str or len(command[4].encode()) > MAX_MESSAGE_BYTES:
+        return BAD_MESSAGE
+    wrapped = command[:3] + command[5:]
+    error = _WRITE_CHECKS[command[5]](wrapped)
+    if error is None and (command[0] == 0) == (command[1] == 0):  # _blame() has to see the items as they came
+        command[5:] = [wrapped]
+    return error
+
+
+def unwrapped(command: list[Any]) -> list[Any]:
+    """Returns a decoded command without its message."""
+    wrapped: list[Any] = command[5] if command[3] == WITH_MESSAGE else command
+    return wrapped
 
 
 def _are_integers(items: list[Any]) -> bool:
@@ -460,6 +505,47 @@ def _check_owners(read: list[Any]) -> bytes | None:
     return None if len(read) <= 1 + MAX_KEEPALIVES and _are_integers(read) else BAD_ARGUMENTS
 
 
+def _check_log(read: list[Any]) -> bytes | None:
+    if len(read) != 10:
+        return BAD_ARGUMENTS
+    _, key, range_end, flags, newest, from_key, oldest, since_ms, limit, author = read
+    if not (_are_integers([since_ms, limit]) and type(from_key) is bytes and type(author) is str):
+        return BAD_ARGUMENTS
+    error = _check_range(key, range_end, flags, newest, oldest)
+    if error is None and flags & ~(protocol_codes.KEYS_ONLY | TREE_ONLY):
+        return UNKNOWN_FLAG
+    if error is None and flags & TREE_ONLY and not is_tree_range(key, range_end):
+        return NO_TREE
+    return error
+
+
+def _check_change(read: list[Any]) -> bytes | None:
+    is_right = len(read) == 3 and _are_integers(read[:2]) and type(read[2]) is bytes
+    return None if is_right else BAD_ARGUMENTS
+
+
+def _check_moment(read: list[Any]) -> bytes | None:
+    return _check_children([*read, b"", 0])
+
+
+def _check_stamps(read: list[Any]) -> bytes | None:
+    if len(read) % 2 == 0 or len(read) > 1 + 2 * MAX_STAMPS or not _are_integers(read[::2]):
+        return BAD_ARGUMENTS
+    return next(filter(None, (_check_range(key, b"", 0, 0, 0) for key in read[1::2])), None)
+
+
+def _check_from_kept(read: list[Any]) -> bytes | None:
+    wrapped = read[1:]
+    if not wrapped or type(wrapped[0]) is not int or wrapped[0] not in (RANGE, CHILDREN):
+        return BAD_ARGUMENTS
+    error = _READ_CHECKS[wrapped[0]](wrapped)
+    if error is None and len(wrapped) > 6:
+        return BAD_ARGUMENTS  # kept records are neither sorted nor selected
+    if error is None:
+        read[1:] = [wrapped]
+    return error
+
+
 def _check_range(key: Any, range_end: Any, flags: Any, first: Any, second: Any) -> bytes | None:
     """Checks a range. `first` and `second` are the other integers of the operation."""
     if not (type(key) is bytes and type(range_end) is bytes):
@@ -487,7 +573,10 @@ _WRITE_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     LEASE_REVOKE: _check_revoke,
     LEASE_KEEPALIVE: _check_keepalive,
     TXN: _check_transaction,
-    SET_QUOTA: _check_quota,
+    SET_QUOTA: _check_bounds,
+    protocol_codes.KEEP_HISTORY: _check_bounds,
+    protocol_codes.PURGE_HISTORY: _check_purge,
+    WITH_MESSAGE: _check_message,
     CHANGE_USER: lambda command: change_error(command[4:]),
 }
 _READ_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
@@ -501,4 +590,10 @@ _READ_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     READ_TXN: _check_read_transaction,
     CHILDREN: _check_children,
     USERS: users_error,
+    protocol_codes.LOG: _check_log,
+    protocol_codes.CHANGE: _check_change,
+    protocol_codes.MOMENT: _check_moment,
+    protocol_codes.STAMPS: _check_stamps,
+    protocol_codes.KEPT_PATHS: _check_no_arguments,
+    FROM_KEPT: _check_from_kept,
 }

@@ -43,6 +43,9 @@ WRITES: Final = {
     # A key may have to be removed at once.
     codes.CHANGE_USER: Operation("change_user", allowed_when_full=True, audited=True),
     codes.SET_QUOTA: Operation("set_quota", allowed_when_full=True, audited=True),
+    codes.KEEP_HISTORY: Operation("keep_history", allowed_when_full=True, audited=True),
+    codes.PURGE_HISTORY: Operation("purge_history", allowed_when_full=True, audited=True),
+    codes.WITH_MESSAGE: Operation("with_message"),  # the facts of the command that it wraps count
     codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),
     codes.LEASE_REVOKE: Operation("lease_revoke", Keys.NONE, allowed_when_full=True, audited=True),
     codes.LEASE_KEEPALIVE: Operation("lease_keepalive", Keys.NONE, allowed_when_full=True),
@@ -52,6 +55,10 @@ WRITES: Final = {
     codes.RAISE_RESTORED: Operation("raise_restored"),
     codes.SWITCH_RULES: Operation("switch_rules"),
     codes.COUNT_QUOTAS: Operation("count_quotas"),
+    codes.BEGIN_HISTORY: Operation("begin_history"),
+    codes.TELL_TIME: Operation("tell_time"),
+    codes.NAME_SESSION: Operation("name_session"),
+    codes.AGE_KEPT: Operation("age_kept"),
 }
 READS: Final = {
     codes.RANGE: Operation("range", Keys.RANGE),
@@ -64,5 +71,11 @@ READS: Final = {
     codes.QUOTAS: Operation("quotas"),
     codes.USAGE: Operation("usage", Keys.PATH),
     codes.LEASE_OWNERS: Operation("lease_owners", Keys.NONE),
+    codes.LOG: Operation("log", Keys.RANGE),
+    codes.CHANGE: Operation("change"),
+    codes.MOMENT: Operation("moment", Keys.PATH),
+    codes.STAMPS: Operation("stamps"),
+    codes.KEPT_PATHS: Operation("kept_paths"),
+    codes.FROM_KEPT: Operation("from_kept"),
 }
 OPERATIONS: Final = WRITES | READS

@@ -1,0 +1,169 @@
+"""Times, authors and kept paths: the bodies of their requests, and the parts of their results.
+
+Knows msgpack and the numbers of the protocol; nothing of the state. Encoders trust their caller.
+
+A *row* is one key's part in a revision: `[before, after]`. `after` is a record, or a tombstone, which has
+version 0. `before` is the record that it replaced. It is None if the key was new, and then `after` has
+version 1. Otherwise None means that the record is no longer known. A *stamp* is `[revision, time, *author]`,
+with the time in milliseconds since 1970. Revisions from before the cluster began to record have none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import chain
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from kvstore import protocol_codes as codes
+from kvstore.protocol_codes import INTERNAL_BYTE
+
+DEFAULT_KEPT_BYTES: Final = 64 << 20
+# The value of a version whose true value was purged. Such a version has create_revision 0, unlike all others.
+PURGED_VALUE: Final = b"(purged)"
+
+# What caused a revision.
+BY_WRITE: Final = 0
+BY_EXPIRY: Final = 1  # a lease ran out, or its user was removed
+BY_REVOKE: Final = 2  # the author ended a lease
+
+_pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+
+class Author(NamedTuple):
+    """Who made a revision, and why. Nobody checks `client`, `host` and `message`."""
+
+    cause: int = BY_WRITE
+    user: str = ""  # "root" for root's key; empty in a cluster without keys
+    key: str = ""  # the label of the user's key; empty behind an etcd proxy
+    client: str = ""  # the program's name and its host, only for root and in a cluster without keys
+    host: str = ""
+    message: str = ""
+
+    def is_called(self, name: str) -> bool:
+        return name in (self.user, self.client, f"{self.user}/{self.key}")
+
+
+def is_purged(version: Any) -> bool:
+    return bool(version[4] and not version[2])
+
+
+def _wrapped(body: bytes, items_before: int, *inserted: Any) -> bytes:
+    """Inserts items into an encoded array of at most 13 items."""
+    unpacker = msgpack.Unpacker()
+    unpacker.feed(body[:32])
+    count = unpacker.read_array_header()
+    for _ in range(items_before):
+        unpacker.skip()
+    head = bytes((0x90 + count + len(inserted),)) + body[1 : unpacker.tell()]
+    return b"".join((head, *map(_pack, inserted), body[unpacker.tell() :]))
+
+
+# ---------------------------------------------------------------- writes
+
+
+def with_message(body: bytes, message: str) -> bytes:
+    """Wraps an encoded PUT, DELETE or TXN. The result is that of the wrapped command."""
+    return _wrapped(body, 3, codes.WITH_MESSAGE, message)
+
+
+def keep_body(
+    session_id: int, sequence: int, acknowledged_below: int, path: bytes, seconds: int, max_bytes: int
+) -> bytes:
+    """`path` is in normal form. With `seconds` 0, it is no longer kept. `max_bytes` 0 leaves the bound as it
+    is.
+
+    The result is `[OK, revision, 1 if the path was kept before]`.
+    """
+    return _pack((session_id, sequence, acknowledged_below, codes.KEEP_HISTORY, path, seconds, max_bytes))
+
+
+def purge_body(session_id: int, sequence: int, acknowledged_below: int, key: bytes) -> bytes:
+    """Drops all values of a key but its current one. It compacts the store as far as that takes.
+
+    The result is `[OK, revision, number of dropped values, compact revision]`.
+    """
+    return _pack((session_id, sequence, acknowledged_below, codes.PURGE_HISTORY, key))
+
+
+# ---------------------------------------------------------------- reads
+
+
+def log_body(
+    key: bytes,
+    range_end: bytes,
+    flags: int = 0,
+    *,
+    newest: int = 0,
+    from_key: bytes = b"",
+    oldest: int = 0,
+    since_ms: int = 0,
+    limit: int = 0,
+    author: str = "",
+) -> bytes:
+    """Asks for the rows of the revisions from `newest` (0: the current one) down to `oldest`, in key order.
+
+    In revision `newest`, they begin at `from_key`. `limit` counts revisions. The result is `[OK, revision,
+    floor, next, rows, stamps]`. All rows of revisions after `floor` are known; of older ones only those of
+    kept paths, and the last one of each key that still existed. `next` is None at the end, and otherwise
+    `[newest, from_key]` of the next page. A page may be short or empty, and end within a revision.
+    """
+    return _pack((codes.LOG, key, range_end, flags, newest, from_key, oldest, since_ms, limit, author))
+
+
+def change_body(revision: int, from_key: bytes = b"") -> bytes:
+    """Asks for the rows of one revision that are known, and that the user may read.
+
+    The result is `[OK, revision, total, more, rows, stamp or None]`. `total` counts all keys that it changed.
+    """
+    return _pack((codes.CHANGE, revision, from_key))
+
+
+def moment_body(path: bytes, time_ms: int) -> bytes:
+    """Asks for a revision at which the tree of `path` was as at that time.
+
+    The result is `[OK, revision, found, floor, oldest time]`. `floor` is the oldest revision as of which the
+    tree can be read. `found` is 0 if the time is before the oldest time, which is 0 while nothing is
+    recorded.
+    """
+    return _pack((codes.MOMENT, path, time_ms))
+
+
+def stamps_body(versions: Iterable[tuple[bytes, int]]) -> bytes:
+    """Asks for the stamps of versions, given by key and revision: `[OK, revision, [stamp or None, …]]`."""
+    return _pack((codes.STAMPS, *chain.from_iterable(versions)))
+
+
+def kept_paths_body() -> bytes:
+    """The result is `[OK, revision, time at which recording began or 0, paths]`.
+
+    Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`.
+    """
+    return _pack((codes.KEPT_PATHS,))
+
+
+def from_kept(body: bytes) -> bytes:
+    """Wraps an encoded short RANGE or CHILDREN. A compacted revision is then read from a kept path that
+    contains the whole range."""
+    return _wrapped(body, 0, codes.FROM_KEPT)
+
+
+# ---------------------------------------------------------------- what only a leader proposes
+
+
+def begin_body(time_ms: int) -> bytes:
+    return INTERNAL_BYTE + _pack((codes.BEGIN_HISTORY, time_ms))
+
+
+def time_body(time_ms: int) -> bytes:
+    return INTERNAL_BYTE + _pack((codes.TELL_TIME, time_ms))
+
+
+def name_body(session_id: int, user: str, client: str, host: str) -> bytes:
+    return INTERNAL_BYTE + _pack((codes.NAME_SESSION, session_id, user, client, host))
+
+
+def age_body(from_ms: int, to_ms: int) -> bytes:
+    """It has no effect unless the kept paths have the age `from_ms`."""
+    return INTERNAL_BYTE + _pack((codes.AGE_KEPT, from_ms, to_ms))
