@@ -54,6 +54,7 @@ from kvstore.gateway.refusals import (
     out_of_service,
     remedy_for,
 )
+from kvstore.gateway.session_names import SessionNames
 from kvstore.gateway.snapshot_requests import SnapshotRequests
 from kvstore.gateway.space_alarm import SpaceAlarm, SpaceNotice
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
@@ -145,6 +146,7 @@ class GatewayActor(Actor):
         )
         self._overview = Overview(self._callers, self._pending, sources)
         self._unread_replies = UnreadReplies(sources.is_open)
+        self._session_names: SessionNames | None = None  # None: writes have no authors
         self._guard = guard
         self._key_check = KeyCheck()
         self._audit = Audit() if guard is not None else None
@@ -329,6 +331,9 @@ class GatewayActor(Actor):
         caller.received_bytes += frame.size_bytes
         if frame.is_write:
             caller.writes += frame.count
+            names = None if caller.mark or caller.is_acting else self._session_names
+            if names is not None and self._is_leader and (naming := names.command_for(caller, bodies)):
+                self.hand_over("replication", Propose([], [], [naming]))
         else:
             caller.reads += frame.count
         paths.left -= frame.count

@@ -16,11 +16,15 @@ from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
 from kvstore.gateway.rules_switch import KnownRules, RulesNews, RulesSwitch
+from kvstore.gateway.session_names import SessionNames
+from kvstore.protocol.history import begin_body
 from raft.actor_messages import (
     ChangeRefused,
     LeadershipTransferred,
     MembershipChanged,
+    Propose,
     Refused,
+    RoleChanged,
     SpaceChanged,
     StatesDiffer,
     TransferLeadership,
@@ -38,10 +42,12 @@ class NodeGateway(GatewayActor):
         is_open: bool = False,
         spare_after_seconds: float = 0.0,
         unix_time: Callable[[], float] = lambda: 0.0,
+        records_history: bool = False,
         hosts: Mapping[str, str] = MappingProxyType({}),
         **others: Any,
     ) -> None:
-        """With `is_open`, other machines reach the node without a key. `unix_time` is only for display.
+        """With `is_open`, other machines reach the node without a key. `unix_time` is for alarms, and for the
+        beginning of the history.
 
         A node that waits to be added announces itself to the `hosts`: members with their peer endpoints.
         """
@@ -56,8 +62,13 @@ class NodeGateway(GatewayActor):
         self._is_handing_over: bool | None = None  # None: the node was not told to stop
         self._handlers[StatesDiffer] = self._on_states_differ
         self._rules = RulesSwitch(
-            self._tell, lambda message: self.send_local("replication", message), self._pending.take_ticket
+            self._tell,
+            lambda message: self.send_local("replication", message),
+            self._pending.take_ticket,
+            self._begin_history if records_history else None,
         )
+        self._unix_time = unix_time
+        self._session_names = SessionNames() if records_history else None
         self._handlers[RulesNews] = self._on_rules_news
 
     def on_start(self) -> None:
@@ -74,6 +85,7 @@ class NodeGateway(GatewayActor):
         self._look_for_alarms(now)
         if self._is_leader:
             self.membership.note_storages(self._known_storage)
+        self._lead()
 
     def _known_storage(self, node: str) -> int:
         return self._storage_id if node == self.node else self.storage_of(node)
@@ -128,6 +140,7 @@ class NodeGateway(GatewayActor):
         super()._on_membership_changed(message)
         self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
         self._tell(self._peers.audience(), self._member_news)
+        self._lead(is_new=True)
 
     def peer_found(self, node: str) -> None:
         # A node that waits to be added connects to this one when it gets this.
@@ -159,6 +172,25 @@ class NodeGateway(GatewayActor):
                 self.send(Address(sender.node, self.name), StorageRefused(known))
                 self._tell(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now
 
+    # -- the history -----------------------------------------------------------------------------------
+
+    def _on_role_changed(self, message: RoleChanged) -> None:
+        super()._on_role_changed(message)
+        self._forget_names()
+        self._lead(is_new=True)
+
+    def _lead(self, *, is_new: bool = False) -> None:
+        if self._is_leader and self.node in self.membership.configuration.members:
+            self._rules.lead(self._other_members(), self.now(), is_new=is_new)
+
+    def _begin_history(self) -> None:
+        self.hand_over("replication", Propose([], [], [begin_body(max(1, int(self._unix_time() * 1000)))]))
+        self._forget_names()  # they had no effect so far
+
+    def _forget_names(self) -> None:
+        if self._session_names is not None:
+            self._session_names.forget()
+
     # -- the handover before a stop --------------------------------------------------------------------
 
     def may_stop(self) -> bool:
@@ -174,6 +206,7 @@ class NodeGateway(GatewayActor):
     def _on_refused(self, message: Refused) -> None:
         if HANDOVER_TICKET in message.tickets:
             self._is_handing_over = False
+        self._forget_names()
         super()._on_refused(message)
 
     def _on_change_refused(self, message: ChangeRefused) -> None:

@@ -1,11 +1,12 @@
-"""Finds out whether all members know the rules of version 0.3, and lets the leader switch them on.
+"""Finds out whether all members know the rules of version 0.3, and lets the leader switch them on. It also
+lets the leader begin to record times and authors.
 
-Knows the members and messages, and nothing of the rules. The switch comes only when a new rule is needed,
-because it cannot be undone: until then a cluster may go back to 0.2, and clients of 0.2 can save backups.
+Knows the members and messages, and nothing of the rules. Recording begins at once, because it changes no
+result. The switch comes only when a new rule is needed, because each node then has to replace its log.
 
 A node of 0.2 drops the question about its version, and logs that. So members are asked only while the switch
-is needed, and once for each connection if there are users. That earlier answer lets the leader switch while
-a member is down.
+is needed, and otherwise once for each connection while they may matter. That earlier answer lets the leader
+switch while a member is down.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from raft.snapshot_actor_messages import OpenSnapshot
 log = logging.getLogger("assent.gateway")
 
 _NONCE: Final = b"new rules".ljust(NONCE_BYTES)  # names the snapshot that follows the switch
+ASK_AGAIN_SECONDS: Final = 60.0  # while nothing is recorded, in case that a question was lost
 
 
 @dataclass(slots=True)
@@ -41,6 +43,7 @@ class RulesNews:
     may_be_needed: bool = False  # there are users, and the old rules hold
     is_needed: bool = False
     was_switched: bool = False  # the entry was applied since the last news
+    is_recorded: bool = False  # revisions get times and authors
 
 
 class RulesSwitch:
@@ -51,7 +54,11 @@ class RulesSwitch:
         tell: Callable[[list[str], object], None],
         send: Callable[[object], None],
         take_ticket: Callable[[], int],
+        begin_history: Callable[[], None] | None = None,
     ) -> None:
+        """Without `begin_history`, this node has no date, and never begins to record."""
+        self._begin_history = begin_history
+        self._ask_at = 0.0
         self._tell = tell  # to the gateways of other nodes
         self._send = send  # to replication
         self._take_ticket = take_ticket
@@ -81,13 +88,32 @@ class RulesSwitch:
             self._tell([node], KnownRules(NEW_RULES, False))
         if message.version >= NEW_RULES and node in others and node not in self._upgraded:
             self._upgraded.add(node)
+            if is_leader:
+                self._begin_if_due(others)
             self._switch_if_due(others, is_leader=is_leader)
 
     def note_connection(self, node: str) -> None:
         """The node may have been restarted with another version."""
         self._upgraded.discard(node)
-        if self._news.may_be_needed:
+        if self._news.may_be_needed or self._awaits_history:
             self._tell([node], KnownRules(NEW_RULES, True))
+
+    @property
+    def _awaits_history(self) -> bool:
+        return self._begin_history is not None and not self._news.is_recorded
+
+    def lead(self, others: Set[str], now: float, *, is_new: bool = False) -> None:
+        """Called about once a second on a leader. `is_new`: it has just been elected, or has other
+        members."""
+        if self._awaits_history:
+            if is_new or now >= self._ask_at:
+                self._ask_at = now + ASK_AGAIN_SECONDS
+                self._tell(sorted(others - self._upgraded), KnownRules(NEW_RULES, True))
+            self._begin_if_due(others)
+
+    def _begin_if_due(self, others: Set[str]) -> None:
+        if self._begin_history is not None and self._awaits_history and others <= self._upgraded:
+            self._begin_history()  # a second one changes nothing
 
     def _switch_if_due(self, others: Set[str], *, is_leader: bool) -> None:
         if is_leader and self._news.is_needed and others <= self._upgraded:

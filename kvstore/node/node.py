@@ -146,6 +146,7 @@ def _serve(
         fence=directory.fence(),
         transport=make_transport(limits, guard),
         clock=SystemClock(),
+        unix_time=time.time,
         rng=random.Random(secrets.randbits(64)),
         origin=replace(
             origin_of(directory.founding, settings), forget_members=directory.forget_members, hosts=hosts
@@ -205,12 +206,13 @@ def build_system(
     origin: Origin | None = None,
     fence: Fence | None = None,
     guard: NodeGuard | None = None,
+    unix_time: Callable[[], float] | None = None,
 ) -> System:
     """The actors and ports of one node, ready to run.
 
     Disk, network, clock and randomness come in as arguments, so that a simulator can run the same actors. The
     default `origin` is that of the settings. The default `fence` is forgotten at a restart. The transport
-    must have the same `guard`.
+    must have the same `guard`. Without `unix_time`, the node records no times and authors.
     """
     if origin is None:
         origin = Origin(settings.cluster_id, 0, settings.cluster)
@@ -229,9 +231,11 @@ def build_system(
     # In a turn, actors run in this order: gateway, replication, applier, and election last.
     recovered = storage.load()
     fence = fence if fence is not None else MemoryFence()
-    replication = _make_replication(settings, origin, storage, recovered, rng, fence)
+    replication = _make_replication(settings, origin, storage, recovered, rng, fence, unix_time)
     applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard)
-    gateway = _make_gateway(settings, origin, system, clock, guard, _make_sources(applier, transport))
+    gateway = _make_gateway(
+        settings, origin, system, clock, guard, _make_sources(applier, transport), unix_time
+    )
     applier.address_of = gateway.address_of
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
@@ -289,6 +293,7 @@ def _make_gateway(
     clock: Clock,
     guard: NodeGuard | None,
     sources: Sources,
+    unix_time: Callable[[], float] | None,
 ) -> NodeGateway:
     process = process_vitals(clock)
 
@@ -300,7 +305,8 @@ def _make_gateway(
         hosts=origin.hosts,
         is_open=settings.is_open,
         spare_after_seconds=settings.spare_after_seconds,
-        unix_time=time.time,
+        unix_time=unix_time or time.time,
+        records_history=unix_time is not None,
         measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
         guard=guard,
         sources=sources,
@@ -328,6 +334,7 @@ def _make_replication(
     recovered: Recovered,
     rng: random.Random,
     fence: Fence,
+    unix_time: Callable[[], float] | None,
 ) -> StoreReplication:
     log.info(
         "recovered term=%d last_index=%d commit_index=%d",
@@ -348,6 +355,7 @@ def _make_replication(
         spare_after_timeouts=ceil(settings.spare_after_seconds * 1000 / settings.election_timeout_ms),
         storage_id=origin.storage_id,
         forget_founders=origin.forget_members,
+        unix_time=unix_time,
         disk_reserve_bytes=settings.disk_reserve_mib * MEBIBYTE,
     )
 

@@ -245,7 +245,7 @@ class StoreApplier(ApplierActor):
 
     def _tick(self) -> None:
         super()._tick()
-        news = RulesNews(*self._store.take_rules_news())
+        news = RulesNews(*self._store.take_rules_news(), self._store.history.is_recorded)
         if news.is_needed or news != self._told_rules:
             self._told_rules = news
             self.send_local("gateway", news)

@@ -17,6 +17,8 @@ A node that waits to be added never votes while it is blank.
 
 The question is a pre-vote for term 0. Its answer changes nothing, every version answers it, and only nodes
 that are let in get one. Knows the core, its messages and the clock.
+
+All proposals pass this actor, so it is also the one that writes the date into the log.
 """
 
 from __future__ import annotations
@@ -26,12 +28,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from actors import Address
+from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.peers import StorageRefused
 from kvstore.node.address_change_checks import complete
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol.admin import split_address
+from kvstore.protocol.history import time_body
 from raft import Configuration
-from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused
+from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused, Propose
 from raft.core import Core
 from raft.core.errors import ConfigurationRefused
 from raft.core.messages import AppendEntries, PreVoteResponse, Removed, RequestPreVote, RequestVote
@@ -44,6 +48,7 @@ ASK_SECONDS: Final = 0.05
 ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
 WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
 WARN_AGAIN_SECONDS: Final = 30.0
+TIME_SECONDS: Final = 0.01  # revisions share a time for this long, so that few writes cost an entry for it
 QUESTION: Final = RequestPreVote(0, 0, 0)
 _ANSWERS: Final = (PreVoteResponse, Removed)
 _ELECTION: Final = (RequestPreVote, PreVoteResponse, RequestVote, Campaign)
@@ -61,17 +66,20 @@ class StoreReplication(ReplicationActor):
         spare_after_timeouts: int,
         storage_id: int = 0,
         forget_founders: Callable[[], None] = lambda: None,
+        unix_time: Callable[[], float] | None = None,
         **others: Any,
     ) -> None:
         """After `connect_seconds` there is a connection to every member that runs. A spare takes the place of
         a voter that is silent for `spare_after_timeouts` election timeouts.
 
         `storage_id` is that of this node's data directory. `forget_founders` records in the directory that
-        this node waits to be added.
+        this node waits to be added. Without `unix_time`, revisions get no times.
         """
         super().__init__(core, storage, **others)
         core.is_same_member = self._is_same_member
         self._local[ChangeConfiguration] = self._change_members
+        self._unix_time = unix_time
+        self._tell_time_at = 0.0
         self._storage_id = storage_id
         self._forget_founders = forget_founders
         self._connect_seconds = connect_seconds
@@ -100,6 +108,14 @@ class StoreReplication(ReplicationActor):
         now = self.now()
         self._connected_at, self._warn_at = now + self._connect_seconds, now + WARN_SECONDS
         super().on_start()
+
+    def _propose(self, message: Propose) -> None:
+        if self._unix_time and (now := self.now()) >= self._tell_time_at and not is_renewal(message.bodies):
+            last_index = self._core.last_index
+            super()._propose(Propose([], [], [time_body(max(0, int(self._unix_time() * 1000)))]))
+            if self._core.last_index > last_index:
+                self._tell_time_at = now + TIME_SECONDS
+        super()._propose(message)
 
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         if self._is_blank():

@@ -13,11 +13,15 @@ from kvstore.protocol.key_paths import below, normal_path
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import (
+    CHANGE,
     CHANGE_USER,
     CHILDREN,
     CLOSE_SESSION,
     COMPACT,
     DELETE,
+    FROM_KEPT,
+    KEEP_HISTORY,
+    KEPT_PATHS,
     LEASE_GRANT,
     LEASE_KEEPALIVE,
     LEASE_KEYS,
@@ -25,9 +29,12 @@ from kvstore.protocol_codes import (
     LEASE_OWNERS,
     LEASE_REVOKE,
     LEASE_TIME_TO_LIVE,
+    LOG,
     MAY,
+    MOMENT,
     OPEN_SESSION,
     PREV_KV,
+    PURGE_HISTORY,
     PUT,
     QUOTAS,
     RAISE_REVISION,
@@ -36,12 +43,14 @@ from kvstore.protocol_codes import (
     READS,
     REMEMBERED,
     SET_QUOTA,
+    STAMPS,
     TREE,
     TREE_ONLY,
     TXN,
     USAGE,
     USERS,
     WATCH_HISTORY,
+    WITH_MESSAGE,
 )
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.rights import Rights, keys_text, span_of, what_is_asked
@@ -79,6 +88,13 @@ class Judge:
             QUOTAS: self._anybody,  # the answer has only what the user may see
             USAGE: self._usage,
             COMPACT: self._operator,
+            KEEP_HISTORY: self._operator,
+            PURGE_HISTORY: self._operator,
+            WITH_MESSAGE: lambda rights, _, command: self.judges[command[3]](rights, *command[4:]),
+            FROM_KEPT: lambda rights, read: self.judges[read[0]](rights, *read[1:]),
+            LOG: lambda rights, key, end, flags, *_: self._history(rights, key, end, 0, 0, flags),
+            STAMPS: self._each_key,
+            **dict.fromkeys((CHANGE, MOMENT, KEPT_PATHS), self._anybody),  # the same as for QUOTAS
             RAISE_REVISION: self._administrator,
             CHANGE_USER: self._administrator,
             USERS: self._users,
@@ -127,6 +143,9 @@ class Judge:
         if flags & TREE_ONLY:  # without the neighbours in the range
             return self._question(rights, READS, TREE, key, b"")
         return self._reading(rights, key, range_end)
+
+    def _each_key(self, rights: Rights, *versions: Any) -> str:
+        return next(filter(None, (self._reading(rights, key, b"") for key in versions[::2])), MAY_ALL)
 
     def _children(self, rights: Rights, path: bytes, *_: Any) -> str:
         return self._reading(rights, *below(normal_path(path)))

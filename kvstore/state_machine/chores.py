@@ -1,4 +1,5 @@
-"""Long work that the leader proposes in portions: it ends leases of removed users, and counts for quotas.
+"""Long work that the leader proposes in portions: it ends leases of removed users, counts for quotas, and
+lets kept paths age.
 
 Pure: it sees the state, and changes nothing. Each command is harmless if it is late or repeated.
 """
@@ -7,13 +8,16 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvstore.protocol.history import age_body
 from kvstore.protocol.leases import expire_body
 from kvstore.protocol.limits import count_quotas_body
 from kvstore.state_machine.lease_expiry import MAX_COMMANDS, MAX_KEYS, MAX_LEASES
 from kvstore.state_machine.leases import NEVER_MS
 from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.store.kept import GRAINS
 
 MAX_COUNTS: Final = 16  # commands for each look, which leaves most of the applier's time to clients
+AGE_SECONDS: Final = (1.0, 60.0)  # the shortest and the longest pause between two commands for kept paths
 
 
 class Chores:
@@ -21,11 +25,32 @@ class Chores:
 
     def __init__(self, machine: StoreMachine) -> None:
         self._machine = machine
+        self._age_ms, self._age_seen_at = -1, 0.0  # the age of the kept paths, and when it was first seen
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
         machine = self._machine
         counts = range(min(machine.counts_left(), MAX_COUNTS))
-        return [*self._expiries(), *(count_quotas_body(machine.applied_index + each) for each in counts)]
+        countings = [count_quotas_body(machine.applied_index + each) for each in counts]
+        return [*self._expiries(), *countings, *self._ageing(now_seconds)]
+
+    def _ageing(self, now_seconds: float) -> list[bytes]:
+        """Measures with the monotonic clock, so a jump of the date expires nothing."""
+        kept = self._machine.history.kept
+        if kept.age_ms != self._age_ms:
+            self._age_ms, self._age_seen_at = kept.age_ms, now_seconds
+        paths, elapsed = (
+            [each for each in kept.paths.values() if each.changes],
+            now_seconds - self._age_seen_at,
+        )
+        if not paths:
+            return []
+        pause = min(AGE_SECONDS[1], max(AGE_SECONDS[0], min(each.seconds for each in paths) / GRAINS))
+        is_behind = any(each.is_overfull or each.expired_revision(kept.age_ms) for each in paths)
+        return (
+            [age_body(kept.age_ms, kept.age_ms + int(elapsed * 1000))]
+            if is_behind or elapsed >= pause
+            else []
+        )
 
     def _expiries(self) -> list[bytes]:
         """Ends the leases of removed users as if all time had passed. Every version knows that command.

@@ -27,7 +27,7 @@ _EIGHT_ITEMS: Final = b"\x98"  # the first byte of a put, and of no other comman
 _NO_LEASE_NO_FLAG: Final = b"\x00\x00"  # the end of a plain put
 
 _pack: Callable[[Any], bytes] = Packer().pack
-_mark_of: Final = itemgetter(slice(MARK_BYTES))
+mark_of_body: Final = itemgetter(slice(MARK_BYTES))
 without_mark: Final = itemgetter(slice(MARK_BYTES, None))
 # The first byte of a command, by the length of the mark before it.
 _first_bytes: Final[dict[int, Callable[[bytes], int]]] = {
@@ -95,7 +95,7 @@ def decode_puts(bodies: Sequence[bytes]) -> Puts | None:
 def are_allowed(users: Users, sessions: Sessions, bodies: Sequence[bytes], puts: Puts) -> bool:
     """Tells whether each put of a marked run is in a session of its user, who may write the key."""
     begin = 0
-    for mark, run in groupby(map(_mark_of, bodies)):
+    for mark, run in groupby(map(mark_of_body, bodies)):
         end = begin + len([*run])
         rights = users.rights_of_mark(mark)
         if rights is None:

@@ -6,6 +6,7 @@ May know: all parts of the state, the watch plane and the protocol. No read chan
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgpack
@@ -13,22 +14,32 @@ import msgpack
 from kvstore import protocol
 from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, MAX_RANGE_REPLY_BYTES, OK
 from kvstore.protocol.command_decoding import decode_read, decode_read_transaction, error_result
+from kvstore.protocol.key_paths import below, normal_path
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.users import user_item
 from kvstore.protocol_codes import (
+    CHANGE,
+    FROM_KEPT,
+    KEPT_PATHS,
     LEASE_OWNERS,
+    LOG,
     MARK,
     MARK_BYTES,
     MAY,
+    MOMENT,
     QUOTAS,
     RANGE,
     READ_TXN,
     SORT_VALUE,
+    STAMPS,
     USAGE,
     USERS,
 )
+from kvstore.state_machine import history_reads
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.children import STEP_KEYS, children_in_steps
+from kvstore.state_machine.history import History
+from kvstore.state_machine.history_reads import Log, Past
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.long_range_reads import PastCounts, compacted, range_in_steps
 from kvstore.state_machine.query_budget import (
@@ -57,7 +68,7 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class Reads:
-    """Owned by one state machine, which replaces `store`, `users` and `sessions` when it restores a snapshot.
+    """Owned by one state machine, which replaces the parts of the state here when it restores a snapshot.
 
     Long answers ask for `store` again at each step, because it may have been replaced meanwhile.
     """
@@ -67,6 +78,7 @@ class Reads:
         store: Store,
         users: Users,
         sessions: Sessions,
+        history: History,
         leases: LeaseCommands,
         judge: Judge,
         watch_plane: WatchPlane,
@@ -75,12 +87,19 @@ class Reads:
         self.store = store
         self.users = users
         self.sessions = sessions
+        self.history = history
         self.max_scanned_versions = max_scanned_versions  # by one read of the history
         self.counts = PastCounts()
         self.sort_room = SortRoom()
         self._leases = leases
         self._judge = judge
         self._watch_plane = watch_plane
+        of_history = {
+            CHANGE: partial(self._of_history, history_reads.change, SLICE_KEYS),
+            MOMENT: partial(self._of_history, history_reads.moment, 1),
+            STAMPS: partial(self._of_history, history_reads.stamps_of, 1),
+            KEPT_PATHS: partial(self._of_history, history_reads.kept_paths, 1),
+        }
         self._answers: dict[int, Callable[[list[Any], QueryBudget], bytes | LongAnswer]] = {
             RANGE: self._range,
             protocol.WATCH_HISTORY: self._watch_history,
@@ -92,6 +111,9 @@ class Reads:
             QUOTAS: self._quotas,
             USAGE: self._usage,
             LEASE_OWNERS: self._owners,
+            LOG: self._log,
+            FROM_KEPT: self._from_kept,
+            **of_history,
             MAY: lambda *_: _pack((OK, self.store.revision)),  # it was authorized earlier
         }
         # These reads need to know which user is asking.
@@ -102,6 +124,7 @@ class Reads:
             QUOTAS: self._quotas,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
+            **of_history,
         }
 
     def answer(self, bodies: Sequence[bytes], budget: QueryBudget | None = None) -> list[bytes | LongAnswer]:
@@ -277,6 +300,39 @@ class Reads:
         known = self.sessions.result_of(session_id, sequence) if session_id else None
         result: bytes = otherwise if known is None else known
         return result if len(result) <= SMALL_RESULT_BYTES else iter((result,))
+
+    def _past(self) -> Past:
+        return Past(self.store, self.history)
+
+    def _of_history(
+        self,
+        answer: Callable[[Past, list[Any], Rights | None], bytes],
+        keys: int,
+        read: list[Any],
+        budget: QueryBudget,
+        rights: Rights | None = None,
+    ) -> bytes | LongAnswer:
+        return in_steps(
+            lambda: (answer(self._past(), read, rights) for _ in range(1)), keys + len(read), budget
+        )
+
+    def _log(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
+        return in_steps(lambda: Log(self._past, read).steps(), SLICE_KEYS, budget)
+
+    def _from_kept(self, wrapper: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
+        read = wrapper[1]
+        is_range, revision = read[0] == RANGE, read[4]
+        span = read[1:3] if is_range else below(normal_path(read[1]))
+        if not 0 < revision <= self.store.revision:
+            return self._answers[read[0]](read, budget)
+
+        def store_of() -> Store:
+            return self._past().view(*span) if revision < self.store.oldest_revision else self.store
+
+        if revision < store_of().oldest_revision:
+            return compacted(store_of().oldest_revision)
+        steps = range_in_steps if is_range else children_in_steps
+        return in_steps(lambda: steps(store_of, self.counts, read), SLICE_KEYS if span[1] else 1, budget)
 
     def _watch_history(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         """A page that costs more than one call may spend is always made in steps."""

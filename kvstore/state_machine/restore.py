@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol_codes import OLD_RULES
+from kvstore.state_machine.history import History
+from kvstore.state_machine.history_format import HistoryLoader
 from kvstore.state_machine.leases import ImpossibleLease, Leases
 from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering
 from kvstore.state_machine.rules import Rules
@@ -35,6 +37,7 @@ class State(NamedTuple):
     leases: Leases
     numbering: Numbering
     rules_version: int
+    history: History
 
     def rules(self) -> Rules:
         return Rules.of(self.rules_version, self.users.limits, self.store.quotas)
@@ -55,6 +58,7 @@ class State(NamedTuple):
             parts += self.numbering
         if self.rules_version != OLD_RULES:
             parts.append(self.rules())
+        parts += self.history.checksums()
         return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
@@ -67,13 +71,15 @@ class StoreRestorer:
         self._leases = Leases()
         self._users = Users()
         self._take_over = take_over
-        self._growing = _GrowingStore(self._users, self._leases)
+        self._history = History(self._users, sessions)
+        self._growing = _GrowingStore(self._users, self._leases, self._history)
         self._reader = StateReader(
             self._growing.begin,
             self._users.load,
             self._leases.load,
             self._growing.take_versions,
             sessions.load,
+            self._growing.take_history,
         )
 
     def feed(self, data: bytes) -> None:
@@ -99,7 +105,7 @@ class StoreRestorer:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_raise), header.id_offset)
         parts = store, self._users, self._sessions, self._leases, numbering
-        state = State(header.applied_index, *parts, self._reader.rules.version)
+        state = State(header.applied_index, *parts, self._reader.rules.version, self._history)
         fingerprint = state.fingerprint()
         if header.fingerprint != fingerprint:
             raise CorruptState(f"the state has fingerprint {fingerprint:016x}, not {header.fingerprint:016x}")
@@ -113,7 +119,9 @@ class _GrowingStore:
     collects such cycles, and the state of an abandoned snapshot would stay in memory.
     """
 
-    def __init__(self, users: Users, leases: Leases) -> None:
+    def __init__(self, users: Users, leases: Leases, history: History) -> None:
+        self._history = history
+        self._loader: HistoryLoader | None = None
         self._users = users
         self._leases = leases
         self.builder: StoreBuilder | None = None  # set once the header has been read
@@ -122,7 +130,12 @@ class _GrowingStore:
         self._users.revision, self._users.must_log_in = header.users_revision, bool(header.must_log_in)
         self._leases.time_ms = header.time_ms
         self.builder = StoreBuilder(header.revision, header.compact_revision)
+        self._loader = HistoryLoader(self._history, header.began_revision, header.revision)
 
     def take_versions(self, versions: Sequence[KeyValue]) -> None:
         assert self.builder is not None, "versions before a header"
         self.builder.add(versions)
+
+    def take_history(self, item: Any) -> bool:
+        assert self._loader is not None, "a history before a header"
+        return self._loader.take(item)

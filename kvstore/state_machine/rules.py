@@ -18,7 +18,7 @@ from kvstore.store.quotas import Quota, Quotas
 
 NOT_SWITCHED: Final = error_result(
     UPGRADE_NEEDED,
-    "limits and quotas need version 0.3 on all members, and the leader has yet to confirm that",
+    "this needs version 0.3 on all members, and the leader has yet to confirm that",
 )
 _QUOTA_TYPES: Final = [bytes, int, int, int, int, bytes]
 

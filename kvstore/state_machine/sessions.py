@@ -128,6 +128,9 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
+    def __contains__(self, session_id: int) -> bool:
+        return session_id in self._sessions
+
     def open(self, nonce: bytes, index: int, revision: int, owner: int = 0) -> bytes:
         """Opens a session. Its id is `index`, from the log position: unique, and the same on every node."""
         known = self._by_nonce.get(nonce)

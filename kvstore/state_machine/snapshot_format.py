@@ -29,6 +29,10 @@ items: `awaits_raise` and `id_offset`. Leases and sessions have their user only 
 A store under the new rules writes version 6. Its header has one more item than that of version 5: the number
 of the rules. One array follows the header: `[limits, quotas]`. A limit is the number of a user and its four
 bounds. A quota is `[path, max_bytes, max_keys, bytes, keys, the first key that is not counted yet]`.
+
+A store that records times and authors writes version 7. Its header has one more item than that of version 6:
+the last revision without a stamp. The number of the rules is 0 before their switch, and then no array of
+limits and quotas follows. The items that `history_format.py` describes come after the sessions.
 """
 
 from __future__ import annotations
@@ -45,8 +49,9 @@ from kvstore.protocol_codes import NEW_RULES
 from kvstore.state_machine.leases import LeaseState
 from kvstore.state_machine.rules import Rules
 
-FORMAT_VERSION: Final = 6
+FORMAT_VERSION: Final = 7
 # A store writes the oldest version that can hold its state, so that nodes of earlier releases can read it.
+WITHOUT_HISTORY: Final = 6
 WITH_OLD_RULES: Final = 5
 NEVER_RESTORED: Final = 4
 WITHOUT_USERS: Final = 3
@@ -96,18 +101,28 @@ class StateHeader(NamedTuple):
     id_offset: int = 0
     # Only from version 6 on:
     rules: int = 0  # 0: the old ones
+    # Only from version 7 on:
+    began_revision: int = 0  # 0: no times and authors are recorded
 
     @property
     def format_version(self) -> int:
-        if self.rules == NEW_RULES:
+        if self.began_revision and self.rules in (0, NEW_RULES):
             return FORMAT_VERSION
+        if self.rules == NEW_RULES:
+            return WITHOUT_HISTORY
         if self.awaits_raise or self.id_offset:
             return WITH_OLD_RULES
         return NEVER_RESTORED if self.users_revision else WITHOUT_USERS
 
 
 # How many items the header of each version has. The first is the version.
-_HEADER_ITEMS: Final = {WITHOUT_USERS: 10, NEVER_RESTORED: 13, WITH_OLD_RULES: 15, FORMAT_VERSION: 16}
+_HEADER_ITEMS: Final = {
+    WITHOUT_USERS: 10,
+    NEVER_RESTORED: 13,
+    WITH_OLD_RULES: 15,
+    WITHOUT_HISTORY: 16,
+    FORMAT_VERSION: 17,
+}
 
 
 def encode_state(
@@ -117,6 +132,7 @@ def encode_state(
     slices: Iterable[Sequence[KeyValue]],
     sessions: Iterable[SessionState],
     rules: Rules | None = None,
+    history: Iterable[bytes] = (),
 ) -> Iterator[bytes]:
     """Yields the slices of a snapshot, and an empty slice after much work without output.
 
@@ -150,6 +166,7 @@ def encode_state(
     yield _pack(())  # the end of the versions
     for session in sessions:
         yield _pack(session if has_users else session[:-1])
+    yield from history
 
 
 class Contents(NamedTuple):
@@ -185,15 +202,19 @@ class StateReader:
         take_leases: Callable[[Sequence[LeaseState]], None],
         take_versions: Callable[[Sequence[KeyValue]], None],
         take_session: Callable[[SessionState], None],
+        take_history: Callable[[Any], bool],
     ) -> None:
         """Users come first, each in the form of user_item(), then the leases, and then the versions in key
-        order, all in batches. The sessions are the last."""
+        order, all in batches. The sessions follow, and the items of the history, until `take_history` returns
+        False."""
         self._unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=_MAX_BUFFER_BYTES)
         self._begin = begin
         self._take_users = take_users
         self._take_leases = take_leases
         self._take_versions = take_versions
         self._take_session = take_session
+        self._take_history = take_history
+        self._more_history = False
         self._header: StateHeader | None = None
         self.rules = Rules()  # of the snapshot, once they have been read
         self._users_left = 0
@@ -220,6 +241,8 @@ class StateReader:
                 f"a snapshot ends too early: {self._users_left} users, {self._leases_left} leases, "
                 f"{versions} and {self._sessions_left} sessions are missing"
             )
+        if self._more_history:
+            raise CorruptState("a snapshot ends too early: its history is not whole")
         return self._header
 
     def _take(self, item: Any) -> None:
@@ -245,6 +268,8 @@ class StateReader:
         elif self._sessions_left:
             self._take_session(self._with_owner(item))
             self._sessions_left -= 1
+        elif self._more_history:
+            self._more_history = self._take_history(item)
         else:
             raise CorruptState("something follows the last session")
 
@@ -259,6 +284,7 @@ class StateReader:
         self._users_left = header.user_count
         self._leases_left = header.lease_count
         self._sessions_left = header.session_count
+        self._more_history = header.began_revision > 0
         self._header = header
         self._begin(header)
 
@@ -273,7 +299,11 @@ def _checked_header(item: Any) -> StateHeader:
         raise CorruptState(f"a snapshot begins with {item!r}, expected whole numbers")
     header = StateHeader(*item[1:])
     if version != header.format_version:
-        marks = {FORMAT_VERSION: "the number of its rules", WITH_OLD_RULES: "the mark of a restore"}
+        marks = {
+            FORMAT_VERSION: "the beginning of its history",
+            WITHOUT_HISTORY: "the number of its rules",
+            WITH_OLD_RULES: "the mark of a restore",
+        }
         expected = marks.get(version, "a revision of its users")
         raise CorruptState(f"a snapshot begins with {item!r}, expected {expected}")
     return header

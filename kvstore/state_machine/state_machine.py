@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -29,20 +29,29 @@ from kvstore.protocol.limits import MOST_LISTED, Bound
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_mark
 from kvstore.protocol_codes import (
+    AGE_KEPT,
+    BEGIN_HISTORY,
     CHANGE_USER,
     COUNT_QUOTAS,
     DELETE,
+    KEEP_HISTORY,
     MARK,
     MARK_BYTES,
+    NAME_SESSION,
     OLD_RULES,
+    PURGE_HISTORY,
     RAISE_RESTORED,
     SET_QUOTA,
     SWITCH_RULES,
+    TELL_TIME,
     TXN,
+    WITH_MESSAGE,
 )
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
+from kvstore.state_machine.history import NEEDS_HISTORY, History
+from kvstore.state_machine.history_format import FrozenHistory
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.leases import Leases
 from kvstore.state_machine.long_range_reads import compacted
@@ -52,6 +61,7 @@ from kvstore.state_machine.put_batches import (
     are_allowed,
     decode_puts,
     leading_puts,
+    mark_of_body,
     without_mark,
 )
 from kvstore.state_machine.query_budget import QueryBudget, whole_answer
@@ -127,6 +137,7 @@ class StoreMachine(BaseStateMachine):
         self._sessions = sessions if sessions is not None else Sessions()
         self.users = Users()  # others may read them; a restored snapshot replaces them
         self.leases = Leases()  # LeaseExpiry reads them
+        self.history = History(self.users, self._sessions)
         self.numbering = NEVER_RESTORED
         self.rules = OLD_RULES
         # Not replicated: what has happened since the applier asked last.
@@ -137,6 +148,7 @@ class StoreMachine(BaseStateMachine):
             self._store,
             self.users,
             self._sessions,
+            self.history,
             self._leases,
             self._judge,
             watch_plane,
@@ -164,6 +176,9 @@ class StoreMachine(BaseStateMachine):
             SET_QUOTA: lambda command: set_quota(self._store, *command[4:]),
             COUNT_QUOTAS: lambda _: count_quotas(self._store),
             SWITCH_RULES: self._switch_rules,
+            KEEP_HISTORY: lambda command: self._fed_history().keep(self._store, *command[4:]),
+            PURGE_HISTORY: lambda command: self._fed_history().purge(self._store, command[4]),
+            **dict.fromkeys((BEGIN_HISTORY, TELL_TIME, NAME_SESSION, AGE_KEPT), self._tell_history),
             **self._leases.writes,
         }
         return {
@@ -230,7 +245,10 @@ class StoreMachine(BaseStateMachine):
                 self._use(raise_store(self._store, revision))
                 self._number(Numbering(awaits_raise=False, id_offset=revision - index))
                 self.watch_plane.restart(self._store.revision)
+                self.history.sign(self._store.revision, b"", 0)
                 return [*results, _pack((OK, self._store.revision))]
+            if not isinstance(command, bytes) and command[3] in (BEGIN_HISTORY, TELL_TIME):
+                self._tell_history(command)  # the leader does not repeat these for the first writes
             results.append(None if body is None else NOT_RAISED_YET)
         return results
 
@@ -278,6 +296,9 @@ class StoreMachine(BaseStateMachine):
         results, touched_bytes = apply_puts(
             self._store, self._sessions, run, puts, self._unasked_bytes, put_bytes
         )
+        if self.history.is_recorded:
+            marks = map(mark_of_body, run[: len(results)]) if mark_bytes else None
+            self.history.sign_puts(marks, puts.session_ids[: len(results)])
         self._unasked_bytes -= touched_bytes
         self._result_bytes += sum(map(len, results))
         return results
@@ -302,6 +323,7 @@ class StoreMachine(BaseStateMachine):
         if body is None:
             return None
         rights: Rights | None = None  # None: the command may do everything
+        mark = b""
         if self.users.revision and body[:2] == MARK:
             mark, body = body[:MARK_BYTES], body[MARK_BYTES:]
             rights = self.users.known.get(mark) or self.users.rights_of_mark(mark)
@@ -312,6 +334,7 @@ class StoreMachine(BaseStateMachine):
             done = apply_update(update, rights, self._sessions, self._leases)
             if done is not None:
                 self._unasked_bytes -= done[1]
+                self.history.sign(self._store.revision, mark, update[0])
                 return done[0]
         command = decode_write(body)
         if isinstance(command, bytes):
@@ -334,8 +357,17 @@ class StoreMachine(BaseStateMachine):
                     previous = store.put_all(((key, value, 0),))
                     if previous is not None:
                         self._unasked_bytes -= len(previous[1])
+                    self.history.sign(store.revision, mark, session_id)
                     return result
-        return self._apply_command(index, command, rights)
+        message = ""
+        if command[3] in NEEDS_HISTORY and (self.rules == OLD_RULES or not self.history.is_recorded):
+            self._unasked_bytes = -1
+            return self._before_switch(command, [1], rights)
+        if command[3] == WITH_MESSAGE:
+            message, command = command[4:]
+        result = self._apply_command(index, command, rights)
+        self.history.sign(self._store.revision, mark, command[0], command[3], message)
+        return result
 
     def _apply_command(self, index: int, command: list[Any], rights: Rights | None) -> bytes:
         """Carries out a command if the user may do that. A retry is not checked: it gets its first result."""
@@ -391,6 +423,23 @@ class StoreMachine(BaseStateMachine):
         is_crowded = len(self.users) > 0 and (self._leases.is_half_full or self._sessions.is_filling_up)
         return is_old and len(self.users) > 0, is_old and (was_refused or is_crowded), was_switched
 
+    def _tell_history(self, command: list[Any]) -> bytes:
+        """Carries out one of the leader's own commands for the history."""
+        operation, *arguments = command[3:]
+        if operation == TELL_TIME:
+            self.history.tell_time(*arguments)
+        elif operation == BEGIN_HISTORY:
+            self.history.begin(self._store.revision, *arguments)
+        elif operation == NAME_SESSION:
+            self.history.name_session(*arguments)
+        else:
+            self._fed_history().grow_older(*arguments)
+        return _pack((OK, self._store.revision))
+
+    def _fed_history(self) -> History:
+        self._tell_watchers()
+        return self.history
+
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
         """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
         owner = self._leases.owner
@@ -403,11 +452,13 @@ class StoreMachine(BaseStateMachine):
         return result
 
     def _tell_watchers(self) -> None:
-        """Notifies the watch plane of all new changes.
+        """Notifies the watch plane and the kept paths of all new changes.
 
         This is a part of apply(), so that no read sees a revision before history and streams know it.
         """
-        store, plane = self._store, self.watch_plane
+        store, plane, kept = self._store, self.watch_plane, self.history.kept
+        if kept.paths:
+            kept.feed(store.history.since(store.taken_revision), store.record_before)
         if plane.most_concerned:
             plane.feed(store.take_changes(), store.record_before)
         else:
@@ -550,9 +601,15 @@ class StoreMachine(BaseStateMachine):
             int(self.numbering.awaits_raise),
             self.numbering.id_offset,
             0 if self.rules == OLD_RULES else self.rules,
+            self.history.stamps.began_revision,
         )
-        parts = self.users.frozen(), leases.frozen(), store.frozen().slices(), sessions
-        return encode_state(header, *parts, self._state().rules())
+        slices = store.frozen().slices()
+        history: Iterable[bytes] = ()
+        if self.history.is_recorded:
+            frozen = FrozenHistory(self.history, store.compact_revision)
+            slices, history = frozen.marking(slices), frozen.items()
+        parts = self.users.frozen(), leases.frozen(), slices, sessions
+        return encode_state(header, *parts, self._state().rules(), history)
 
     def restorer(self) -> StoreRestorer:
         """Returns a restorer, which builds a new state beside the current one and replaces it at the end."""
@@ -565,6 +622,7 @@ class StoreMachine(BaseStateMachine):
         self.users = self._reads.users = self._leases.users = state.users
         self._sessions = self._reads.sessions = state.sessions
         self.leases = self._leases.leases = state.leases
+        self.history = self._reads.history = state.history
         self._number(state.numbering)
         self._follow_rules(state.rules_version)
         self.applied_index = state.applied_index
@@ -614,6 +672,7 @@ class StoreMachine(BaseStateMachine):
             "history_bytes": self._store.history_bytes,
             "store_bytes": self._store.data_bytes,
             "rules": self.rules,
+            "history_time_ms": self.history.stamps.time_ms,
             "nearly_full": self.nearly_full(),
             **self.watch_plane.status(),
         }
@@ -629,9 +688,15 @@ class StoreMachine(BaseStateMachine):
 
     def _state(self) -> State:
         parts = self._store, self.users, self._sessions, self.leases, self.numbering
-        return State(self.applied_index, *parts, self.rules)
+        return State(self.applied_index, *parts, self.rules, self.history)
 
     def digest(self) -> bytes:
         """Returns a hash of everything that replicas with the same applied_index must agree on."""
         parts = self._store.digest(), self.users.digest(), self._sessions.digest(), self.leases.digest()
-        return hashlib.sha256(b"".join(parts) + _pack(self._state().rules())).digest()
+        state = hashlib.sha256(b"".join(parts) + _pack(self._state().rules()))
+        if self.history.is_recorded:
+            frozen = FrozenHistory(self.history, self._store.compact_revision)
+            deque(frozen.marking(self._store.frozen().slices()), maxlen=0)
+            for item in frozen.items():
+                state.update(item)
+        return state.digest()

@@ -136,6 +136,11 @@ class Users:
         """Returns the name to show for the owner of a lease or session."""
         return self._names.get(owner, f"removed user {owner}") if owner else NO_USER
 
+    def names_of(self, number: int) -> tuple[str, str]:
+        """Returns the name of a user that exists, and the label if `number` is that of one of its keys."""
+        user = self._users[self._names[number]]
+        return user.name, next((key.label for key in user.keys if key.number == number), "")
+
     def public_keys(self) -> dict[bytes, int]:
         """Returns the public keys of all users, with their numbers. It is a copy."""
         return dict(self._public_keys)

@@ -240,6 +240,10 @@ class Store:
         """
         return self._versions.at(key, revision - 1)
 
+    def versions_of(self, key: bytes) -> list[KeyValue]:
+        """Returns the versions of a key that no compaction has forgotten, the oldest first."""
+        return self._versions.kept(key, self.compact_revision, self.revision)
+
     def leased_keys(self, lease: int) -> Collection[bytes]:
         """Returns the keys that the lease holds, in no order. The caller must not change the collection."""
         return self._leased.get(lease, ())
@@ -325,7 +329,7 @@ class Store:
         compaction after `revision`.
         """
         assert self.oldest_revision <= revision <= self.revision, f"{revision} is not kept"
-        names, following = self._names(start, range_end, max_keys)
+        names, following = self.names(start, range_end, max_keys)
         current, at = self._records, self._versions.at
         present: list[Any] = [*map(current.get, names)]
         if all(present) and max(map(mod_revision, present), default=0) <= revision:
@@ -383,7 +387,7 @@ class Store:
             found += some
         return found
 
-    def _names(self, start: bytes, range_end: bytes, max_keys: int) -> tuple[list[bytes], bytes | None]:
+    def names(self, start: bytes, range_end: bytes, max_keys: int) -> tuple[list[bytes], bytes | None]:
         """Returns current and deleted keys of the range, in order, and the key that follows them."""
         if not range_end:
             return [start], None

@@ -21,6 +21,7 @@ from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, 
 from raft.fence_mark import MemoryFence
 from raft.storage import MemoryStorage
 
+DATE = 1_800_000_000.0
 STEP_SECONDS = 0.005
 
 
@@ -52,8 +53,11 @@ class MemoryCluster:
         *,
         priorities: Mapping[str, int] | None = None,
         keys: ClusterKeys | None = None,
+        records_history: bool = False,
         **changes: int,
     ) -> None:
+        self._records_history = records_history
+        self.dates: dict[str, float] = {}  # by node: the Unix time at which the clock was 0
         self._keys = keys
         self._changes = changes
         self._priorities = priorities or {}
@@ -100,6 +104,9 @@ class MemoryCluster:
             self.disks[name],
             transport=self.network.transport(LIMITS, guard),
             clock=self.clock,
+            unix_time=(lambda: self.dates.get(name, DATE) + self.clock.now())
+            if self._records_history
+            else None,
             rng=random.Random(self.rng.getrandbits(64)),
             origin=Origin(
                 self.cluster_ids[name], self.storage_ids[name], members, lambda: self._waiting.add(name)

@@ -1,0 +1,151 @@
+"""Who changed what and when: signs new revisions, and carries out the commands for times and kept paths.
+
+May know: the store, stamps, kept paths, users and sessions. Stamps change the result of no command, and are
+not in the fingerprint. So a leader may write TELL_TIME and NAME_SESSION while there are nodes of 0.2, which
+take them for malformed. They have no effect here either, until BEGIN_HISTORY says that all members know them.
+Kept paths and messages also need the new rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import groupby
+from typing import Any, Final
+
+import msgpack
+
+from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, DEFAULT_KEPT_BYTES, Author
+from kvstore.protocol.limits import NO_USER
+from kvstore.protocol.unpacking import error_result
+from kvstore.protocol.users import split_mark
+from kvstore.protocol_codes import (
+    KEEP_HISTORY,
+    LEASE_EXPIRE,
+    LEASE_REVOKE,
+    MAX_KEPT_PATHS,
+    MAX_TTL_SECONDS,
+    OK,
+    PURGE_HISTORY,
+    TOO_LARGE,
+    WITH_MESSAGE,
+)
+from kvstore.state_machine.sessions import Sessions
+from kvstore.state_machine.users import Users
+from kvstore.store.kept import Kept, KeptPath
+from kvstore.store.stamps import Stamps
+from kvstore.store.store import Store
+
+NEEDS_HISTORY: Final = frozenset({KEEP_HISTORY, PURGE_HISTORY, WITH_MESSAGE})
+TOO_MANY_PATHS: Final = error_result(
+    TOO_LARGE, f"{MAX_KEPT_PATHS} paths keep their history already: release one, or keep a path above several"
+)
+_MOST_CACHED: Final = 4096
+_NOBODY: Final = Author()
+_ROOT: Final = Author(user=NO_USER)
+_EXPIRY: Final = Author(BY_EXPIRY)
+
+_pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+
+class History:
+    """A part of the replicated state. A restored snapshot replaces it, together with its users and
+    sessions."""
+
+    def __init__(self, users: Users, sessions: Sessions) -> None:
+        self._users = users
+        self._sessions = sessions
+        self.is_recorded = False
+        self.stamps = Stamps()
+        self.kept = Kept()
+        self.names: dict[int, Author] = {}  # by session. Those of ended sessions stay for a while
+        self._by_mark: dict[bytes, Author] = {}  # a cache
+
+    def begin(self, revision: int, time_ms: int) -> None:
+        if not self.is_recorded:
+            self.is_recorded, self.stamps = True, Stamps(revision, time_ms)
+        self.tell_time(time_ms)
+
+    def tell_time(self, time_ms: int) -> None:
+        if self.is_recorded and time_ms > self.stamps.time_ms:
+            self.stamps.time_ms = time_ms
+
+    def name_session(self, session_id: int, user: str, client: str, host: str) -> None:
+        if self.is_recorded and session_id in self._sessions:
+            self.names[session_id] = Author(user=user, client=client, host=host)
+            if len(self.names) > 2 * len(self._sessions) + _MOST_CACHED:
+                self.names = self.open_names()
+
+    def open_names(self) -> dict[int, Author]:
+        return {number: author for number, author in self.names.items() if number in self._sessions}
+
+    # -- signing ---------------------------------------------------------------------------------------
+
+    def author_of(self, mark: bytes, session_id: int) -> Author:
+        """`mark` is empty, or that of a user who exists."""
+        if not mark:
+            return self.names.get(session_id) or (_ROOT if self._users.revision else _NOBODY)
+        author = self._by_mark.get(mark)
+        if author is None:
+            if len(self._by_mark) >= _MOST_CACHED:
+                self._by_mark.clear()
+            user, key = self._users.names_of(split_mark(mark)[0])
+            author = self._by_mark[mark] = Author(user=user, key=key)
+        return author
+
+    def sign(
+        self, revision: int, mark: bytes, session_id: int, operation: int = 0, message: str = ""
+    ) -> None:
+        """Called after each command that may have made revisions. `revision` is the store's."""
+        if self.is_recorded and revision > self.stamps.revision:
+            author = _EXPIRY if operation == LEASE_EXPIRE else self.author_of(mark, session_id)
+            if operation == LEASE_REVOKE:
+                author = author._replace(cause=BY_REVOKE)
+            self.stamps.sign(revision, author._replace(message=message) if message else author)
+
+    def sign_puts(self, marks: Iterable[bytes] | None, session_ids: Iterable[int]) -> None:
+        """Signs a run of puts, each of which has made one revision."""
+        stamps = self.stamps
+        if marks is None:
+            for author, run in groupby(map(self.names.get, session_ids)):
+                stamps.sign(stamps.revision + len([*run]), author or self.author_of(b"", 0))
+        else:
+            for mark, same in groupby(marks):
+                stamps.sign(stamps.revision + len([*same]), self.author_of(mark, 0))
+
+    # -- kept paths. They have been fed all changes before each of these. ------------------------------
+
+    def keep(self, store: Store, path: bytes, seconds: int, max_bytes: int) -> bytes:
+        paths, seconds = self.kept.paths, min(seconds, MAX_TTL_SECONDS)
+        kept = paths.get(path)
+        if not seconds:
+            paths.pop(path, None)
+        elif kept is not None:
+            kept.seconds, kept.max_bytes = seconds, max_bytes or kept.max_bytes
+        elif len(paths) < MAX_KEPT_PATHS:
+            paths[path] = KeptPath(path, seconds, max_bytes or DEFAULT_KEPT_BYTES, store.revision)
+        else:
+            return TOO_MANY_PATHS
+        return _pack((OK, store.revision, int(kept is not None)))
+
+    def purge(self, store: Store, key: bytes) -> bytes:
+        """The store cannot forget the past of one key alone, so it is compacted up to that key's last
+        change."""
+        versions = store.versions_of(key)
+        purged = {version[3] for version in versions[:-1] if version[4]}
+        if purged:
+            store.compact(versions[-1][3])
+        for kept in self.kept.paths.values():
+            purged |= kept.purge(key, store.get(key))
+        return _pack((OK, store.revision, len(purged), store.compact_revision))
+
+    def grow_older(self, from_ms: int, to_ms: int) -> None:
+        """A leader measures from the moment at which it saw `from_ms`. So no span of time counts twice."""
+        if self.kept.paths and self.kept.age_ms == from_ms <= to_ms:
+            self.kept.age_ms = to_ms
+            for kept in self.kept.paths.values():
+                kept.grow_older(to_ms)
+
+    def checksums(self) -> list[Any]:
+        """Returns the part of the fingerprint. It is empty unless a path is kept, or has aged."""
+        summaries = [kept.summary() for kept in self.kept.paths.values()]
+        return [self.kept.age_ms, summaries] if summaries or self.kept.age_ms else []

@@ -1,0 +1,205 @@
+"""The end of a snapshot of version 7: stamps, the names of sessions, and kept paths.
+
+May know: the history, and msgpack. Each item is an array whose first element says what it is. They come in
+this order:
+
+| item | holds |
+|---|---|
+| `[0, time at which recording began, time, age]` | times in milliseconds |
+| `[1, [[session, user, client, host], …]]` | the names of sessions, by id |
+| `[2, path, seconds, max_bytes, floor, checksum, [[age, revision], …]]` | a kept path |
+| `[3, [[total, before, after], …]]` | rows of that path; `before` is true if it is the key's last `after` |
+| `[4, [revision, …], [time, …]]` | each time holds from its revision on |
+| `[5, [revision, …], [place, …], [author, …]]` | the same for authors, each given by its place |
+| `[6]` | the end |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import pairwise
+from typing import Any, Final
+
+import msgpack
+
+from kvstore.protocol import KeyValue
+from kvstore.protocol.history import Author
+from kvstore.state_machine.history import History
+from kvstore.store.kept import KeptChange, KeptPath, row_key, row_revision, row_sum
+from kvstore.store.stamps import Runs, Sieve
+from kvstore.store.versions import mod_revision
+from raft.core.errors import StateDamaged
+
+HEAD, NAMES, PATH, ROWS, TIMES, AUTHORS, END = range(7)
+BATCH_NAMES: Final = 512
+BATCH_BYTES: Final = 64 << 10  # of rows
+_ROW_BYTES: Final = 128  # what a row counts for in a batch, beside its key and values
+_AUTHOR_TYPES: Final = [int, str, str, str, str, str]
+_VERSION_TYPES: Final = [bytes, bytes, int, int, int, int]
+
+_pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+
+class FrozenHistory:
+    """The history as of one moment. All versions of the store pass `marking()` before `items()` is read."""
+
+    def __init__(self, history: History, compact_revision: int) -> None:
+        stamps, kept = history.stamps, history.kept
+        self._head = HEAD, stamps.began_ms, stamps.time_ms, kept.age_ms
+        self._names = history.open_names()
+        self._paths = [(each.summary(), each.changes.copy()) for each in kept.paths.values()]
+        self._times = Sieve(stamps.times, compact_revision)
+        self._authors = Sieve(stamps.authors, compact_revision)
+
+    def _mark(self, revisions: Iterable[int]) -> None:
+        distinct = set(revisions)
+        self._times.mark(distinct)
+        self._authors.mark(distinct)
+
+    def marking(self, slices: Iterable[list[KeyValue]]) -> Iterator[list[KeyValue]]:
+        for versions in slices:
+            self._mark(map(mod_revision, versions))
+            yield versions
+
+    def items(self) -> Iterator[bytes]:
+        """Raises StateDamaged if the changes of a path are not those that were kept."""
+        yield _pack(self._head)
+        sessions = sorted(self._names)
+        for begin in range(0, len(sessions), BATCH_NAMES):
+            named = ((number, self._names[number]) for number in sessions[begin : begin + BATCH_NAMES])
+            yield _pack((NAMES, [(number, each.user, each.client, each.host) for number, each in named]))
+        for summary, changes in self._paths:
+            yield _pack((PATH, *summary))
+            yield from self._rows(summary, changes)
+        for starts, times in _in_batches(self._times):
+            yield _pack((TIMES, starts, times)) if starts else b""
+        for starts, authors in _in_batches(self._authors):
+            places = {author: place for place, author in enumerate(dict.fromkeys(authors))}
+            yield _pack((AUTHORS, starts, [places[each] for each in authors], [*places])) if starts else b""
+        yield _pack((END,))
+
+    def _rows(self, summary: tuple[Any, ...], changes: list[KeptChange]) -> Iterator[bytes]:
+        path, _, _, floor, expected, _ = summary
+        last: dict[bytes, KeyValue] = {}
+        batch: list[tuple[Any, ...]] = []
+        revisions, size_bytes, checksum = [floor], 0, 0
+        for change in changes:
+            for row in change.rows:
+                before, after = row
+                checksum += row_sum(row)
+                is_known = before is not None and before == last.get(after[0])
+                batch.append((change.total, is_known or before, after))
+                last[after[0]] = after
+                revisions += (after[3], floor if before is None else before[3])
+                size_bytes += _ROW_BYTES + len(after[0]) + len(after[1]) + (len(before[1]) if before else 0)
+                if size_bytes >= BATCH_BYTES:
+                    self._mark(revisions)
+                    yield _pack((ROWS, batch))
+                    batch, revisions, size_bytes = [], [], 0
+        self._mark(revisions)
+        if checksum % (1 << 64) != expected:
+            raise StateDamaged(f"the kept changes of {path!r} are not those that were written")
+        if batch:
+            yield _pack((ROWS, batch))
+
+
+def _in_batches(sieve: Sieve[Any], size: int = 2048) -> Iterator[tuple[list[int], list[Any]]]:
+    """Cuts the runs that stay at places that are the same on every node. Yields an empty batch for a
+    pause."""
+    starts: list[int] = []
+    values: list[Any] = []
+    for more_starts, more_values in sieve.needed():
+        starts += more_starts
+        values += more_values
+        yield [], []
+        while len(starts) >= size:
+            yield starts[:size], values[:size]
+            del starts[:size], values[:size]
+    yield starts, values
+
+
+class HistoryLoader:
+    """Builds a history of the items. Its methods raise ValueError, TypeError or IndexError for a wrong
+    one."""
+
+    def __init__(self, history: History, began_revision: int, revision: int) -> None:
+        self._history = history
+        self._began_revision, self._revision = began_revision, revision
+        self._authors: dict[Author, Author] = {}  # so that equal ones share their memory
+        self._path: KeptPath | None = None
+        self._checksum = 0  # that the snapshot names for `_path`
+
+    def take(self, item: Sequence[Any]) -> bool:
+        """Returns whether more items follow."""
+        history, (kind, *fields) = self._history, item
+        if (kind == HEAD) == history.is_recorded:
+            raise ValueError("the history has one head, at its beginning")
+        if kind != ROWS:
+            self._end_path()
+        if kind == HEAD:
+            began_ms, time_ms, history.kept.age_ms = _typed(fields, [int] * 3)
+            history.begin(self._began_revision, began_ms)
+            history.tell_time(time_ms)
+            history.stamps.revision = self._revision
+        elif kind == NAMES:
+            for name in fields[0]:
+                history.name_session(*_typed(name, [int, str, str, str]))
+        elif kind == PATH:
+            self._begin_path(*_typed(fields, [bytes, int, int, int, int, tuple]))
+        elif kind == ROWS:
+            self._take_rows(*fields)
+        elif kind == TIMES:
+            _extend(history.stamps.times, *fields)
+        elif kind == AUTHORS:
+            starts, places, listed = fields
+            authors = [Author(*_typed(each, _AUTHOR_TYPES)) for each in listed]
+            shared = [self._authors.setdefault(author, author) for author in authors]
+            _extend(history.stamps.authors, starts, [shared[place] for place in places])
+        elif kind != END:
+            raise ValueError(f"the history has no item of kind {kind!r}")
+        return bool(kind != END)
+
+    def _begin_path(
+        self, path: bytes, seconds: int, max_bytes: int, floor: int, checksum: int, ages: Sequence[Any]
+    ) -> None:
+        self._path = self._history.kept.paths[path] = KeptPath(path, seconds, max_bytes, floor)
+        self._path.ages = [tuple(_typed(each, [int, int])) for each in ages]
+        self._checksum = checksum
+
+    def _take_rows(self, rows: Iterable[Any]) -> None:
+        kept = self._path
+        if kept is None:
+            raise ValueError("rows without a path")
+        for total, before, after in rows:
+            _typed(after, _VERSION_TYPES)
+            if before is True:
+                before = kept.rows.get(after[0], [])[-1][1]
+            elif before is not None:
+                _typed(before, _VERSION_TYPES)
+            last = kept.changes[-1].rows[-1] if kept.changes else None
+            if last is not None and (row_revision(last), row_key(last)) >= (after[3], after[0]):
+                raise ValueError("the rows of a kept path are not in order")
+            kept.add(int(total), (before, after))
+
+    def _end_path(self) -> None:
+        if self._path is not None and self._path.summary()[4] != self._checksum:
+            raise ValueError(f"the kept changes of {self._path.path!r} have another checksum")
+        self._path = None
+
+
+def _typed(fields: Any, types: list[type]) -> Any:
+    if [*map(type, fields)] != types:
+        raise TypeError(f"expected {', '.join(each.__name__ for each in types)}")
+    return fields
+
+
+def _extend(runs: Runs[Any], starts: Sequence[int], values: Sequence[Any]) -> None:
+    if len(starts) != len(values) or any(
+        one >= other for one, other in pairwise([*runs.starts[-1:], *starts])
+    ):
+        raise ValueError("the stamps are not in order")
+    try:
+        runs.starts.extend(starts)
+        runs.values.extend(values)
+    except OverflowError as error:
+        raise ValueError("a stamp is out of range") from error

@@ -1,0 +1,107 @@
+"""The time and the author of each revision.
+
+May know: revisions, and what an author is. Consecutive revisions with the same time, or the same author,
+share an entry of 16 bytes. A compaction forgets nothing here, because old records keep their stamps. Entries
+that no version needs any more are found by the next snapshot, which looks at all versions anyway. So nodes
+differ in such entries, and no answer may depend on them.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, MutableSequence
+from itertools import compress, repeat
+from typing import Any, Final, Generic, TypeVar
+
+from kvstore.protocol.history import Author
+
+CHUNK_RUNS: Final = 4096  # that one step of a snapshot looks at
+
+Value = TypeVar("Value")
+
+
+class Runs(Generic[Value]):
+    """Each value holds from its start up to the next start. Both sequences only grow, or are replaced."""
+
+    __slots__ = ("starts", "values")
+
+    def __init__(self, values: MutableSequence[Value]) -> None:
+        self.starts = array("q")
+        self.values = values
+
+    def at(self, revision: int) -> Value | None:
+        place = bisect_right(self.starts, revision)
+        return self.values[place - 1] if place else None
+
+
+class Sieve(Generic[Value]):
+    """The runs as of one moment, for a snapshot. Those before `compact_revision` stay only if they are
+    marked."""
+
+    def __init__(self, runs: Runs[Value], compact_revision: int) -> None:
+        self._runs, self._starts, self._values = runs, runs.starts, runs.values
+        self._doubtful = max(0, bisect_right(runs.starts, compact_revision) - 1)
+        # One flag for each run, behind one for the revisions before all runs.
+        self._is_needed = bytearray(1 + self._doubtful) + b"\1" * (len(runs.starts) - self._doubtful)
+
+    def mark(self, revisions: Iterable[int]) -> None:
+        if self._doubtful:
+            is_needed = self._is_needed
+            for place in set(map(bisect_right, repeat(self._starts), revisions)):
+                is_needed[place] = 1
+
+    def needed(self) -> Iterator[tuple[list[int], list[Value]]]:
+        """Yields the starts and values that stay, in chunks that may be empty. Then frees the others."""
+        starts, values, count = self._starts[:0], self._values[:0], len(self._is_needed) - 1
+        for begin in range(0, count, CHUNK_RUNS):
+            end = begin + CHUNK_RUNS
+            flags = self._is_needed[begin + 1 : end + 1]
+            some = (
+                list(compress(self._starts[begin:end], flags)),
+                list(compress(self._values[begin:end], flags)),
+            )
+            starts.extend(some[0])
+            values.extend(some[1])
+            yield some
+        if self._runs.starts is self._starts:  # otherwise another snapshot was quicker
+            starts.extend(self._starts[count:])
+            values.extend(self._values[count:])
+            self._runs.starts, self._runs.values = starts, values
+
+
+class Stamps:
+    """Owned by one state machine. It outlives the store, which a raise of the revision replaces."""
+
+    def __init__(self, began_revision: int = 0, began_ms: int = 0) -> None:
+        self.began_revision = began_revision  # the last one without a stamp; 0: nothing is recorded yet
+        self.began_ms = began_ms
+        self.time_ms = began_ms  # for the next revisions; never decreases
+        self.revision = began_revision  # the last one that is signed
+        self.times: Runs[int] = Runs(array("q"))
+        self.authors: Runs[Author] = Runs([])
+
+    def sign(self, revision: int, author: Author) -> None:
+        """Gives the present time and this author to all new revisions up to `revision`."""
+        times, authors = self.times, self.authors
+        if not times.values or times.values[-1] != self.time_ms:
+            times.starts.append(self.revision + 1)
+            times.values.append(self.time_ms)
+        if not authors.values or authors.values[-1] != author:
+            authors.starts.append(self.revision + 1)
+            authors.values.append(author)
+        self.revision = revision
+
+    def of(self, revision: int) -> tuple[Any, ...] | None:
+        """Returns the stamp of a revision that is not compacted, or of a version that still exists."""
+        author = self.authors.at(revision)
+        return None if author is None else (revision, self.times.at(revision), *author)
+
+    def time_of(self, floor: int) -> int:
+        """Returns the first time at which the store is known to have had this revision or a later one."""
+        return self.times.at(floor) or self.began_ms
+
+    def last_until(self, time_ms: int) -> int:
+        """Returns the last revision up to this time, or a later one if those between have left no version."""
+        place = bisect_right(self.times.values, time_ms)
+        return self.times.starts[place] - 1 if place < len(self.times.starts) else self.revision
