@@ -116,6 +116,19 @@ if TYPE_CHECKING:
     from kvstore.client.aio.locks import AsyncElection, AsyncLeadership, AsyncLock
     from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
     from kvstore.client.blocking.locks import Election, Leadership, Lock
+    from kvstore.client.history.methods import History
+    from kvstore.client.history.past import Past
+    from kvstore.client.history.results import (
+        Applied,
+        KeptPath,
+        KeyChange,
+        Log,
+        LogEntry,
+        Plan,
+        Purged,
+        Skipped,
+        Stamp,
+    )
     from kvstore.client.ops.atomic import Attempt
     from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
     from kvstore.client.ops.users import UserChange, UserList, Users
@@ -125,6 +138,7 @@ if TYPE_CHECKING:
 __all__ = [
     "Alarm",
     "AmbiguousPath",
+    "Applied",
     "AssentError",
     "AsyncClient",
     "AsyncClusterWatch",
@@ -165,6 +179,9 @@ __all__ = [
     "Fenced",
     "FutureRevision",
     "HeldByAnother",
+    "History",
+    "KeptPath",
+    "KeyChange",
     "KeyFileUnusable",
     "KeyNotFound",
     "KeyRefused",
@@ -183,6 +200,8 @@ __all__ = [
     "LimitExceeded",
     "Limits",
     "Lock",
+    "Log",
+    "LogEntry",
     "MaybeApplied",
     "Member",
     "Membership",
@@ -196,8 +215,11 @@ __all__ = [
     "Operation",
     "OutcomeUnknown",
     "Overloaded",
+    "Past",
     "PathLoad",
     "PermissionDenied",
+    "Plan",
+    "Purged",
     "PutResult",
     "Quota",
     "QuotaExceeded",
@@ -210,11 +232,13 @@ __all__ = [
     "SequenceForgotten",
     "SessionExpired",
     "ShuttingDown",
+    "Skipped",
     "SnapshotBroken",
     "SnapshotDamaged",
     "SnapshotGone",
     "SnapshotOfLaterVersion",
     "SpaceExceeded",
+    "Stamp",
     "State",
     "SystemUnsupported",
     "Throttled",
@@ -268,6 +292,14 @@ def _import(name: str) -> object:
         from kvstore.client.ops import txn
 
         return getattr(txn, name)
+    if name in ("History", "Past"):
+        from kvstore.client.history import methods
+
+        return getattr(methods, name)
+    if name in ("Applied", "KeptPath", "KeyChange", "Log", "LogEntry", "Plan", "Purged", "Skipped", "Stamp"):
+        from kvstore.client.history import results
+
+        return getattr(results, name)
     if name == "Attempt":
         from kvstore.client.ops import atomic
 

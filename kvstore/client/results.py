@@ -12,12 +12,15 @@ from enum import Enum
 from itertools import chain, groupby, repeat
 from operator import attrgetter
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvstore import protocol
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import MAX_INTEGER
+
+if TYPE_CHECKING:
+    from kvstore.client.history.results import Stamp
 
 _MAX_NAME_CHARACTERS = 1024
 
@@ -105,6 +108,11 @@ class Event(NamedTuple):
     version: int
     lease: int
     previous: KeyValue | None = None
+
+    @property
+    def stamp(self) -> Stamp | None:
+        """The time and the author of the change, if the watch asked for `stamps` and they are known."""
+        return None
 
     @property
     def is_delete(self) -> bool:

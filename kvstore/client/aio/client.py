@@ -19,7 +19,7 @@ from kvstore import errors
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
 from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester, StateListener
-from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
+from kvstore.client.aio.watch import AsyncClusterWatch, AsyncStampedWatch, AsyncWatch
 from kvstore.client.arguments import check_function
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
@@ -28,8 +28,10 @@ from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.messages import noted, noted_steps, noting
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check, checked
 from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
@@ -58,6 +60,7 @@ from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
     from kvstore.client.aio.locks import AsyncElection, AsyncLock
+    from kvstore.client.history.methods import AsyncHistory
     from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
     from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.protocol.users import User
@@ -137,13 +140,23 @@ class AsyncClient(AsyncRequester):
         lease: int | AnyLease = 0,
         ignore_value: bool = False,
         ignore_lease: bool = False,
+        message: str = "",
         timeout_seconds: float | None = None,
     ) -> asyncio.Future[PutResult]:
         """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
         call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )
+        if message:
+            return self._write(call, message, timeout_seconds)
         return self._ask(call, timeout_seconds)
+
+    def _write(self, call: Call, message: str, timeout_seconds: float | None) -> asyncio.Future[Any]:
+        if not message:
+            return self._ask(call, timeout_seconds)
+        begun = self._ask(noted(call, message), timeout_seconds)  # now, so that writes stay in their order
+        steps = noted_steps(call, message, begun)
+        return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
 
     def get(
         self,
@@ -235,24 +248,34 @@ class AsyncClient(AsyncRequester):
         return self._pages_of(pager, timeout_seconds)
 
     def delete(
-        self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
+        self,
+        key: str | bytes,
+        *,
+        previous: bool = False,
+        message: str = "",
+        timeout_seconds: float | None = None,
     ) -> asyncio.Future[DeleteResult]:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = kv.delete_call(*kv.one_key(key), previous)
-        return self._ask(call, timeout_seconds)
+        return self._write(call, message, timeout_seconds)
 
     def delete_prefix(
-        self, prefix: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
+        self,
+        prefix: str | bytes,
+        *,
+        previous: bool = False,
+        message: str = "",
+        timeout_seconds: float | None = None,
     ) -> asyncio.Future[DeleteResult]:
         """Deletes all keys that begin with `prefix`, in one revision. See Client.delete_prefix()."""
         call = kv.delete_call(*kv.key_prefix(prefix), previous)
-        return self._ask(call, timeout_seconds)
+        return self._write(call, message, timeout_seconds)
 
     def delete_all(
-        self, prefix: str | bytes, *, timeout_seconds: float | None = None
+        self, prefix: str | bytes, *, message: str = "", timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self.lowlevel.run(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
+        return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
 
     def compact(
         self, revision: int, *, timeout_seconds: float | None = None
@@ -262,9 +285,11 @@ class AsyncClient(AsyncRequester):
 
     def txn(self) -> Txn[asyncio.Future[TxnResult]]:
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
-        return Txn(self._ask)
+        return Txn(self._ask, write=self._write)
 
-    async def atomically(self, function: Function[Result], *, timeout_seconds: float | None = None) -> Result:
+    async def atomically(
+        self, function: Function[Result], *, message: str = "", timeout_seconds: float | None = None
+    ) -> Result:
         """Runs a coroutine function, and commits all its writes in one transaction.
 
         The function must await its reads, and may await its writes. See Client.atomically().
@@ -277,7 +302,7 @@ class AsyncClient(AsyncRequester):
             attempt: AsyncAttempt = Attempt(self.lowlevel.run, timeout_seconds, written)
             try:
                 result = await _begin(function, attempt)
-                if await self.lowlevel.run(attempt._commit(), timeout_seconds):
+                if await self.lowlevel.run(noting(attempt._commit(), message), timeout_seconds):
                     return result
             except errors.Compacted:
                 if not attempt._is_outdated:
@@ -341,10 +366,10 @@ class AsyncClient(AsyncRequester):
                 yield item
 
     def delete_tree(
-        self, path: str | bytes, *, timeout_seconds: float | None = None
+        self, path: str | bytes, *, message: str = "", timeout_seconds: float | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
-        deleting = tree.delete_steps(tree.spans_of(tree.tree_path(path)))
+        deleting = noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message)
         return self.lowlevel.run(checked(check(self._bare(path)), deleting), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
@@ -360,6 +385,7 @@ class AsyncClient(AsyncRequester):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
@@ -371,7 +397,15 @@ class AsyncClient(AsyncRequester):
         coroutine functions. See Client.watch().
         """
         span = kv.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
-        watch = Watch(*span, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes)
+        watch = Watch(
+            *span,
+            start_revision,
+            progress=progress,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            stamps=stamps,
+        )
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
     def watch_tree(
@@ -383,13 +417,20 @@ class AsyncClient(AsyncRequester):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> AsyncWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
         watch = TreeWatch(
-            path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
+            path,
+            start_revision,
+            progress=progress,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            stamps=stamps,
         )
         following = self._follow(watch, timeout_seconds, on_batch, on_end)
         if bare := self._bare(path):
@@ -406,7 +447,9 @@ class AsyncClient(AsyncRequester):
         check_function("on_batch", on_batch)
         check_function("on_end", on_end)
         seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
-        return AsyncWatch(self, watch, seconds, on_batch, on_end)
+        return (AsyncStampedWatch if watch.wants_stamps else AsyncWatch)(
+            self, watch, seconds, on_batch, on_end
+        )
 
     def watch_cluster(
         self,
@@ -574,6 +617,13 @@ class AsyncClient(AsyncRequester):
         from kvstore.client.ops.users import Users
 
         return Users(self.lowlevel.run)
+
+    @property
+    def history(self) -> AsyncHistory:
+        """Who changed what and when, the keys as they were, and undo."""
+        from kvstore.client.history.methods import History
+
+        return History(self.lowlevel.run, self._bare)
 
     @property
     def quotas(self) -> Quotas[Coroutine[Any, Any, bool], Coroutine[Any, Any, list[Quota]]]:

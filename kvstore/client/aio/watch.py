@@ -247,6 +247,47 @@ class AsyncWatch(_Following[WatchBatch]):
         return self._client._engine.watches.take(self._watch, monotonic())
 
 
+class AsyncStampedWatch(AsyncWatch):
+    """A watch with `stamps=True`. A batch stays in the queue until its stamp is there, so none gets lost."""
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        watch: Watch,
+        timeout_seconds: float,
+        on_batch: Callable[[WatchBatch], object] | None,
+        on_end: Callable[[errors.AssentError], object] | None,
+    ) -> None:
+        from kvstore.client.history.stamps import Stamper
+
+        async def on_first(_: WatchBatch) -> None:
+            if on_batch is not None and (batch := await self._take_stamped()) is not None:
+                await _call("watch", on_batch, batch)
+
+        self._stamper = Stamper()
+        super().__init__(client, watch, timeout_seconds, None if on_batch is None else on_first, on_end)
+
+    def _take(self) -> WatchBatch | None:
+        return self._watch.queue[0] if self._watch.queue else None
+
+    async def _take_stamped(self) -> WatchBatch | None:
+        client, watch = self._client, self._watch
+        try:
+            while wanted := self._stamper.wanted(watch.queue):
+                await client.lowlevel.run(self._stamper.fetch(wanted))
+        except errors.AssentError as error:
+            client._engine.watches.fail(watch, error)
+        batch = super()._take()
+        client._pump_soon()
+        return None if batch is None else self._stamper.stamped(batch)
+
+    async def __anext__(self) -> WatchBatch:
+        while True:
+            await super().__anext__()
+            if (batch := await self._take_stamped()) is not None:
+                return batch
+
+
 class AsyncClusterWatch(_Following[ClusterEvent]):
     """A watch of the cluster: `async for event in watch`, by one task."""
 

@@ -19,15 +19,17 @@ from kvstore.client.arguments import check_function
 from kvstore.client.blocking.leases import Lease, LeaseKeeper
 from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.blocking.requester import Requester, StateListener
-from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
+from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch, StampedWatch
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import BlockingCluster
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.messages import noted_steps, noting
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
@@ -54,6 +56,7 @@ from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.locks import Election, Lock
+    from kvstore.client.history.methods import BlockingHistory
     from kvstore.client.ops.atomic import Attempt
     from kvstore.client.ops.txn import Txn, TxnResult
     from kvstore.client.ops.users import UserChange, UserList, Users
@@ -130,19 +133,27 @@ class Client(Requester):
         lease: int | AnyLease = 0,
         ignore_value: bool = False,
         ignore_lease: bool = False,
+        message: str = "",
         timeout_seconds: float | None = None,
     ) -> PutResult:
         """Stores a value. With `previous`, the result includes the previous KeyValue.
 
         The key is deleted when its `lease` ends. A put without a lease removes the one that the key had. With
         `ignore_value` the key keeps its value, and `value` must be empty. With `ignore_lease` it keeps its
-        lease.
+        lease. The history shows the `message` of a write beside its author. It has 256 bytes at most.
         """
         call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )
-        result: PutResult = self._ask(call, timeout_seconds)
+        result: PutResult = (
+            self._write(call, message, timeout_seconds) if message else self._ask(call, timeout_seconds)
+        )
         return result
+
+    def _write(self, call: Call, message: str, timeout_seconds: float | None) -> Any:
+        if not message:
+            return self._ask(call, timeout_seconds)
+        return self.lowlevel.run(noted_steps(call, message), timeout_seconds)
 
     def get(
         self,
@@ -246,27 +257,39 @@ class Client(Requester):
         return self._pages_of(pager, timeout_seconds)
 
     def delete(
-        self, key: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
+        self,
+        key: str | bytes,
+        *,
+        previous: bool = False,
+        message: str = "",
+        timeout_seconds: float | None = None,
     ) -> DeleteResult:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = kv.delete_call(*kv.one_key(key), previous)
-        result: DeleteResult = self._ask(call, timeout_seconds)
+        result: DeleteResult = self._write(call, message, timeout_seconds)
         return result
 
     def delete_prefix(
-        self, prefix: str | bytes, *, previous: bool = False, timeout_seconds: float | None = None
+        self,
+        prefix: str | bytes,
+        *,
+        previous: bool = False,
+        message: str = "",
+        timeout_seconds: float | None = None,
     ) -> DeleteResult:
         """Deletes all keys that begin with `prefix`, in one revision.
 
         Raises TooLarge, and deletes nothing, if there are more than 20 000. delete_all() deletes these, too.
         """
         call = kv.delete_call(*kv.key_prefix(prefix), previous)
-        result: DeleteResult = self._ask(call, timeout_seconds)
+        result: DeleteResult = self._write(call, message, timeout_seconds)
         return result
 
-    def delete_all(self, prefix: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
+    def delete_all(
+        self, prefix: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+    ) -> TreeDeleted:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self.lowlevel.run(tree.delete_steps([kv.key_prefix(prefix)]), timeout_seconds)
+        return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float | None = None) -> CompactResult:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
@@ -277,9 +300,11 @@ class Client(Requester):
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
         from kvstore.client.ops.txn import Txn  # slow to load, and many programs need none
 
-        return Txn(self._ask)
+        return Txn(self._ask, write=self._write)
 
-    def atomically(self, function: Function[Result], *, timeout_seconds: float | None = None) -> Result:
+    def atomically(
+        self, function: Function[Result], *, message: str = "", timeout_seconds: float | None = None
+    ) -> Result:
         """Runs a function, and commits all its writes in one transaction. Returns its result.
 
         The function reads and writes through its argument, with get(), range(), prefix(), put() and delete().
@@ -298,7 +323,7 @@ class Client(Requester):
                 if isinstance(result, Coroutine):
                     result.close()
                     raise TypeError("function: a coroutine function is for AsyncClient.atomically()")
-                if self.lowlevel.run(attempt._commit(), timeout_seconds):
+                if self.lowlevel.run(noting(attempt._commit(), message), timeout_seconds):
                     return result
             except errors.Compacted:
                 if not attempt._is_outdated:
@@ -357,14 +382,18 @@ class Client(Requester):
         self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
 
-    def delete_tree(self, path: str | bytes, *, timeout_seconds: float | None = None) -> TreeDeleted:
+    def delete_tree(
+        self, path: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+    ) -> TreeDeleted:
         """Deletes the key of the path and all keys below it, in one revision.
 
         More than 20 000 keys are deleted in pieces, each in a revision of its own, so others may see a part
         of them gone. After an error, what was deleted stays deleted, and the method can be called again.
         """
         self.lowlevel.run(check(self._bare(path)), timeout_seconds)
-        return self.lowlevel.run(tree.delete_steps(tree.spans_of(tree.tree_path(path))), timeout_seconds)
+        return self.lowlevel.run(
+            noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message), timeout_seconds
+        )
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -379,6 +408,7 @@ class Client(Requester):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
@@ -389,14 +419,22 @@ class Client(Requester):
         itself, or with the next change. With `previous`, an event includes the previous KeyValue. Without
         `puts` or `deletes`, these events are omitted. With `progress`, a batch without events comes now and
         then: all changes up to its revision have been seen. Up to 16 MiB of changes wait until somebody takes
-        them; the rest is fetched then.
+        them; the rest is fetched then. With `stamps`, the `stamp` of an event tells its time and author.
 
         With `on_batch`, nobody iterates: a thread of the client calls this function with each batch, one
         after the other. Its exceptions are logged, and the watch goes on. If the watch ends by itself, the
         reason is logged, and `on_end` is called with it.
         """
         span = kv.watch_span(key, end, is_prefix=prefix, start_revision=start_revision)
-        watch = Watch(*span, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes)
+        watch = Watch(
+            *span,
+            start_revision,
+            progress=progress,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            stamps=stamps,
+        )
         return self._follow(watch, timeout_seconds, on_batch, on_end)
 
     def watch_tree(
@@ -408,13 +446,20 @@ class Client(Requester):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> BlockingWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
         watch = TreeWatch(
-            path, start_revision, progress=progress, previous=previous, puts=puts, deletes=deletes
+            path,
+            start_revision,
+            progress=progress,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            stamps=stamps,
         )
         self.lowlevel.run(check(self._bare(path)), timeout_seconds)
         return self._follow(watch, timeout_seconds, on_batch, on_end)
@@ -428,7 +473,7 @@ class Client(Requester):
     ) -> BlockingWatch:
         check_function("on_batch", on_batch, may_be_awaited=False)
         check_function("on_end", on_end, may_be_awaited=False)
-        following = BlockingWatch(self._usable(), watch)
+        following = (StampedWatch if watch.wants_stamps else BlockingWatch)(self._usable(), watch)
         following._establish(self._timeout_seconds if timeout_seconds is None else timeout_seconds)
         if on_batch is not None:
             following._call_back(on_batch, on_end)
@@ -619,6 +664,13 @@ class Client(Requester):
         from kvstore.client.ops.users import Users  # most programs need none
 
         return Users(self.lowlevel.run)
+
+    @property
+    def history(self) -> BlockingHistory:
+        """Who changed what and when, the keys as they were, and undo."""
+        from kvstore.client.history.methods import History
+
+        return History(self.lowlevel.run, self._bare)
 
     @property
     def quotas(self) -> Quotas[bool, list[Quota]]:

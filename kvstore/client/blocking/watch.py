@@ -234,6 +234,40 @@ class BlockingWatch(_Following[WatchBatch]):
         return bool(self._watch.queue)
 
 
+class StampedWatch(BlockingWatch):
+    """A watch with `stamps=True`. A batch stays in the queue until its stamp is there, so none gets lost."""
+
+    def __init__(self, client: Client, watch: Watch) -> None:
+        from kvstore.client.history.stamps import Stamper
+
+        super().__init__(client, watch)
+        self._stamper = Stamper()
+
+    def _take(self) -> WatchBatch | None:
+        return self._watch.queue[0] if self._watch.queue else None
+
+    def next(self, timeout_seconds: float = float("inf")) -> WatchBatch | None:
+        client, watch = self._client, self._watch
+        check_seconds("timeout_seconds", timeout_seconds)
+        deadline = time.monotonic() + timeout_seconds
+        has_asked = False
+        while super().next(max(0.0, deadline - time.monotonic())) is not None:
+            with client._lock:
+                wanted = self._stamper.wanted(watch.queue)
+                if not wanted and (batch := super()._take()) is not None:
+                    client._send(time.monotonic())
+                    return self._stamper.stamped(batch)
+            if has_asked and time.monotonic() >= deadline:
+                break
+            has_asked = True
+            try:
+                client.lowlevel.run(self._stamper.fetch(wanted))
+            except errors.AssentError as error:
+                with client._lock:
+                    client._engine.watches.fail(watch, error)
+        return None
+
+
 class BlockingClusterWatch(_Following[ClusterEvent]):
     """A watch of the cluster: `for event in watch`. One thread iterates, and any thread may cancel()."""
 

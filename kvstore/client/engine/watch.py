@@ -59,12 +59,14 @@ class Watch:
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        stamps: bool = False,
     ) -> None:
         if not (puts or deletes):
             raise ValueError("a watch without puts and without deletes has nothing to tell")
         self.key = key
         self.range_end = range_end
         self.is_full = previous  # its events include the key's previous state
+        self.wants_stamps = stamps  # its consumer fetches them
         self.part: Part | None = None  # of the store, if its consumer knows no other keys
         self.is_tree = False  # its stream is that of a tree, without the neighbours in the range
         self.topic = watch.stream_topic(key, range_end, is_full=previous)

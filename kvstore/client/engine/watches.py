@@ -147,6 +147,13 @@ class Watches:
     def cancel(self, watch: Watch) -> None:
         self._end(watch, None)
 
+    def fail(self, watch: Watch, error: Exception) -> None:
+        """Ends a watch whose consumer cannot take what is queued, even if it has ended already."""
+        watch.next_revision = watch.revision + 1
+        watch.queue.clear()
+        self._end(watch, error)
+        watch.error = error
+
     def close(self, error: Exception) -> None:
         for watch in list(self._watches):
             self._end(watch, error)

@@ -19,6 +19,8 @@ import msgpack
 
 from kvstore import protocol_codes
 from kvstore.client.arguments import wrong
+from kvstore.client.history.log import Page
+from kvstore.client.history.results import KeyChange
 from kvstore.client.ops.call import ABOUT_NODES, Call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.tree import tree_path
@@ -32,7 +34,7 @@ from kvstore.client.results import (
     RangeResult,
     WatchBatch,
 )
-from kvstore.errors import BadRequest
+from kvstore.errors import BadRequest, TooLarge
 from kvstore.protocol import range_is_inverted
 from kvstore.protocol.key_paths import SEPARATOR, below
 from kvstore.protocol.operations import OPERATIONS, Keys
@@ -65,6 +67,12 @@ class Part:
 
     def _command(self, operation: int, *arguments: Any) -> tuple[Any, ...]:
         """Returns the operation with the path prefixed to its keys."""
+        if operation == protocol_codes.WITH_MESSAGE:
+            return operation, arguments[0], *self._command(*arguments[1:])
+        if operation == protocol_codes.FROM_KEPT:
+            return operation, *self._command(*arguments)
+        if operation == protocol_codes.STAMPS:  # keys and revisions in turn
+            return operation, *(self.key(each) if type(each) is bytes else each for each in arguments)
         keys = OPERATIONS[operation].keys
         if keys is Keys.NONE:  # leases belong to no part: their ids are those of the cluster
             return operation, *arguments
@@ -79,12 +87,14 @@ class Part:
             return operation, self.path + path, *rest
         if keys is Keys.TRANSACTION:
             compares, then, otherwise = map(_unpacked, arguments)
-            return (
-                operation,
+            lists = (
                 _packed((*compare[:2], *self.span(*compare[2:4]), compare[4]) for compare in compares),
                 _packed(self._command(*each) for each in then),
                 _packed(self._command(*each) for each in otherwise),
             )
+            if sum(map(len, lists)) > protocol_codes.MAX_BODY_BYTES:
+                raise TooLarge(f"the transaction is too large with {self} before each of its keys")
+            return operation, *lists
         raise self._refusal()
 
     def _refusal(self) -> BadRequest:
@@ -125,6 +135,11 @@ class Part:
         if isinstance(value, LeaseInfo):
             inside = [key for key in value.keys if key.startswith(self.path + SEPARATOR)]
             return value._replace(keys=list(map(self._short, inside)))
+        if isinstance(value, Page):
+            return value._replace(rows=[(revision, self._shortened(each)) for revision, each in value.rows])
+        if isinstance(value, KeyChange):
+            before, after = self._shortened(value.before), self._shortened(value.after)
+            return value._replace(key=self._short(value.key), before=before, after=after)
         if isinstance(value, list):
             return list(map(self._shortened, value))
         return value

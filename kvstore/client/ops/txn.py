@@ -268,10 +268,16 @@ class Txn(Generic[Answer]):
     times, its arguments add up.
     """
 
-    __slots__ = ("_ask", "tree")
+    __slots__ = ("_ask", "_write", "tree")
 
-    def __init__(self, ask: Callable[[Call, float | None], Answer], tree: Tree = EMPTY) -> None:
+    def __init__(
+        self,
+        ask: Callable[[Call, float | None], Answer],
+        tree: Tree = EMPTY,
+        write: Callable[[Call, str, float | None], Answer] | None = None,
+    ) -> None:
         self._ask = ask
+        self._write = write  # as `ask`, with a message
         self.tree = tree
 
     def when(self, *compares: Compare) -> Txn[Answer]:
@@ -279,27 +285,36 @@ class Txn(Generic[Answer]):
         out."""
         _check_kind("when()", compares, Compare)
         earlier, then, otherwise = self.tree
-        return Txn(self._ask, Tree(earlier + compares, then, otherwise))
+        return Txn(self._ask, Tree(earlier + compares, then, otherwise), self._write)
 
     def then(self, *operations: Operation) -> Txn[Answer]:
         _check_kind("then()", operations, Operation)
         compares, earlier, otherwise = self.tree
-        return Txn(self._ask, Tree(compares, earlier + operations, otherwise))
+        return Txn(self._ask, Tree(compares, earlier + operations, otherwise), self._write)
 
     def otherwise(self, *operations: Operation) -> Txn[Answer]:
         _check_kind("otherwise()", operations, Operation)
         compares, then, earlier = self.tree
-        return Txn(self._ask, Tree(compares, then, earlier + operations))
+        return Txn(self._ask, Tree(compares, then, earlier + operations), self._write)
 
     def commit(
-        self, *, consistency: Consistency = "linearizable", timeout_seconds: float | None = None
+        self,
+        *,
+        consistency: Consistency = "linearizable",
+        message: str = "",
+        timeout_seconds: float | None = None,
     ) -> Answer:
         """Carries out the transaction once, and returns its result.
 
         If an operation fails, its error is raised, and nothing was changed. Without any writes, the
         transaction is a read, and may have "local" consistency, as in Client.get().
         """
-        return self._ask(transaction_call(self.tree, consistency), timeout_seconds)
+        call = transaction_call(self.tree, consistency)
+        if message and call.kind == protocol.WRITE:
+            if self._write is None:
+                raise TypeError("message: only a transaction from client.txn() takes one")
+            return self._write(call, message, timeout_seconds)
+        return self._ask(call, timeout_seconds)
 
 
 def _check_kind(name: str, given: tuple[object, ...], kind: type) -> None:

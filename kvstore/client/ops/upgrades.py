@@ -32,13 +32,17 @@ def once_upgraded(make_call: Callable[[], Call]) -> Steps[Any]:
             except UpgradeNeeded:
                 yield Sleep(_PAUSE_SECONDS)
             except BadRequest as error:
-                if not error.message.startswith(_ANSWERS_OF_OLD_NODES):
+                if not is_from_old_node(error):
                     raise
                 break
         outdated, silent = yield from _obstacles()
         if outdated:
             raise _refusal(outdated + silent)
     raise _refusal(silent or ["the leader has not confirmed that yet: try again"])
+
+
+def is_from_old_node(error: BadRequest) -> bool:
+    return error.message.startswith(_ANSWERS_OF_OLD_NODES)
 
 
 def _refusal(reasons: list[str]) -> UpgradeNeeded:

@@ -1,0 +1,138 @@
+"""The log: revisions with their stamps and changes, put together from pages.
+
+May know: calls, steps, and how these results are encoded.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from kvstore.client.history.past import moment_steps
+from kvstore.client.history.results import KeyChange, Log, LogEntry, Stamp, decode_row, decode_stamp, fields
+from kvstore.client.history.spans import Keys, When, milliseconds
+from kvstore.client.history.stamps import read_steps
+from kvstore.client.steps import Steps
+from kvstore.errors import PermissionDenied
+from kvstore.protocol import history
+from kvstore.protocol_codes import KEYS_ONLY
+
+_KEYS_FOR_A_PAGE: Final = 32  # a page of the log takes about as long as this many questions about one key
+
+
+class Page(NamedTuple):
+    revision: int
+    floor: int
+    next: tuple[int, bytes] | None  # for the node alone: its key is one of the whole store
+    rows: list[tuple[int, KeyChange]]
+    stamps: dict[int, Stamp]
+
+
+class Revision(NamedTuple):
+    """The known and readable `rows` of a revision that changed `total` keys."""
+
+    total: int
+    more: bool
+    rows: list[tuple[int, KeyChange]]
+    stamp: Stamp | None
+
+
+def _decode_page(result: list[Any]) -> Page:
+    _, revision, floor, cursor, rows, stamps = fields(result, int, int, int, object, list, list)
+    following = None if cursor is None else tuple(fields(cursor, int, bytes))
+    by_revision = {stamp.revision: stamp for stamp in map(decode_stamp, stamps)}
+    return Page(revision, floor, following, [*map(decode_row, rows)], by_revision)
+
+
+def _decode_revision(result: list[Any]) -> Revision:
+    _, _, total, more, rows, stamp = fields(result, int, int, int, object, list, object)
+    return Revision(total, bool(more), [*map(decode_row, rows)], stamp and decode_stamp(stamp))
+
+
+def log_steps(
+    keys: Keys, since: When | None, until: When | None, user: str, limit: int, *, values: bool
+) -> Steps[Log]:
+    key, end, flags = keys.logged
+    body = partial(
+        history.log_body,
+        key,
+        end,
+        flags if values else flags | KEYS_ONLY,
+        oldest=since if isinstance(since, int) else 0,
+        since_ms=milliseconds(since) if isinstance(since, datetime) else 0,
+        author=user,
+    )
+    latest = until if isinstance(until, datetime) else None
+    newest = until if isinstance(until, int) else 0
+    floor_time = None
+    with suppress(PermissionDenied):  # the right to read some keys is no right to read their path
+        found, floor, floor_time = yield from moment_steps(keys, milliseconds(latest) if latest else 0)
+        newest = (found or floor) if latest else newest
+    entries: list[LogEntry] = []
+    cursor: tuple[int, bytes] | None = (newest, b"")
+    floor = revision = 0
+    # A page may end within a revision. So only the beginning of another one shows that the last is complete.
+    while cursor is not None and not 0 < limit < len(entries):
+        wanted = limit and limit + 1 - len(entries) + bool(cursor[1])
+        asked = body(newest=cursor[0], from_key=cursor[1], limit=wanted)
+        page: Page = yield from read_steps(asked, _decode_page)
+        cursor, floor, revision = page.next, max(floor, page.floor), revision or page.revision
+        _add(entries, page, latest)
+    shown = [each._replace(is_whole=each.revision > floor) for each in entries[: limit or None]]
+    return Log(shown, len(shown) < len(entries), floor, floor_time, revision)
+
+
+def _add(entries: list[LogEntry], page: Page, latest: datetime | None) -> None:
+    for revision, change in page.rows:
+        stamp = page.stamps.get(revision)
+        if latest and stamp and stamp.time > latest:
+            continue
+        if not entries or entries[-1].revision != revision:
+            entries.append(LogEntry(revision, stamp, [], is_whole=True))
+        entries[-1].changes.append(change)
+
+
+def revision_rows_steps(revision: int) -> Steps[Revision]:
+    rows: list[tuple[int, KeyChange]] = []
+    while True:
+        from_key = rows[-1][1].key + b"\0" if rows else b""
+        page: Revision = yield from read_steps(history.change_body(revision, from_key), _decode_revision)
+        rows += page.rows
+        if not (page.more and page.rows):
+            return page._replace(rows=rows)
+
+
+def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
+    """Returns the revision and the stamp of each key's last change from `oldest` on, where one is known.
+
+    Many keys are sought in the log of their range, for as long as that is cheaper than asking for each.
+    """
+    found: dict[bytes, tuple[int, Stamp | None]] = {}
+    missing = set(keys)
+
+    def look(key: bytes, end: bytes, cursor: tuple[int, bytes], limit: int) -> Steps[Page]:
+        newest, from_key = cursor
+        body = history.log_body(
+            key, end, KEYS_ONLY, newest=newest, from_key=from_key, oldest=oldest, limit=limit
+        )
+        page: Page = yield from read_steps(body, _decode_page)
+        for revision, change in page.rows:
+            if change.key in missing:
+                missing.remove(change.key)
+                found[change.key] = revision, page.stamps.get(revision)
+        return page
+
+    cursor: tuple[int, bytes] | None = (0, b"")
+    span = min(keys, default=b""), max(keys, default=b"") + b"\0"
+    with suppress(PermissionDenied):  # for keys between them
+        for _ in range(len(keys) // _KEYS_FOR_A_PAGE):
+            if cursor is None or not missing:
+                return found
+            cursor = (yield from look(*span, cursor, 0)).next
+    for key in sorted(missing) if cursor else ():
+        cursor = (0, b"")
+        while cursor is not None and key in missing:
+            cursor = (yield from look(key, b"", cursor, 1)).next
+    return found

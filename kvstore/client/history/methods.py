@@ -1,0 +1,336 @@
+"""`History`: each method of `client.history`, with its documentation and the checks of its arguments.
+
+May know: the steps of this folder. The type variables are the results for the blocking client, and coroutines
+of them for asyncio.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable
+from datetime import datetime
+from functools import partial
+from math import ceil
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.history import undo
+from kvstore.client.history.log import log_steps
+from kvstore.client.history.past import Past, diff_steps, revision_steps
+from kvstore.client.history.results import (
+    Applied,
+    KeptPath,
+    KeyChange,
+    Log,
+    Plan,
+    Purged,
+    Stamp,
+    fields,
+    time_of,
+)
+from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
+from kvstore.client.history.stamps import read_steps, stamps_steps
+from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.messages import check_message
+from kvstore.client.ops.paths import check, checked
+from kvstore.client.ops.tree import tree_path
+from kvstore.client.ops.upgrades import once_upgraded
+from kvstore.client.results import ChildrenResult, Event, KeyValue
+from kvstore.client.steps import Steps
+from kvstore.protocol import history, is_integer
+from kvstore.protocol_codes import MAX_TTL_SECONDS, WRITE
+
+Logged = TypeVar("Logged")
+Number = TypeVar("Number")
+View = TypeVar("View")
+Changes = TypeVar("Changes")
+Stamps = TypeVar("Stamps")
+Planned = TypeVar("Planned")
+Done = TypeVar("Done")
+Flag = TypeVar("Flag")
+Kept = TypeVar("Kept")
+Dropped = TypeVar("Dropped")
+
+
+class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag, Kept, Dropped]):
+    """Who changed what and when, the keys as they were, and undo.
+
+    A moment is a revision, or a datetime with a time zone. A `path` stands for its own key and all below it.
+    With `match="key"` it is exactly one key, and with `match="prefix"` all keys that begin with it. A method
+    may take several requests, and each may take `timeout_seconds`.
+    """
+
+    def __init__(
+        self, carry_out: Callable[[Steps[Any], float | None], Any], bare: Callable[[str | bytes], bytes]
+    ) -> None:
+        self._carry_out = carry_out
+        self._bare = bare
+
+    def _run(self, path: str | bytes, match: Match, steps: Steps[Any], timeout_seconds: float | None) -> Any:
+        bare = self._bare(path) if match == "tree" else b""
+        return self._carry_out(checked(check(bare), steps), timeout_seconds)
+
+    # -- looking -----------------------------------------------------------------------------------------
+
+    def log(
+        self,
+        path: str | bytes = "/",
+        *,
+        match: Match = "tree",
+        since: When | None = None,
+        until: When | None = None,
+        user: str | None = None,
+        limit: int = 100,
+        values: bool = True,
+        timeout_seconds: float | None = None,
+    ) -> Logged:
+        """Returns the last `limit` revisions that changed a path, the newest first. A `limit` of 0 is none.
+
+        Deleted keys are included, and so are the moments `since` and `until`. `user` selects an author: a
+        user, "user/key", or the name of a client. Without `values`, all values are empty.
+        """
+        for name, when in (("since", since), ("until", until)):
+            if when is not None:
+                check_when(name, when)
+        if not isinstance(user, str | None):
+            raise TypeError(wrong("user", user, "str"))
+        kv.check_limit(limit)
+        steps = log_steps(keys_of(path, match), since, until, user or "", limit, values=values)
+        log: Logged = self._run(path, match, steps, timeout_seconds)
+        return log
+
+    def revision_at(
+        self,
+        time: datetime,
+        path: str | bytes = "/",
+        *,
+        match: Match = "tree",
+        timeout_seconds: float | None = None,
+    ) -> Number:
+        """Returns a revision at which the path was as at that time. Raises Compacted if that is not known."""
+        if not isinstance(time, datetime):
+            raise TypeError(wrong("time", time, "a datetime with a time zone"))
+        check_when("time", time)
+        revision: Number = self._run(path, match, revision_steps(keys_of(path, match), time), timeout_seconds)
+        return revision
+
+    def as_of(
+        self,
+        when: When,
+        path: str | bytes = "/",
+        *,
+        match: Match = "tree",
+        timeout_seconds: float | None = None,
+    ) -> View:
+        """Returns a view of the path as it was, with get(), children(), walk() and prefix()."""
+        check_when("when", when)
+        view: View = self._run(path, match, self._view_steps(keys_of(path, match), when), timeout_seconds)
+        return view
+
+    def _view_steps(self, keys: Keys, when: When) -> Steps[Past[Any, Any, Any]]:
+        revision = yield from revision_steps(keys, when)
+        return Past(self._carry_out, revision, keys.path if isinstance(when, datetime) else b"")
+
+    def diff(
+        self,
+        path: str | bytes,
+        start: When,
+        end: When | None = None,
+        *,
+        match: Match = "tree",
+        timeout_seconds: float | None = None,
+    ) -> Changes:
+        """Returns the keys that were created, deleted or got another value from `start` to `end`, or now."""
+        check_when("start", start)
+        if end is not None:
+            check_when("end", end)
+        found: Changes = self._run(path, match, diff_steps(keys_of(path, match), start, end), timeout_seconds)
+        return found
+
+    def stamps(self, records: Iterable[KeyValue | Event], *, timeout_seconds: float | None = None) -> Stamps:
+        """Returns the stamp of each record or event, in their order, or None where none is known."""
+        versions = []
+        for record in records:
+            if not isinstance(record, KeyValue | Event):
+                raise TypeError(wrong("records", record, "KeyValue or Event objects"))
+            versions.append((record.key, record.mod_revision))
+        stamps: Stamps = self._carry_out(stamps_steps(versions), timeout_seconds)
+        return stamps
+
+    # -- taking back -------------------------------------------------------------------------------------
+
+    def plan_undo(
+        self, revision: int, *, force: bool = False, timeout_seconds: float | None = None
+    ) -> Planned:
+        """Returns the writes that take one revision back. Keys that were changed since need `force`."""
+        plan: Planned = self._carry_out(_undo_plan(revision, force), timeout_seconds)
+        return plan
+
+    def plan_revert(
+        self, path: str | bytes, when: When, *, match: Match = "tree", timeout_seconds: float | None = None
+    ) -> Planned:
+        """Returns the writes that make a path as it was, whoever has changed it since."""
+        check_when("when", when)
+        steps = undo.revert_plan_steps(keys_of(path, match), when)
+        plan: Planned = self._run(path, match, steps, timeout_seconds)
+        return plan
+
+    def plan_restore(
+        self,
+        path: str | bytes,
+        records: Iterable[KeyValue],
+        *,
+        match: Match = "tree",
+        timeout_seconds: float | None = None,
+    ) -> Planned:
+        """Returns the writes that leave exactly these records in a path. Records outside it do not count."""
+        steps = undo.restore_plan_steps(keys_of(path, match), records)
+        plan: Planned = self._run(path, match, steps, timeout_seconds)
+        return plan
+
+    def apply(self, plan: Plan, *, message: str | None = None, timeout_seconds: float | None = None) -> Done:
+        """Carries out a plan, and skips each key that has changed after the plan was made.
+
+        More than 2700 keys or 1.4 MB take several revisions. After an error, what was written stays written,
+        and a new plan has the rest.
+        """
+        if not isinstance(plan, Plan):
+            raise TypeError(wrong("plan", plan, "a Plan"))
+        check_message(message or plan.message)
+        done: Done = self._carry_out(undo.apply_steps(plan, message), timeout_seconds)
+        return done
+
+    def undo(
+        self,
+        revision: int,
+        *,
+        force: bool = False,
+        message: str | None = None,
+        timeout_seconds: float | None = None,
+    ) -> Done:
+        """Takes one revision back: plan_undo(), and then apply()."""
+        check_message(message or "")
+        done: Done = self._carry_out(_applied(_undo_plan(revision, force), message), timeout_seconds)
+        return done
+
+    def revert(
+        self,
+        path: str | bytes,
+        when: When,
+        *,
+        match: Match = "tree",
+        message: str | None = None,
+        timeout_seconds: float | None = None,
+    ) -> Done:
+        """Makes a path as it was: plan_revert(), and then apply()."""
+        check_when("when", when)
+        check_message(message or "")
+        steps = _applied(undo.revert_plan_steps(keys_of(path, match), when), message)
+        done: Done = self._run(path, match, steps, timeout_seconds)
+        return done
+
+    # -- kept paths --------------------------------------------------------------------------------------
+
+    def keep(
+        self,
+        path: str | bytes,
+        seconds: float,
+        *,
+        max_bytes: int | None = None,
+        timeout_seconds: float | None = None,
+    ) -> Flag:
+        """Keeps each change of a path from now on for so long, whatever is compacted. It needs `operate`.
+
+        At `max_bytes`, which is 64 MiB unless it was set, the oldest changes go. Returns whether the path was
+        kept before.
+        """
+        check_seconds("seconds", seconds)
+        if not 0 < seconds <= MAX_TTL_SECONDS:
+            expected = f"more than 0 and at most {MAX_TTL_SECONDS}. release() ends the keeping"
+            raise ValueError(wrong("seconds", seconds, expected))
+        if max_bytes is not None and not (is_integer(max_bytes) and max_bytes):
+            raise ValueError(wrong("max_bytes", max_bytes, "a whole number from 1 on"))
+        steps = _write_steps(history.keep_body, _decode_flag, tree_path(path), ceil(seconds), max_bytes or 0)
+        was_kept: Flag = self._run(path, "tree", steps, timeout_seconds)
+        return was_kept
+
+    def release(self, path: str | bytes, *, timeout_seconds: float | None = None) -> Flag:
+        """Ends the keeping of a path, and drops what was kept. Returns whether it was kept."""
+        steps = _write_steps(history.keep_body, _decode_flag, tree_path(path), 0, 0)
+        was_kept: Flag = self._carry_out(steps, timeout_seconds)
+        return was_kept
+
+    def kept(self, *, timeout_seconds: float | None = None) -> Kept:
+        """Returns the paths that keep their history."""
+        paths: Kept = self._carry_out(read_steps(history.kept_paths_body(), _decode_kept), timeout_seconds)
+        return paths
+
+    def purge(self, key: str | bytes, *, timeout_seconds: float | None = None) -> Dropped:
+        """Drops all values of a key but its current one, for good. It needs `operate`.
+
+        It compacts the whole store as far as that takes. Backups and the nodes' files are not rewritten.
+        """
+        steps = _write_steps(history.purge_body, _decode_purged, kv.one_key(key)[0])
+        dropped: Dropped = self._carry_out(steps, timeout_seconds)
+        return dropped
+
+
+def _undo_plan(revision: int, force: bool) -> Steps[Plan]:
+    if not (is_integer(revision) and revision):
+        raise ValueError(wrong("revision", revision, "a whole number from 1 on"))
+    return undo.undo_plan_steps(revision, force=force)
+
+
+def _applied(planning: Steps[Plan], message: str | None) -> Steps[Applied]:
+    return (yield from undo.apply_steps((yield from planning), message))
+
+
+def _write_steps(body: Callable[..., bytes], decode: Callable[[list[Any]], Any], *given: Any) -> Steps[Any]:
+    return once_upgraded(partial(_write_call, body, decode, given))
+
+
+def _write_call(body: Callable[..., bytes], decode: Callable[[list[Any]], Any], given: Any) -> Call:
+    def encode(session_id: int, sequence: int, below: int, *_: bytes, flags: int) -> bytes:
+        return body(session_id, sequence, below, *given)
+
+    call = Call(WRITE, decode, 64 + len(given[0]))
+    call.encode = encode
+    return call
+
+
+def _decode_flag(result: list[Any]) -> bool:
+    return bool(fields(result, int, int, int)[2])
+
+
+def _decode_purged(result: list[Any]) -> Purged:
+    return Purged(*fields(result, int, int, int, int)[1:])
+
+
+def _decode_kept(result: list[Any]) -> list[KeptPath]:
+    paths = []
+    for item in fields(result, int, int, int, list)[3]:
+        path, seconds, max_bytes, size_bytes, revisions, floor, oldest_ms = fields(item, bytes, *[int] * 6)
+        oldest = time_of(oldest_ms) if oldest_ms else None
+        paths.append(KeptPath(path or b"/", seconds, max_bytes, size_bytes, revisions, floor, oldest))
+    return paths
+
+
+_Result = TypeVar("_Result")
+_Soon: TypeAlias = Coroutine[Any, Any, _Result]
+BlockingPast: TypeAlias = Past[KeyValue | None, ChildrenResult, list[KeyValue]]
+AsyncPast: TypeAlias = Past[_Soon[KeyValue | None], _Soon[ChildrenResult], _Soon[list[KeyValue]]]
+BlockingHistory: TypeAlias = History[
+    Log, int, BlockingPast, list[KeyChange], list[Stamp | None], Plan, Applied, bool, list[KeptPath], Purged
+]
+AsyncHistory: TypeAlias = History[
+    _Soon[Log],
+    _Soon[int],
+    _Soon[AsyncPast],
+    _Soon[list[KeyChange]],
+    _Soon[list[Stamp | None]],
+    _Soon[Plan],
+    _Soon[Applied],
+    _Soon[bool],
+    _Soon[list[KeptPath]],
+    _Soon[Purged],
+]

@@ -1,0 +1,163 @@
+"""Reads of the past: the revision of a time, keys as they were, and the difference between two moments.
+
+May know: calls, steps and pages. A read goes to the store's own history first, and then to the kept paths.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from kvstore.client.history.results import KeyChange, change_of, fields, time_of
+from kvstore.client.history.spans import Keys, When, keys_of, milliseconds
+from kvstore.client.history.stamps import read_call, read_steps
+from kvstore.client.ops import kv, tree
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.upgrades import is_from_old_node
+from kvstore.client.results import KeyValue, RangeResult
+from kvstore.client.steps import Steps
+from kvstore.errors import BadRequest, Compacted
+from kvstore.protocol import history
+from kvstore.protocol.key_paths import is_at_or_below
+
+Found = TypeVar("Found")
+Named = TypeVar("Named")
+Listed = TypeVar("Listed")
+
+
+class Moment(NamedTuple):
+    found: int
+    floor: int
+    oldest: datetime | None
+
+
+def moment_steps(keys: Keys, time_ms: int) -> Steps[Moment]:
+    return read_steps(history.moment_body(keys.path, time_ms), _decode_moment)
+
+
+def _decode_moment(result: list[Any]) -> Moment:
+    found, floor, oldest_ms = fields(result, int, int, int, int, int)[2:]
+    return Moment(found, floor, time_of(oldest_ms) if oldest_ms else None)
+
+
+def revision_steps(keys: Keys, when: When) -> Steps[int]:
+    if not isinstance(when, datetime):
+        return when
+    found, floor, oldest = yield from moment_steps(keys, milliseconds(when))
+    if found:
+        return found
+    if oldest is None:
+        reason = "the cluster has recorded no times yet: it begins when all members have version 0.3"
+        raise Compacted(reason, floor)
+    shown = oldest.isoformat(timespec="milliseconds")
+    raise Compacted(f"the history of {keys} does not go back that far: it begins at {shown}", floor)
+
+
+def _read(call: Call) -> Steps[Any]:
+    body, decode = call.body, call.decode  # a call that was made is used up
+    try:
+        return (yield call)
+    except Compacted as compacted:
+        try:
+            return (yield read_call(history.from_kept(body), decode))
+        except BadRequest as error:
+            raise (compacted if is_from_old_node(error) else error) from None
+
+
+def records_steps(
+    keys: Keys, revision: int, *, limit: int = 0, keys_only: bool = False
+) -> Steps[list[KeyValue]]:
+    """Reads all the keys as of one revision. 0 means now."""
+    pager = Pager(keys.spans, "linearizable", limit=limit, revision=revision, keys_only=keys_only)
+    records: list[KeyValue] = []
+    while (call := pager.next_call()) is not None:
+        page: RangeResult = yield from _read(call)
+        pager.took(page)
+        records += page.items
+    return records
+
+
+def diff_steps(keys: Keys, start: When, end: When | None) -> Steps[list[KeyChange]]:
+    earlier = yield from records_steps(keys, (yield from revision_steps(keys, start)))
+    later = yield from records_steps(keys, 0 if end is None else (yield from revision_steps(keys, end)))
+    return differences(earlier, later)
+
+
+def differences(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> list[KeyChange]:
+    before, after = {each.key: each for each in earlier}, {each.key: each for each in later}
+    keys = sorted(key for key in before | after if not is_same(before.get(key), after.get(key)))
+    return [change_of(key, before.get(key), after.get(key)) for key in keys]
+
+
+def is_same(one: KeyValue | None, other: KeyValue | None) -> bool:
+    """Whether both are absent, or are known to have the same value."""
+    if one is None or other is None:
+        return one is other
+    if history.is_purged(one) or history.is_purged(other):
+        return one.mod_revision == other.mod_revision
+    return one.value == other.value
+
+
+class Past(Generic[Found, Named, Listed]):
+    """The keys as of one `revision`, to be read only. A read raises Compacted if they are no longer known."""
+
+    def __init__(
+        self, carry_out: Callable[[Steps[Any], float | None], Any], revision: int, path: bytes = b""
+    ) -> None:
+        self.revision = revision
+        self._carry_out = carry_out
+        self._path = path  # the revision stands for the time that was asked for only in this tree
+
+    def get(self, key: str | bytes, *, timeout_seconds: float | None = None) -> Found:
+        """Returns the key, or None if it did not exist."""
+        call = kv.get_call(self._inside(key, "key").name, "linearizable", self.revision)
+        found: Found = self._carry_out(_read(call), timeout_seconds)
+        return found
+
+    def children(
+        self,
+        path: str | bytes,
+        *,
+        limit: int = 0,
+        start_after: str | bytes = b"",
+        timeout_seconds: float | None = None,
+    ) -> Named:
+        """Returns the names directly below a path, as client.children()."""
+        name = self._inside(path, "tree").name
+        call = tree.children_call(name, "linearizable", limit, start_after, self.revision)
+        named: Named = self._carry_out(_read(call), timeout_seconds)
+        return named
+
+    def walk(
+        self,
+        path: str | bytes,
+        *,
+        limit: int = 0,
+        keys_only: bool = False,
+        timeout_seconds: float | None = None,
+    ) -> Listed:
+        """Returns a list of the key of the path, if it existed, and all keys below it."""
+        steps = records_steps(self._inside(path, "tree"), self.revision, limit=limit, keys_only=keys_only)
+        listed: Listed = self._carry_out(steps, timeout_seconds)
+        return listed
+
+    def prefix(
+        self,
+        prefix: str | bytes,
+        *,
+        limit: int = 0,
+        keys_only: bool = False,
+        timeout_seconds: float | None = None,
+    ) -> Listed:
+        """Returns a list of all keys that began with `prefix`."""
+        steps = records_steps(self._inside(prefix, "prefix"), self.revision, limit=limit, keys_only=keys_only)
+        listed: Listed = self._carry_out(steps, timeout_seconds)
+        return listed
+
+    def _inside(self, path: str | bytes, match: Any) -> Keys:
+        keys = keys_of(path, match)
+        if self._path and not is_at_or_below(keys.path, self._path):
+            raise ValueError(f"{keys} is outside {Keys(self._path, 'tree')}, the path that as_of() was given")
+        return keys

@@ -1,0 +1,171 @@
+"""The results of `client.history`, and the decoders of their parts.
+
+May know: how stamps and rows are encoded. A decoder raises MalformedFrame if its part has another shape.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
+
+from kvstore.client.results import KeyValue, decode_key_value
+from kvstore.protocol import MalformedFrame, history
+
+Cause: TypeAlias = Literal["write", "lease expired", "lease revoked"]
+Kind: TypeAlias = Literal["created", "changed", "deleted"]
+
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+MILLISECOND: Final = timedelta(milliseconds=1)
+_LATEST_MS: Final = (datetime(9999, 1, 1, tzinfo=UTC) - EPOCH) // MILLISECOND
+_CAUSES: Final[dict[int, Cause]] = {history.BY_EXPIRY: "lease expired", history.BY_REVOKE: "lease revoked"}
+
+
+class Stamp(NamedTuple):
+    """When a revision was made, by the leader's clock, and by whom.
+
+    The cluster vouches for `user` and for `key`, the label of the user's key. `client`, `host` and `message`
+    are what the writer said.
+    """
+
+    revision: int
+    time: datetime
+    user: str = ""
+    key: str = ""
+    client: str = ""
+    host: str = ""
+    message: str = ""
+    cause: Cause = "write"
+
+    @property
+    def author(self) -> str:
+        """The author in words, such as "deploy (key ci)" or "calls itself 'billing.py' on web1"."""
+        if self.cause == "lease expired":
+            return self.cause
+        claim = f"calls itself {self.client!r}" if self.client else ""
+        claim += f" on {self.host}" if claim and self.host else ""
+        details = ", ".join(filter(None, (self.key and f"key {self.key}", claim)))
+        who = f"{self.user} ({details})" if self.user and details else self.user or details or "unknown"
+        return who if self.cause == "write" else f"lease revoked, {who}"
+
+
+class KeyChange(NamedTuple):
+    """One key `before` and `after`, with None where it does not exist.
+
+    In a log, `before` is also None if it is no longer known. With `is_purged`, one of the two values is not
+    the true one: that record has `create_revision` 0.
+    """
+
+    key: bytes
+    before: KeyValue | None
+    after: KeyValue | None
+    kind: Kind
+    is_purged: bool = False
+
+
+class LogEntry(NamedTuple):
+    """What one revision did to the keys of a log. Unless it `is_whole`, it may have changed more of them."""
+
+    revision: int
+    stamp: Stamp | None
+    changes: list[KeyChange]
+    is_whole: bool
+
+
+class Log(NamedTuple):
+    """Revisions, the newest first. `more` is true if `entries` was cut. `revision` is that of the store.
+
+    Every change after revision `floor` is known, and of older ones only some. `floor_time` is the oldest time
+    as of which the keys can be read, if there is one.
+    """
+
+    entries: list[LogEntry]
+    more: bool
+    floor: int
+    floor_time: datetime | None
+    revision: int
+
+
+class Skipped(NamedTuple):
+    """A key that stays as it is, although it is not as wanted."""
+
+    key: bytes
+    reason: str
+
+
+class Plan(NamedTuple):
+    """The writes that take something back. In `changes`, `before` is the key now, and `after` as wanted.
+
+    `last_changes` has the stamp of the last change of each key in `changes` and `skipped`, where it is known.
+    `revision` is the one to undo or to go back to, and `stamp` that of the revision to undo. `unseen` counts
+    its keys that the user may not read, or that are no longer known: they stay as they are.
+    """
+
+    changes: list[KeyChange]
+    skipped: list[Skipped]
+    last_changes: dict[bytes, Stamp]
+    revision: int = 0
+    stamp: Stamp | None = None
+    unseen: int = 0
+    message: str = ""
+
+
+class Applied(NamedTuple):
+    """The new `revisions`, and the keys that they wrote. `skipped` has those of the plan, and those that
+    somebody changed after it. `unseen` is that of the plan."""
+
+    revisions: list[int]
+    done: list[bytes]
+    skipped: list[Skipped]
+    unseen: int = 0
+
+
+class KeptPath(NamedTuple):
+    """A path that keeps its history, for how long, and how much it holds. `floor` is as in a Log."""
+
+    path: bytes
+    seconds: int
+    max_bytes: int
+    size_bytes: int
+    revisions: int
+    floor: int
+    floor_time: datetime | None
+
+
+class Purged(NamedTuple):
+    """How many past `values` were dropped, and up to which revision the store is compacted now."""
+
+    revision: int
+    values: int
+    compact_revision: int
+
+
+def fields(item: Any, *types: type) -> list[Any]:
+    """Returns the first fields of an array, if they have these types. `object` stands for any."""
+    is_long_enough = type(item) is list and len(item) >= len(types)
+    if not is_long_enough or any(kind not in (object, type(each)) for kind, each in zip(types, item)):
+        raise MalformedFrame("a result about the history has another shape")
+    found: list[Any] = item[: len(types)]
+    return found
+
+
+def time_of(time_ms: int) -> datetime:
+    return EPOCH + min(max(time_ms, 0), _LATEST_MS) * MILLISECOND
+
+
+def decode_stamp(item: Any) -> Stamp:
+    revision, time_ms, cause, user, key, client, host, message = fields(item, int, int, int, *[str] * 5)
+    return Stamp(revision, time_of(time_ms), user, key, client, host, message, _CAUSES.get(cause, "write"))
+
+
+def change_of(key: bytes, before: KeyValue | None, after: KeyValue | None) -> KeyChange:
+    kind: Kind = "deleted" if after is None else "created" if before is None else "changed"
+    is_purged = any(history.is_purged(each) for each in (before, after) if each is not None)
+    return KeyChange(key, before, after, kind, is_purged)
+
+
+def decode_row(item: Any) -> tuple[int, KeyChange]:
+    """Returns the revision of a row, and its change."""
+    earlier, later = fields(item, object, list)
+    before, after = None if earlier is None else decode_key_value(earlier), decode_key_value(later)
+    change = change_of(after.key, before, after if after.version else None)
+    return after.mod_revision, change._replace(kind="changed") if after.version > 1 else change

@@ -1,0 +1,76 @@
+"""`message=` of writes: the few words that the history shows beside the author.
+
+May know: calls and steps. A write without a message never comes here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from kvstore.client.arguments import wrong
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.upgrades import is_from_old_node, once_upgraded
+from kvstore.client.steps import Finish, Result, Steps
+from kvstore.errors import BadRequest, TooLarge, UpgradeNeeded
+from kvstore.protocol.history import with_message
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES, WRITE
+
+
+def check_message(message: str) -> None:
+    if not isinstance(message, str):
+        raise TypeError(wrong("message", message, "str"))
+    if (size_bytes := len(message.encode())) > MAX_MESSAGE_BYTES:
+        raise TooLarge(f"the message has {size_bytes} bytes, more than {MAX_MESSAGE_BYTES}")
+
+
+def noted(call: Call, message: str) -> Call:
+    """Returns a new call that makes the same write with a message."""
+    check_message(message)
+    assert call.encode is not None, f"a call of kind {call.kind} is no write in a session"
+    copy = Call(WRITE, call.decode, call.size_bytes + MAX_MESSAGE_BYTES)
+    copy.encode = partial(_encode, call.encode, message)
+    copy.key, copy.argument, copy.flags = call.key, call.argument, call.flags
+    return copy
+
+
+def _encode(encode: Callable[..., bytes], message: str, *fields: Any, flags: int) -> bytes:
+    return with_message(encode(*fields, flags=flags), message)
+
+
+def noted_steps(call: Call, message: str, begun: Any = None) -> Steps[Any]:
+    """Makes a write with a message. `begun` is the future of its first attempt, if that is on its way."""
+    if begun is not None:
+        try:
+            return (yield Finish(begun))
+        except (UpgradeNeeded, BadRequest) as error:
+            if isinstance(error, BadRequest) and not is_from_old_node(error):
+                raise
+    return (yield from once_upgraded(partial(noted, call, message)))
+
+
+def noting(steps: Steps[Result], message: str) -> Steps[Result]:
+    """Returns the same steps, with the message on each of their writes."""
+    if not message:
+        return steps
+    check_message(message)
+    return _noting(steps, message)
+
+
+def _noting(steps: Steps[Result], message: str) -> Steps[Result]:
+    try:
+        step = next(steps)
+        while True:
+            try:
+                if isinstance(step, Call) and step.kind == WRITE:
+                    outcome = yield from noted_steps(step, message)
+                else:
+                    outcome = yield step
+            except Exception as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(outcome)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
