@@ -48,7 +48,9 @@ ASK_SECONDS: Final = 0.05
 ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
 WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
 WARN_AGAIN_SECONDS: Final = 30.0
-TIME_SECONDS: Final = 0.01  # revisions share a time for this long, so that few writes cost an entry for it
+# Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
+PAUSE_SECONDS: Final = 0.01
+OLD_TIME_SECONDS: Final = 0.1
 QUESTION: Final = RequestPreVote(0, 0, 0)
 _ANSWERS: Final = (PreVoteResponse, Removed)
 _ELECTION: Final = (RequestPreVote, PreVoteResponse, RequestVote, Campaign)
@@ -79,7 +81,7 @@ class StoreReplication(ReplicationActor):
         core.is_same_member = self._is_same_member
         self._local[ChangeConfiguration] = self._change_members
         self._unix_time = unix_time
-        self._tell_time_at = 0.0
+        self._tell_time_at = self._time_old_at = 0.0
         self._storage_id = storage_id
         self._forget_founders = forget_founders
         self._connect_seconds = connect_seconds
@@ -110,11 +112,15 @@ class StoreReplication(ReplicationActor):
         super().on_start()
 
     def _propose(self, message: Propose) -> None:
-        if self._unix_time and (now := self.now()) >= self._tell_time_at and not is_renewal(message.bodies):
-            last_index = self._core.last_index
-            super()._propose(Propose([], [], [time_body(max(0, int(self._unix_time() * 1000)))]))
-            if self._core.last_index > last_index:
-                self._tell_time_at = now + TIME_SECONDS
+        if self._unix_time is not None:
+            now = self.now()
+            if now < self._tell_time_at:
+                self._tell_time_at = min(now + PAUSE_SECONDS, self._time_old_at)
+            elif not is_renewal(message.bodies):
+                last_index = self._core.last_index
+                super()._propose(Propose([], [], [time_body(max(0, int(self._unix_time() * 1000)))]))
+                if self._core.last_index > last_index:
+                    self._tell_time_at, self._time_old_at = now + PAUSE_SECONDS, now + OLD_TIME_SECONDS
         super()._propose(message)
 
     def receive(self, batch: list[tuple[Address, object]]) -> None:

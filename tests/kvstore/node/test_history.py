@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -124,3 +125,12 @@ def test_a_kept_change_expires_with_elapsed_time_and_not_with_the_date(cluster: 
     index = cluster.status(cluster.leader())["last_index"]
     cluster.run(5.0)
     assert cluster.status(cluster.leader())["last_index"] == index, "nothing is left to age"
+
+
+def test_writes_without_a_pause_share_a_time_for_a_tenth_of_a_second(cluster: MemoryCluster) -> None:
+    writer, caller = Writer(cluster), cluster.client(cluster.leader())
+    for _ in range(100):
+        caller.ask(protocol.WRITE, [protocol.put_body(0, 0, 0, b"/a", b"")])
+        cluster.run(0.004)
+    times = sorted({stamp[1] for stamp in writer.log(b"/a")})
+    assert len(times) >= 4 and all(99 <= later - earlier <= 110 for earlier, later in pairwise(times))
