@@ -102,6 +102,7 @@ class OpenSnapshot:
     stream: bytes
     purges: bool = False
     owner: int = field(default=0, compare=False)  # who asks; one owner cannot take all streams
+    is_read: bool = True  # False: nobody reads or closes it, so it must not keep its snapshot on the disk
 
     @property
     def tickets(self) -> list[int]:

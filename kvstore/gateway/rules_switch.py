@@ -126,4 +126,4 @@ class RulesSwitch:
         directory. It would apply the log without a word, and get another state.
         """
         log.info("event=new_rules version=%d", NEW_RULES)
-        self._send(OpenSnapshot(self._take_ticket(), _NONCE, purges=True))
+        self._send(OpenSnapshot(self._take_ticket(), _NONCE, purges=True, is_read=False))

@@ -67,6 +67,7 @@ class _Stream:
     purges: bool = False  # until the disk has nothing from before `least_index`
     purge_from: Index = 0  # takes the place of `least_index` until the segment is ended
     owner: int = 0
+    is_read: bool = True
 
     def may_read(self, draft: Draft) -> bool:
         return self.meta is None and 0 < self.least_index <= draft.log_index
@@ -124,7 +125,8 @@ class SnapshotExports:
             if len(self._streams) >= MAX_STREAMS + (not has_one):
                 self._refuse(message.ticket)
                 return False
-            stream = self._streams[message.stream] = _Stream(now, purges=message.purges, owner=message.owner)
+            stream = _Stream(now, purges=message.purges, owner=message.owner, is_read=message.is_read)
+            self._streams[message.stream] = stream
         assert stream is not None
         if stream.ticket is not None:
             self._tell_pending(stream)  # the client asked again, so the first question needs its answer
@@ -241,7 +243,10 @@ class SnapshotExports:
 
     def in_use(self) -> frozenset[Index]:
         """Indexes of the snapshots that are being read."""
-        return frozenset(stream.meta.index for stream in self._streams.values() if stream.meta is not None)
+        streams = self._streams.values()
+        return frozenset(
+            stream.meta.index for stream in streams if stream.meta is not None and stream.is_read
+        )
 
     # -- time ------------------------------------------------------------------------------------------
 
