@@ -538,6 +538,8 @@ def _check_from_kept(read: list[Any]) -> bytes | None:
     wrapped = read[1:]
     if not wrapped or type(wrapped[0]) is not int or wrapped[0] not in (RANGE, CHILDREN):
         return BAD_ARGUMENTS
+    if wrapped[0] == RANGE and len(wrapped) == 6 and type(wrapped[5]) is int:
+        wrapped[5] &= ~UNCOUNTED  # the later pages of a walk have it, and a count does them no harm
     error = _READ_CHECKS[wrapped[0]](wrapped)
     if error is None and len(wrapped) > 6:
         return BAD_ARGUMENTS  # kept records are neither sorted nor selected
