@@ -79,6 +79,7 @@ nav:
   - Operation:
       - docs/three-machines.md
       - docs/cli.md
+      - docs/history.md
       - docs/deployment.md
       - docs/configuration.md
       - docs/operations.md

@@ -40,6 +40,11 @@ COMMANDS = {
     "txn": ("kvstore.cli.data.txn", "txn", "Compare keys, then carry out one of two lists of operations."),
     "import": ("kvstore.cli.transfer.commands", "import_file", "Store a file as keys."),
     "export": ("kvstore.cli.transfer.commands", "export_prefix", "Write the keys below a path as a file."),
+    "log": ("kvstore.cli.history.look", "log", "Show who changed the keys below a path, and when."),
+    "diff": ("kvstore.cli.history.look", "diff", "Show how a path differs between two moments."),
+    "undo": ("kvstore.cli.history.undo", "undo", "Take one change back."),
+    "revert": ("kvstore.cli.history.undo", "revert", "Put a path back to an earlier moment, or to a backup."),
+    "history": ("kvstore.cli.history.keep", "history", "Keep the history of a path, or purge a secret."),
     "compact": (
         "kvstore.cli.admin.compact",
         "compact",

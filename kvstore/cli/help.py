@@ -11,6 +11,7 @@ import click
 _OTHER_NAMES = {
     "add": "put",
     "backup": "snapshot save",
+    "blame": "log",
     "cat": "get",
     "delete": "del",
     "dump": "export",
@@ -23,11 +24,13 @@ _OTHER_NAMES = {
     "remove": "del",
     "restore": "snapshot restore",
     "rm": "del",
+    "rollback": "revert",
     "serve": "node",
     "server": "node",
     "set": "put",
     "start": "up",
     "transfer-leadership": "move-leader",
+    "undelete": "undo",
     "unset": "del",
     "write": "put",
 }

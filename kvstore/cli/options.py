@@ -21,11 +21,27 @@ if TYPE_CHECKING:
     from kvstore.client import AsyncClient, Client
     from kvstore.key_files import ClientKeys
 
+_NAME_CHARACTERS = 80
+
 
 def read_standard_input() -> bytes:
     if sys.stdin is None:
         raise click.UsageError("standard input is closed")
     return sys.stdin.buffer.read()
+
+
+def client_name() -> str:
+    """Returns a name such as "assent del by alice". Without users, the history has no other author."""
+    import getpass
+
+    context = click.get_current_context(silent=True)
+    command = context.command_path if context else "assent"
+    if command in ("assent etcd", "assent http"):  # they act for others, not for whoever started them
+        return command
+    try:
+        return f"{command} by {os.environ.get('SUDO_USER') or getpass.getuser()}"[:_NAME_CHARACTERS]
+    except (KeyError, OSError):  # a container may run under a number that has no name
+        return command
 
 
 class Clients(Protocol):
@@ -49,14 +65,14 @@ class ClusterClients:
     def client(self, endpoints: tuple[str, ...], timeout_seconds: float) -> AbstractContextManager[Client]:
         from kvstore.client import Client
 
-        return Client(endpoints, timeout_seconds=timeout_seconds, keys=self._keys)
+        return Client(endpoints, timeout_seconds=timeout_seconds, keys=self._keys, name=client_name())
 
     def async_client(
         self, endpoints: tuple[str, ...], timeout_seconds: float
     ) -> AbstractAsyncContextManager[AsyncClient]:
         from kvstore.client import AsyncClient
 
-        return AsyncClient(endpoints, timeout_seconds=timeout_seconds, keys=self._keys)
+        return AsyncClient(endpoints, timeout_seconds=timeout_seconds, keys=self._keys, name=client_name())
 
 
 Endpoints: TypeAlias = "tuple[str, ...] | Callable[[], tuple[str, ...]]"

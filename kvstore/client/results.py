@@ -203,6 +203,7 @@ class NodeStatus(NamedTuple):
     nearly_full: tuple[Bound, ...] = ()  # limits and quotas that are nearly used up, the fullest first
     rules: int = 0  # 3 once the rules of version 0.3 are in force, and 2 until then. 0: it is older than 0.3
     lists_clients: bool = False  # it tells who uses it, as all versions from 0.3 on
+    history_time_ms: int = 0  # the latest time that a leader has told, since 1970. 0: no times are recorded
 
 
 class State(Enum):

@@ -42,7 +42,8 @@ class Author(NamedTuple):
     message: str = ""
 
     def is_called(self, name: str) -> bool:
-        return name in (self.user, self.client, f"{self.user}/{self.key}")
+        """One word of the client's name is enough: the command line calls itself "assent del by alice"."""
+        return name in (self.user, self.client, f"{self.user}/{self.key}", *self.client.split())
 
 
 def is_purged(version: Any) -> bool:

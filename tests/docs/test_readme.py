@@ -90,9 +90,11 @@ def run_steps(cluster: ProcessCluster) -> list[str]:
 
 
 def documented(text: str, cluster: ProcessCluster) -> str:
-    """The text with the ports of the README, without the lines of progress that an import writes if it is
-    slow: how fast this machine is at the moment is not what the README tells."""
+    """The text with the ports, time and author of the README, without the lines of progress that an import
+    writes if it is slow: how fast this machine is at the moment is not what the README tells."""
     text = re.sub(r"^\d+ of \d+ keys\n", "", text, flags=re.MULTILINE)
+    text = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d [+-]\d{4}", "2026-05-06 14:05:07 +0200", text)
+    text = re.sub(r"(calls itself 'assent \w+)( by [^']+)?' on \S+", r"\1 by alice' on laptop", text)
     for name, endpoint in cluster.client_endpoints.items():
         text = text.replace(endpoint, DOCUMENTED_CLIENTS[name])
     return text

@@ -194,7 +194,10 @@ TABLE = {
         ),
         ANYTHING | {"msgpack", "psutil"},
     ),
-    **{f"kvstore/cli{folder}": COMMANDS for folder in ("", "/data", "/admin", "/serve", "/transfer")},
+    **{
+        f"kvstore/cli{folder}": COMMANDS
+        for folder in ("", "/data", "/admin", "/serve", "/transfer", "/history")
+    },
     "kvstore/cli/formats": Room(
         ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats"),
         ANYTHING | {"yaml", "dotenv", "javaproperties", "json5"},

@@ -37,7 +37,7 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
 
     The current values stay. With --log, each node in turn also takes a snapshot and drops most of its log
     before it. With both REV and --log, it drops all of that log: values that were replaced or deleted up to
-    REV have then left its files. Backups still have them.
+    REV have then left its files. Backups and kept paths still have them: see `assent history purge`.
     """
     if revision is None and not is_log:
         raise click.UsageError("give a revision REV, --log, or both")
@@ -50,7 +50,7 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
         if revision is not None:
             shown |= _compact_history(invocation, client, revision, is_log=is_log)
         if is_log:
-            shown["logs"], code = _compact_logs(invocation, client, names, purge=revision is not None)
+            shown["logs"], code = compact_logs(invocation, client, names, purge=revision is not None)
     if invocation.write_out == "json":
         output.write_json(shown)
     ctx.exit(code)
@@ -72,7 +72,7 @@ def _compact_history(
     return {"revision": at, "compact_revision": revision}
 
 
-def _compact_logs(
+def compact_logs(
     invocation: Invocation, client: Client, names: tuple[str, ...], *, purge: bool
 ) -> tuple[list[dict[str, object]], int]:
     """The result of each node, and the exit code. A failure on one node does not stop the others."""

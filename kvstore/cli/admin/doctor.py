@@ -10,6 +10,7 @@ import shutil
 import socket
 import sys
 import textwrap
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -24,7 +25,7 @@ from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, PermissionDenied
 
 if TYPE_CHECKING:
-    from kvstore.client import Client
+    from kvstore.client import Client, KeptPath
 
 _COLOURS: Final = {OK: "green", WARNING: "yellow", ERROR: "red"}
 _HEADER: Final = ("RESULT", "CHECK", "FOUND", "WHAT TO DO")
@@ -95,6 +96,7 @@ def _look(invocation: Invocation) -> SeenCluster:
         names = {node.status.node for node in seen if node.status is not None}
         others = [endpoint for endpoint, name in known.items() if endpoint not in asked and name not in names]
         read = threads.submit(_read, client, seconds) if names else None
+        kept = threads.submit(_kept, client, seconds) if names else None
         silent = [node.endpoint for node in seen if node.is_silent]
         reasons = threads.map(lambda endpoint: _why_silent(endpoint, seconds), silent)
         seen += threads.map(lambda endpoint: _ask(client, endpoint, seconds), others)
@@ -107,6 +109,8 @@ def _look(invocation: Invocation) -> SeenCluster:
             _without_guesses(seen),
             read_error=None if read is None else read.result(),
             has_keys=invocation.keys is not None,
+            kept=() if kept is None else kept.result(),
+            now_seconds=time.time(),
         )
 
 
@@ -130,6 +134,13 @@ def _read(client: Client, seconds: float) -> AssentError | None:
     except AssentError as error:
         return error
     return None
+
+
+def _kept(client: Client, seconds: float) -> list[KeptPath]:
+    try:
+        return client.history.kept(timeout_seconds=seconds)
+    except AssentError:  # no majority, or an old node: other checks say so
+        return []
 
 
 def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:

@@ -10,13 +10,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli.admin.alarms import ToldAlarm, merged
+from kvstore.cli.history.times import format_duration
 from kvstore.health.findings import Finding, findings, newest_of
 from kvstore.health.remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+    from kvstore.client import KeptPath, NodeStatus
     from kvstore.errors import AssentError
 
 OK: Final = "ok"
@@ -27,7 +28,8 @@ MOST_LAG_ENTRIES: Final = 10_000  # beyond this a node may need a snapshot: the 
 MOST_SYNC_SECONDS: Final = 0.1
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
-FULL_SHARE: Final = 0.8  # of the open files
+FULL_SHARE: Final = 0.8  # of the open files, or of a kept path's bound
+MOST_AHEAD_SECONDS: Final = 60  # of the history's time
 SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 
@@ -77,6 +79,8 @@ class SeenCluster(NamedTuple):
     nodes: Sequence[AskedNode]
     read_error: AssentError | None  # why a read that needs a majority failed
     has_keys: bool  # the client has encryption keys
+    kept: Sequence[KeptPath] = ()
+    now_seconds: float = 0.0  # since 1970, by this machine's clock, after all answers
 
     @property
     def statuses(self) -> list[NodeStatus]:
@@ -110,6 +114,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _disks(cluster)
     yield from _open_files(cluster)
     yield from _frames(cluster)
+    yield from _history(cluster)
     yield from _alarms(cluster, absent)
 
 
@@ -344,6 +349,38 @@ def _open_files(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(WARNING, "open files", found, remedy)
     else:
         yield CheckResult(OK, "open files", found)
+
+
+def _history(cluster: SeenCluster) -> Iterator[CheckResult]:
+    time_seconds = max(status.history_time_ms for status in cluster.statuses) / 1000
+    if not time_seconds:
+        return
+    warnings = []
+    if (ahead_seconds := time_seconds - cluster.now_seconds) > MOST_AHEAD_SECONDS:
+        found = f"its time is {_roughly(ahead_seconds)} ahead of this machine's clock"
+        remedy = (
+            "Check the clocks of this machine and of the nodes. If a leader's clock was ahead, all changes "
+            "get the same time until that time is reached: name revisions instead of times meanwhile."
+        )
+        warnings.append(CheckResult(WARNING, "history", found, remedy))
+    for kept in cluster.kept:
+        if kept.floor_time is None or kept.size_bytes < FULL_SHARE * kept.max_bytes:
+            continue
+        reach_seconds = max(time_seconds, cluster.now_seconds) - kept.floor_time.timestamp()
+        if reach_seconds < kept.seconds:
+            path = kept.path.decode(errors="backslashreplace") or "/"
+            found = (
+                f"{path} is at or near its bound of {kept.max_bytes} bytes, and reaches back only "
+                f"{_roughly(reach_seconds)} of its {format_duration(kept.seconds)}"
+            )
+            remedy = "Raise the bound with `assent history keep --bytes`, or move busy keys out of the path."
+            warnings.append(CheckResult(WARNING, "history", found, remedy))
+    found = f"times and authors are recorded; kept paths: {len(cluster.kept)}"
+    yield from warnings or [CheckResult(OK, "history", found)]
+
+
+def _roughly(seconds: float) -> str:
+    return " ".join(format_duration(max(0, round(seconds))).split()[:4])
 
 
 def _advice(name: str, subject: str, revision: int = 0) -> str:

@@ -146,6 +146,7 @@ def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> d
         "revision": answer.revision,
         "endpoint": answer.client_endpoint,
         "asked_at": endpoint,  # differs if there is a tunnel or proxy
+        "history_time_ms": answer.history_time_ms,
         "lists_clients": answer.lists_clients,
         "leader": answer.leader,
         "watch_endpoint": answer.watch_endpoint,

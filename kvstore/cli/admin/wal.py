@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -114,7 +114,7 @@ def dump(
     and exit code of `assent wal check`.
 
     `writer` is the number of the key that wrote an entry, as shown by `assent user show`. Entries of root
-    have none.
+    have none. A change has the time of the last `tell_time` before it.
 
     DIR is the data directory of a stopped node, or the log in it. Nothing in it is changed.
     """
@@ -335,11 +335,34 @@ def _operation(operation: list[Any], values: bool) -> dict[str, Any]:
         row["else"] = [_operation(each, values) for each in otherwise]
     elif kind == protocol_codes.SET_QUOTA:
         row |= {"key": output.json_bytes(arguments[0]), "max_bytes": arguments[1], "max_keys": arguments[2]}
+    elif kind == protocol_codes.WITH_MESSAGE:
+        row = _operation(arguments[1][3:], values) | {"message": arguments[0]}
+    elif fields := _history_fields(kind, arguments):
+        row |= fields
     elif kind == protocol_codes.CHANGE_USER:
         row |= change_fields(arguments)
     elif kind != protocol_codes.OPEN_SESSION and arguments:
         row["arguments"] = [_text(argument) for argument in arguments]
     return row
+
+
+def _history_fields(kind: int, arguments: list[Any]) -> dict[str, Any]:
+    """Names the arguments of a command about times, authors or kept paths. Empty for all others."""
+    from datetime import UTC, datetime
+
+    from kvstore import protocol_codes as codes
+
+    if kind in (codes.BEGIN_HISTORY, codes.TELL_TIME):
+        with suppress(ValueError, OverflowError, OSError):  # beyond the year 9999, the number is shown
+            time = datetime.fromtimestamp(arguments[0] / 1000, UTC)
+            return {"time": time.isoformat(timespec="milliseconds")}
+    names = {
+        codes.NAME_SESSION: ("session", "user", "client", "host"),
+        codes.KEEP_HISTORY: ("key", "seconds", "max_bytes"),
+        codes.PURGE_HISTORY: ("key",),
+        codes.AGE_KEPT: ("from_ms", "to_ms"),
+    }
+    return dict(zip(names.get(kind, ()), _plain(arguments)))
 
 
 def _plain(items: list[Any]) -> list[object]:
@@ -350,7 +373,19 @@ def _cells(row: dict[str, Any]) -> list[str]:
     """The cells of a row. The last one has all fields without a column of their own."""
     named = ("segment", "offset", "record", "index", "term", "kind")
     # These may hold any characters, even line ends.
-    quoted = ("key", "range_end", "value", "compares", "then", "else", "user", "right", "other", "label")
+    quoted: tuple[str, ...] = (
+        "key",
+        "range_end",
+        "value",
+        "compares",
+        "then",
+        "else",
+        "user",
+        "right",
+        "other",
+        "label",
+    )
+    quoted += ("message", "client", "host")
     rest = " ".join(
         f"{name}={json.dumps(value, ensure_ascii=False) if name in quoted else _text(value)}"
         for name, value in row.items()

@@ -8,20 +8,25 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvstore.cli import output
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound
+from kvstore.cli.history.params import AT, MESSAGE, REV, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
+from kvstore.errors import Compacted
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
 from kvstore.protocol_codes import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
     from kvstore.client import Client, Event, KeyValue, RangeResult, TreeDeleted
     from kvstore.client.ops.kv import Consistency, Selection
 
@@ -47,8 +52,11 @@ class PutCommand(click.Command):
 @click.argument("value")
 @click.option("--previous", is_flag=True, help="Also show the value before this change.")
 @click.option("--lease", type=POSITIVE, metavar="ID", help="Delete KEY when this lease ends.")
+@MESSAGE
 @click.pass_obj
-def put(invocation: Invocation, key: str, value: str, previous: bool, lease: int | None) -> None:
+def put(
+    invocation: Invocation, key: str, value: str, previous: bool, lease: int | None, message: str
+) -> None:
     """Store VALUE under KEY, and show the revision of this change.
 
     If VALUE is -, the value is read from standard input, byte for byte. Write -- before a value that begins
@@ -56,7 +64,7 @@ def put(invocation: Invocation, key: str, value: str, previous: bool, lease: int
     """
     data = read_standard_input() if value == "-" else os.fsencode(value)
     with invocation.client() as client, Progress("waiting for an answer"):
-        result = client.put(key_bytes(key), data, previous=previous, lease=lease or 0)
+        result = client.put(key_bytes(key), data, previous=previous, lease=lease or 0, message=message)
     before = result.previous
     if invocation.write_out == "json":
         shown: dict[str, object] = {"revision": result.revision}
@@ -97,7 +105,8 @@ def put(invocation: Invocation, key: str, value: str, previous: bool, lease: int
     "--max-create-rev", type=POSITIVE, help="With --prefix: only keys created at revision N or earlier."
 )
 @click.option("--local", is_flag=True, help="Ask one node for what it has now, which may be old.")
-@click.option("--rev", "revision", type=POSITIVE, help="Show what was stored at revision N.")
+@REV
+@AT
 @click.option("--raw", is_flag=True, help="Write the value without a newline after it.")
 @click.pass_obj
 def get(
@@ -111,6 +120,7 @@ def get(
     limit: int | None,
     local: bool,
     revision: int | None,
+    at: datetime | None,
     raw: bool,
     **chosen: str | int | None,
 ) -> None:
@@ -123,26 +133,60 @@ def get(
         raise click.UsageError("use either --prefix or --from-key, not both")
     is_range = prefix or from_key
     if not is_range and (keys_only or count_only or limit is not None or any(chosen.values())):
-        raise click.UsageError("this needs --prefix: only --local, --rev and --raw work with a single key")
+        raise click.UsageError(
+            "this needs --prefix: only --local, --rev, --at and --raw work with a single key"
+        )
     if raw and (is_range or invocation.write_out not in (None, "simple")):
         raise click.UsageError("--raw writes a single value: omit --prefix and --write-out")
     consistency: Consistency = "local" if local else "linearizable"
-    if is_range:
-        asked: dict[str, Any] = {"limit": limit or 0, "revision": revision or 0, "consistency": consistency}
-        asked |= _chosen(chosen)
-        with invocation.client() as client:
-            if count_only:
-                span = prefix_range(key_bytes(key)) if prefix else (key_bytes(key), _NO_END)
-                _write_count(invocation, client.range(*span, count_only=True, **asked))
-                return
-            read = client.pages if prefix else partial(_pages_from, client)
-            pages = read(key_bytes(key), keys_only=keys_only, **asked)
+    with invocation.client() as client:
+        read_keys = b"" if from_key else key_bytes(key)
+        revision = revision_of(client, revision, at, read_keys, "prefix" if is_range else "key")
+        if not is_range:
+            _write_value(invocation, _item(client, key, revision, consistency), raw=raw)
+            return
+        asked = {"limit": limit or 0, "revision": revision, "consistency": consistency, **_chosen(chosen)}
+        pages = _pages(client, key_bytes(key), asked, prefix, keys_only=keys_only, count_only=count_only)
+        if count_only:
+            _write_count(invocation, next(pages))
+        else:
             _write_pages(invocation, pages, limit=limit or 0, keys_only=keys_only)
-        return
-    with invocation.client() as client, Progress("waiting for an answer"):
-        item = client.get(key_bytes(key), revision=revision or 0, consistency=consistency)
+
+
+def _item(client: Client, key: str, revision: int, consistency: Consistency) -> KeyValue:
+    name = key_bytes(key)
+    with Progress("waiting for an answer"):
+        try:
+            item = client.get(name, revision=revision, consistency=consistency)
+        except Compacted:
+            item = client.history.as_of(revision, name, match="key").get(name)
     if item is None:
         raise KeyNotFound(key)
+    if not item.create_revision:
+        raise Compacted(f"the value that {key} had then was purged", revision)
+    return item
+
+
+def _pages(
+    client: Client, key: bytes, asked: dict[str, Any], prefix: bool, *, keys_only: bool, count_only: bool
+) -> Iterator[RangeResult]:
+    """Reads a range from the store, or from a kept path if the revision is compacted."""
+    try:
+        if count_only:
+            span = prefix_range(key) if prefix else (key, _NO_END)
+            return iter([client.range(*span, count_only=True, **asked)])
+        read = client.pages if prefix else partial(_pages_from, client)
+        pages = read(key, keys_only=keys_only, **asked)
+        return chain([next(pages)], pages)
+    except Compacted:
+        if not (prefix and asked["revision"]):
+            raise
+    from kvstore.cli.history.kept_range import kept_range
+
+    return iter([kept_range(client, key, asked)])
+
+
+def _write_value(invocation: Invocation, item: KeyValue, *, raw: bool) -> None:
     if raw:
         output.write_lines(item.value)
     elif invocation.write_out == "json":
@@ -216,15 +260,16 @@ def _write_pages(
 @click.argument("key")
 @click.option("--prefix", is_flag=True, help="Delete all keys that begin with KEY.")
 @click.option("--recursive", is_flag=True, help="Delete KEY and all keys that begin with KEY/.")
+@MESSAGE
 @click.pass_obj
-def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool) -> None:
+def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, message: str) -> None:
     """Delete KEY, and show how many keys were deleted. Deleting nothing is no failure.
 
     One revision deletes at most 20000 keys. More are deleted in several revisions, so a reader may see only
     some of them gone. If the command is interrupted, repeat it.
     """
     if recursive:
-        _delete_tree(invocation, key, prefix)
+        _delete_tree(invocation, key, prefix, message)
         return
     if prefix and not key:
         # An unset variable in a script would delete the whole store.
@@ -232,23 +277,23 @@ def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool) -> N
     with invocation.client() as client:
         if prefix:
             with Progress("deleting keys"):
-                deleted = client.delete_all(key_bytes(key))
+                deleted = client.delete_all(key_bytes(key), message=message)
             _write_deleted(invocation, deleted)
             return
-        result = client.delete(key_bytes(key))
+        result = client.delete(key_bytes(key), message=message)
     if invocation.write_out == "json":
         output.write_json({"revision": result.revision, "deleted": result.deleted})
     else:
         output.write_line(f"deleted {result.deleted}".encode())
 
 
-def _delete_tree(invocation: Invocation, key: str, prefix: bool) -> None:
+def _delete_tree(invocation: Invocation, key: str, prefix: bool, message: str) -> None:
     if prefix:
         raise click.UsageError("use either --prefix or --recursive, not both")
     if not normal_path(key_bytes(key)):
         raise BadKey("bad key: the root would delete everything: give a path below it")
     with invocation.client() as client, Progress("deleting keys"):
-        deleted = client.delete_tree(path_bytes(client, key))
+        deleted = client.delete_tree(path_bytes(client, key), message=message)
     _write_deleted(invocation, deleted)
 
 

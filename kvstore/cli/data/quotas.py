@@ -51,7 +51,7 @@ def du(invocation: Invocation, path: str, limit: int) -> None:
     rows.append((usage.size_bytes, usage.keys, b"total"))
     if invocation.write_out == "table":
         output.write_table(
-            ("SIZE", "KEYS", "PATH"), [(_size(size), str(keys), name) for size, keys, name in rows]
+            ("SIZE", "KEYS", "PATH"), [(size_text(size), str(keys), name) for size, keys, name in rows]
         )
     else:
         for size, keys, name in rows:
@@ -113,7 +113,7 @@ def _show(invocation: Invocation, quotas: list[Quota]) -> None:
         return
     rows = []
     for each in quotas:
-        size = _size(each.size_bytes) + (f" of {_size(each.max_bytes)}" if each.max_bytes else "")
+        size = size_text(each.size_bytes) + (f" of {size_text(each.max_bytes)}" if each.max_bytes else "")
         keys = f"{each.keys} of {each.max_keys}" if each.max_keys else str(each.keys)
         rows.append((each.path, size.encode(), f"{keys} keys{'' if each.is_counted else ' so far'}".encode()))
     if invocation.write_out == "table":
@@ -123,6 +123,6 @@ def _show(invocation: Invocation, quotas: list[Quota]) -> None:
             output.write_line(*row)
 
 
-def _size(size_bytes: int) -> str:
+def size_text(size_bytes: int) -> str:
     power = min(len(_UNITS), (size_bytes.bit_length() - 1) // 10)
     return f"{size_bytes / 1024**power:.1f} {_UNITS[power - 1]}" if power > 0 else f"{size_bytes} bytes"

@@ -7,13 +7,14 @@ one command shows is from one revision.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 import click
 
 from kvstore.cli import output
 from kvstore.cli.data.kv import path_bytes
+from kvstore.cli.history.params import AT, REV, revision_of
 from kvstore.cli.options import Invocation
-from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
 from kvstore.client.results import Child
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
@@ -21,26 +22,32 @@ from kvstore.protocol.key_paths import SEPARATOR, normal_path
 
 @click.command("ls")
 @click.argument("path", default="/")
-@click.option("--rev", "revision", type=POSITIVE, help="Show what was stored at revision N.")
+@REV
+@AT
 @click.pass_obj
-def ls(invocation: Invocation, path: str, revision: int | None) -> None:
+def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | None) -> None:
     """List the names directly below PATH.
 
     A slash follows each name that has something below it.
     """
     children: list[Child] = []
-    at, last, more = revision or 0, b"", True
+    last, more = b"", True
     with invocation.client() as client, Progress("reading names"):
         root = path_bytes(client, path)
+        revision = revision_of(client, revision, at, root)
+        past = client.history.as_of(revision, root) if revision else None
         while more:
-            page = client.children(root, start_after=last, revision=at)
-            at = at or page.revision
+            if past is None:
+                page = client.children(root, start_after=last, revision=revision)
+            else:
+                page = past.children(root, start_after=last)
+            revision = revision or page.revision
             children += page.items
             more = page.more
             last = page.items[-1].name if page.items else last
     if invocation.write_out == "json":
         items = [child._asdict() | {"name": output.json_bytes(child.name)} for child in children]
-        output.write_json({"revision": at, "items": items})
+        output.write_json({"revision": revision, "items": items})
     elif invocation.write_out == "table":
         marks = {False: "-", True: "yes"}
         rows = [(child.name, marks[child.has_value], marks[child.has_children]) for child in children]
@@ -53,14 +60,16 @@ def ls(invocation: Invocation, path: str, revision: int | None) -> None:
 @click.command("tree")
 @click.argument("path", default="/")
 @click.option("--values", is_flag=True, help="Also show the values.")
-@click.option("--rev", "revision", type=POSITIVE, help="Show what was stored at revision N.")
+@REV
+@AT
 @click.pass_obj
-def tree(invocation: Invocation, path: str, values: bool, revision: int | None) -> None:
+def tree(invocation: Invocation, path: str, values: bool, revision: int | None, at: datetime | None) -> None:
     """Show everything below PATH, with one level of indentation for each slash."""
     with invocation.client() as client, Progress("reading keys"):
         root = normal_path(path_bytes(client, path))
-        walked = client.walk(root, revision=revision or 0, keys_only=not values)
-        found = {item.key: item.value for item in walked}
+        revision = revision_of(client, revision, at, root)
+        source = client.history.as_of(revision, root) if revision else client
+        found = {item.key: item.value for item in source.walk(root, keys_only=not values)}
     rows = _rows(root, found)
     if invocation.write_out == "json":
         items = []

@@ -15,6 +15,7 @@ import click
 from kvstore.cli import output
 from kvstore.cli.data.kv import item_json, key_bytes
 from kvstore.cli.exit_codes import BadKey
+from kvstore.cli.history.params import MESSAGE
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
 
@@ -38,6 +39,7 @@ BRANCHES = ("when", "then", "else")
     type=click.File("rb"),
     help="Read lines like `then put /a 1`, which begin with when, then or else. - is standard input.",
 )
+@MESSAGE
 @click.pass_context
 def txn(
     ctx: click.Context,
@@ -45,6 +47,7 @@ def txn(
     then: tuple[str, ...],
     otherwise: tuple[str, ...],
     file: Any,
+    message: str,
 ) -> None:
     """Compare keys, then carry out either the --then or the --else operations.
 
@@ -80,7 +83,9 @@ def txn(
     operations = [cast("Operation", _parsed(_OPERATIONS, words)) for words in statements["then"]]
     alternatives = [cast("Operation", _parsed(_OPERATIONS, words)) for words in statements["else"]]
     with invocation.client() as client:
-        result = client.txn().when(*compares).then(*operations).otherwise(*alternatives).commit()
+        result = (
+            client.txn().when(*compares).then(*operations).otherwise(*alternatives).commit(message=message)
+        )
     if invocation.write_out == "json":
         output.write_json(_json(result))
         return

@@ -1,16 +1,13 @@
 """import and export: convert a file to keys, and back.
 
-They know the client, the formats and kvstore.cli.formats.tree. An import sends many puts at a time, and each
-is acknowledged on its own. So an import is not atomic, but it can be repeated: equal puts give equal keys.
-With --replace it sends transactions instead.
+They know the client, the formats and kvstore.cli.formats.tree. `storing` sends the keys of an import.
 """
 
 from __future__ import annotations
 
+import os
 import re
-import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -23,18 +20,30 @@ from kvstore.cli.exit_codes import BadKey, KeyNotFound
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import DUMPS, dump_of
 from kvstore.cli.formats.tree import Item, normal_prefix, rebuild
+from kvstore.cli.history.params import AT, MESSAGE, REV, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.from_file import Reading, items_of
-from kvstore.cli.transfer.replace import replace_tree
+from kvstore.cli.transfer.storing import Storing, show_difference, store
 from kvstore.errors import Compacted, TreeError
 from kvstore.protocol.key_paths import normal_path
 
 if TYPE_CHECKING:
-    from kvstore.client import AsyncClient, Client, KeyValue
+    from datetime import datetime
 
-PROGRESS_SECONDS = 1.0
-OPEN_BYTES = 4 << 20  # of the puts in flight
+    from kvstore.client import Client, KeyValue
+
+_OF_FILES = (
+    "file",
+    "prefix",
+    "format_name",
+    "slashes",
+    "in_flight",
+    "keep_types",
+    "if_absent",
+    "dry_run",
+    "message",
+)
 MAX_READINGS = 5  # attempts of an export whose revision is compacted while it reads
 
 
@@ -60,6 +69,9 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
     is_flag=True,
     help="Make the keys below the prefix equal to FILE: also delete those that it lacks.",
 )
+@click.option("--if-absent", is_flag=True, help="Store only the keys that do not exist, and name the others.")
+@click.option("--dry-run", is_flag=True, help="Show the difference that FILE would make, and change nothing.")
+@MESSAGE
 @click.option(
     "--slashes",
     type=click.Choice(["name", "path"]),
@@ -99,6 +111,9 @@ def import_file(
     prefix: str,
     format_name: str | None,
     replace: bool,
+    if_absent: bool,
+    dry_run: bool,
+    message: str,
     slashes: str | None,
     in_flight: int,
     from_etcd: str | None,
@@ -111,8 +126,9 @@ def import_file(
 ) -> None:
     """Store the tree in FILE, with one key for each value.
 
-    The names on the way to a value are joined by slashes: {"db": {"port": 5432}} becomes the key /db/port.
-    If FILE is -, standard input is read. A dump by `consul kv export` or `etcdctl get -w json` is recognised.
+    The names on the way to a value are joined by slashes: {"db": {"port": 5432}} becomes the key /db/port. If
+    FILE is -, standard input is read. Dumps by `assent get -w json`, `etcdctl get -w json` and `consul kv
+    export` are recognised.
 
     FILE is UTF-8, or has a byte order mark. In JSON, comments and a comma after the last item are ignored. In
     YAML, booleans are stored as true or false, also yes, no, on and off. Other values are stored as they are
@@ -126,9 +142,7 @@ def import_file(
     """
     invocation: Invocation = ctx.obj
     if from_etcd is not None:
-        _refuse_with_etcd(
-            ctx, "file", "prefix", "format_name", "slashes", "in_flight", "keep_types", *of_format
-        )
+        _refuse_with_etcd(ctx, *_OF_FILES, *of_format)
         from kvstore.cli.transfer.etcd_reader import Access
         from kvstore.cli.transfer.from_etcd import import_etcd
 
@@ -137,28 +151,21 @@ def import_file(
         return
     if file is None:
         raise click.UsageError("expected a FILE, or --from-etcd URL")
-    if replace and not normal_prefix(prefix):
+    how = Storing(normal_prefix(prefix), in_flight, replace, if_absent, message)
+    _check_target(invocation, prefix, how)
+    given = {name: value for name, value in of_format.items() if value}
+    items = items_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
+    (show_difference if dry_run else store)(invocation, items, how)
+
+
+def _check_target(invocation: Invocation, prefix: str, how: Storing) -> None:
+    if how.replace and how.if_absent:
+        raise click.UsageError("use either --replace or --if-absent, not both")
+    if how.replace and not how.root:
         raise click.UsageError("--replace needs a --prefix: at the root it would delete all other keys")
     if not prefix.startswith("/"):
         with invocation.client() as client:
             path_bytes(client, prefix)
-    given = {name: value for name, value in of_format.items() if value}
-    items = items_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
-    _store(invocation, items, prefix, in_flight, replace=replace)
-
-
-def _store(invocation: Invocation, items: list[Item], prefix: str, in_flight: int, *, replace: bool) -> None:
-    progress = Count(len(items))
-    if replace:
-        with invocation.client() as client:
-            replace_tree(client, normal_prefix(prefix), dict(items), progress.add)
-    else:
-        _put_all(invocation, items, in_flight, progress)
-    progress.say()
-    if invocation.write_out == "json":
-        output.write_json({"imported": len(items), "prefix": normal_prefix(prefix) or "/"})
-    else:
-        output.write_line(f"imported {len(items)}".encode())
 
 
 @click.command("export")
@@ -171,8 +178,12 @@ def _store(invocation: Invocation, items: list[Item], prefix: str, in_flight: in
     show_default=True,
     help="`consul` is for `consul kv import`, `etcd` is as `etcdctl get -w json` writes it.",
 )
+@REV
+@AT
 @click.pass_obj
-def export_prefix(invocation: Invocation, prefix: str, format_name: str) -> None:
+def export_prefix(
+    invocation: Invocation, prefix: str, format_name: str, revision: int | None, at: datetime | None
+) -> None:
     """Write everything below the path PREFIX as a file.
 
     This is the reverse of `assent import`. Strings that look like a number, true, false or null lose their
@@ -184,7 +195,8 @@ def export_prefix(invocation: Invocation, prefix: str, format_name: str) -> None
     """
     with invocation.client() as client, Progress("reading keys") as progress:
         root = normal_path(path_bytes(client, prefix))
-        items = _read_all(client, root)
+        revision = revision_of(client, revision, at, root)
+        items = _read_past(client, root, revision) if revision else _read_all(client, root)
         if not items:
             raise KeyNotFound(f"{prefix} has nothing below it")
         progress.doing = f"writing {output.counted(len(items), 'key')}"
@@ -220,85 +232,12 @@ def _refuse_with_etcd(ctx: click.Context, *names: str) -> None:
             raise click.UsageError(f"{shown} does not go with --from-etcd, which takes all keys as they are")
 
 
-class Count:
-    """Shows on standard error how far an import is, once a second and at its end. Owned by the command."""
-
-    def __init__(self, total: int) -> None:
-        self.total = total
-        self.done = 0
-        self._next = time.monotonic() + PROGRESS_SECONDS
-        self._said = False
-
-    def add(self) -> None:
-        """Counts one more acknowledged put."""
-        self.done += 1
-        now = time.monotonic()
-        if now >= self._next:
-            self._next = now + PROGRESS_SECONDS
-            self._said = True
-            output.say(f"{self.done} of {output.counted(self.total, 'key')}")
-
-    def say(self) -> None:
-        """Shows the final count, if any progress was shown before."""
-        if self._said:
-            output.say(f"{self.done} of {output.counted(self.total, 'key')}")
-
-
-class Room:
-    """Limits the bytes of puts that are sent at a time. A client refuses what exceeds its queue. Also, the
-    deadline of a put begins when it is queued, and many large puts would miss it on a slow connection."""
-
-    def __init__(self) -> None:
-        import asyncio
-
-        self._open_bytes = 0
-        self._freed = asyncio.Condition()
-
-    @asynccontextmanager
-    async def of(self, size_bytes: int) -> AsyncIterator[None]:
-        """Waits until there is room. A single put may have any size."""
-        async with self._freed:
-            await self._freed.wait_for(
-                lambda: self._open_bytes + size_bytes <= OPEN_BYTES or not self._open_bytes
-            )
-            self._open_bytes += size_bytes
-        try:
-            yield
-        finally:
-            async with self._freed:
-                self._open_bytes -= size_bytes
-                self._freed.notify_all()
-
-
-def _put_all(invocation: Invocation, items: list[Item], in_flight: int, progress: Count) -> None:
-    import asyncio
-
-    async def put_some(client: AsyncClient, left: Iterator[Item], room: Room) -> None:
-        for key, value in left:
-            async with room.of(len(key) + len(value)):
-                await client.put(key, value)
-            progress.add()
-
-    async def put_all() -> None:
-        left = iter(items)
-        async with invocation.async_client() as client:
-            room = Room()
-            workers = [
-                asyncio.ensure_future(put_some(client, left, room)) for _ in range(min(in_flight, len(items)))
-            ]
-            try:
-                await asyncio.gather(*workers)
-            finally:
-                for worker in workers:
-                    worker.cancel()
-                await asyncio.gather(*workers, return_exceptions=True)
-
-    try:
-        asyncio.run(put_all())
-    except BaseException:
-        total = output.counted(progress.total, "key")
-        output.say(f"stopped after {progress.done} of {total}; import again to go on")
-        raise
+def _read_past(client: Client, root: bytes, revision: int) -> list[KeyValue]:
+    items = client.history.as_of(revision, root).walk(root)
+    for item in items:
+        if not item.create_revision:
+            output.say(f"left out {os.fsdecode(item.key)}: its value was purged")
+    return [item for item in items if item.create_revision]
 
 
 def _read_all(client: Client, root: bytes) -> list[KeyValue]:

@@ -5,6 +5,7 @@ Knows files and their formats, but not the store. Nothing is stored unless the w
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from textwrap import shorten
@@ -15,6 +16,7 @@ import click
 from kvstore.cli import output
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import items_of_dump
+from kvstore.cli.formats.own import own_dump
 from kvstore.cli.formats.text import decode
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, normal_prefix
 from kvstore.cli.formats.types import notes_on_types
@@ -65,9 +67,16 @@ def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
         if tree == {} and format_name not in ("json", "yaml") and (replace or format_name != "toml"):
             raise TreeError(WHOLE_FILE, "it has nothing but comments")
         dump = items_of_dump(tree, prefix) if format_name in ("json", "yaml") else None
+        own = own_dump(tree, prefix) if format_name in ("json", "yaml") else None
     except TreeError as error:
         where = file if error.where == WHOLE_FILE else f"{file}: {error.where}"
         raise TreeError(where, error.reason) from None
+    if own is not None:
+        how = f"are stored below {prefix}" if own.is_moved else "keep their names"
+        output.say(f"{file} is from `assent get`: its keys {how}")
+        for key, reason in own.left_out:
+            output.say(f"left out {os.fsdecode(key)}: {reason}")
+        return own.items
     if dump is not None:
         store, items = dump
         output.say(f"{file} is a dump of {store}: its keys and values are stored below {prefix}")

@@ -22,7 +22,9 @@ _WIDTHS = (MAX_TXN_OPERATIONS - 18, 10)
 _MOST_OPERATIONS = MAX_TXN_ITEMS - 8 * 11
 
 
-def replace_tree(client: Client, path: str, wanted: dict[bytes, bytes], on_put: Callable[[], None]) -> None:
+def replace_tree(
+    client: Client, path: str, wanted: dict[bytes, bytes], on_put: Callable[[], None], message: str = ""
+) -> None:
     """Puts what is new or different, and deletes what is not wanted.
 
     Calls `on_put` for each wanted key once it is stored, or if it already was.
@@ -35,10 +37,12 @@ def replace_tree(client: Client, path: str, wanted: dict[bytes, bytes], on_put: 
         on_put()
     deletes = [Operation.delete(key) for key in present if key not in wanted]
     puts = [Operation.put(key, value) for key, value in changed.items()]
-    commit_all(client, [*deletes, *puts], on_put)
+    commit_all(client, [*deletes, *puts], on_put, message)
 
 
-def commit_all(client: Client, operations: list[Operation], on_put: Callable[[], None]) -> None:
+def commit_all(
+    client: Client, operations: list[Operation], on_put: Callable[[], None], message: str = ""
+) -> None:
     """Commits the operations in as few revisions as the protocol allows. Calls `on_put` for each put."""
     from kvstore.client import Operation
 
@@ -47,7 +51,7 @@ def commit_all(client: Client, operations: list[Operation], on_put: Callable[[],
         for width in _WIDTHS:
             starts = range(0, len(nested), width)
             nested = [Operation.nested(then=nested[start : start + width]) for start in starts]
-        client.txn().then(*nested).commit()
+        client.txn().then(*nested).commit(message=message)
         for operation in some:
             if operation.item[0] == PUT:
                 on_put()

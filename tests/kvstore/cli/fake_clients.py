@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 from kvstore.client import (
@@ -98,12 +100,29 @@ class FakeOperator:
         return TakenSnapshot("00ff", found.node, found.applied_index, found.term, 1000)
 
 
+class FakeHistory:
+    """`client.history` of a cluster without kept paths."""
+
+    def __init__(self, client: FakeClient) -> None:
+        self._client = client
+
+    def as_of(self, revision: int, path: bytes) -> Any:
+        reads = {
+            name: partial(getattr(self._client, name), revision=revision) for name in ("children", "walk")
+        }
+        return SimpleNamespace(**reads)
+
+    def kept(self, *, timeout_seconds: float) -> list[Any]:
+        return []
+
+
 class FakeClient:
     """Blocking."""
 
     def __init__(self, cluster: FakeCluster) -> None:
         self._cluster = cluster
         self.cluster = FakeOperator(cluster)
+        self.history = FakeHistory(self)
         self.counters = Counter(cluster_mismatch=len(cluster.strangers))
 
     def __enter__(self) -> FakeClient:
@@ -114,7 +133,9 @@ class FakeClient:
     def __exit__(self, *_: object) -> None:
         pass
 
-    def put(self, key: bytes, value: bytes, *, previous: bool = False, lease: int = 0) -> PutResult:
+    def put(
+        self, key: bytes, value: bytes, *, previous: bool = False, lease: int = 0, message: str = ""
+    ) -> PutResult:
         revision, before = self._cluster.put(key, value)
         return PutResult(revision, before if previous else None)
 
@@ -182,7 +203,7 @@ class FakeClient:
         self._cluster.compacted.append(revision)
         return CompactResult(self._cluster.revision)
 
-    def delete(self, key: bytes) -> DeleteResult:
+    def delete(self, key: bytes, *, message: str = "") -> DeleteResult:
         gone = [] if self._cluster.records.pop(key, None) is None else [key]
         self._cluster.revision += bool(gone)
         return DeleteResult(self._cluster.revision, len(gone), [])
@@ -194,7 +215,7 @@ class FakeClient:
         self._cluster.revision += bool(gone)
         return DeleteResult(self._cluster.revision, len(gone), [])
 
-    def delete_all(self, prefix: bytes) -> TreeDeleted:
+    def delete_all(self, prefix: bytes, *, message: str = "") -> TreeDeleted:
         gone = self.delete_prefix(prefix)
         return TreeDeleted(gone.revision, gone.deleted, int(gone.deleted > 0))
 
@@ -219,7 +240,7 @@ class FakeClient:
                 self._cluster.before_page()
                 yield records[key]._replace(value=b"") if keys_only else records[key]
 
-    def delete_tree(self, path: bytes) -> TreeDeleted:
+    def delete_tree(self, path: bytes, *, message: str = "") -> TreeDeleted:
         gone = [item.key for item in self.walk(b"/" + path.strip(b"/"))]
         for key in gone:
             del self._cluster.records[key]
@@ -284,7 +305,7 @@ class FakeAsyncClient:
     async def __aexit__(self, *_: object) -> None:
         pass
 
-    async def put(self, key: bytes, value: bytes) -> PutResult:
+    async def put(self, key: bytes, value: bytes, *, message: str = "") -> PutResult:
         if self._cluster.failure is not None:
             raise self._cluster.failure
         return self._cluster.put(key, value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from click.testing import CliRunner, Result
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
-from kvstore.client import Alarm, ClusterMismatch, KeyRefused
+from kvstore.client import Alarm, ClusterMismatch, KeptPath, KeyRefused
 from kvstore.gateway.alarm_list import ALARMS, View, causes
 from kvstore.protocol.metric_names import BUCKETS
 from kvstore.testing.ports import free_ports
@@ -206,6 +207,28 @@ def test_it_knows_what_to_do_about_every_alarm() -> None:
         assert "{" not in found[-1].remedy
     newer = findings(seen(1, alarms=(Alarm("new", "n2", "text", 5),)))
     assert "later version" in newer[-1].remedy
+
+
+@pytest.mark.parametrize(
+    ("ahead_seconds", "size_bytes", "reach_days", "warned"),
+    [
+        (5, 100, 2, None),
+        (-9999, 990, 31, None),
+        (7200, 100, 2, "2 hours ahead"),
+        (0, 940, 2, "only 2 days of its 30 days"),
+    ],
+)
+def test_it_warns_of_a_time_that_is_ahead_and_of_a_kept_path_that_is_cut_short(
+    ahead_seconds: int, size_bytes: int, reach_days: int, warned: str | None
+) -> None:
+    now = 1_800_000_000
+    floor_time = datetime.fromtimestamp(now - reach_days * 86_400, UTC)
+    kept = KeptPath(b"/app", 30 * 86_400, 1000, size_bytes, 5, 7, floor_time)
+    node = seen(1, history_time_ms=(now + ahead_seconds) * 1000)
+    [found] = [
+        each for each in check(SeenCluster([node], None, True, [kept], now)) if each.check == "history"
+    ]
+    assert found.result == (WARNING if warned else OK) and (warned or "") in found.found
 
 
 # ---------------------------------------------------------------- the command

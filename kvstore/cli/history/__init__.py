@@ -1,0 +1,1 @@
+"""The commands about the past: who changed what and when, and how to take a change back."""

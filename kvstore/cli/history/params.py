@@ -1,0 +1,89 @@
+"""The options that name a moment, a duration or a message. `times` is imported only if one is given."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from kvstore.cli.params import POSITIVE
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from kvstore.client import Client
+
+_MOST_SECONDS: Final = 36_500 * 86_400
+
+
+class Moment(click.types.StringParamType):
+    """A time as people type it. A bare number is a revision, if that is allowed."""
+
+    def __init__(self, *, may_be_revision: bool = True, is_start: bool = False) -> None:
+        self.name = "when" if may_be_revision else "time"
+        self._may_be_revision, self._is_start = may_be_revision, is_start
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from datetime import UTC, datetime
+
+        from kvstore.cli.history.times import parse_time
+
+        if re.fullmatch(r"[0-9]+", value.strip()):
+            if not self._may_be_revision:
+                self.fail(f"{value} is no time, such as 14:05. For a revision, use --rev.", param, ctx)
+            return POSITIVE.convert(value, param, ctx)
+        try:
+            return parse_time(value, datetime.now(UTC), is_start=self._is_start)
+        except ValueError as error:
+            self.fail(f"{value!r} {error}", param, ctx)
+
+
+class Period(click.types.IntParamType):
+    """A duration in seconds. It needs a unit: 30 is more likely meant as days than as seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        from kvstore.cli.history.times import parse_duration
+
+        try:
+            seconds = parse_duration(value)
+        except ValueError as error:
+            self.fail(f"{value!r} {error}", param, ctx)
+        if not 0 < seconds <= _MOST_SECONDS:
+            self.fail(f"expected between 1s and {_MOST_SECONDS // 86_400}d, not {value}", param, ctx)
+        return seconds
+
+
+def _message(ctx: click.Context, parameter: click.Parameter, value: str) -> str:
+    try:
+        size_bytes = len(value.encode())
+    except UnicodeEncodeError:
+        raise click.BadParameter("it is not UTF-8") from None
+    if size_bytes > MAX_MESSAGE_BYTES:
+        raise click.BadParameter(f"it has {size_bytes} bytes: expected at most {MAX_MESSAGE_BYTES}")
+    return value
+
+
+MESSAGE = click.option(
+    "-m", "--message", default="", callback=_message, help="Say why. `assent log` shows it with the change."
+)
+REV = click.option("--rev", "revision", type=POSITIVE, help="Show what was stored at revision N.")
+AT = click.option(
+    "--at",
+    type=Moment(may_be_revision=False),
+    help="Show what was stored at that time, such as 14:05 or '2h ago'.",
+)
+
+
+def revision_of(
+    client: Client, revision: int | None, at: datetime | None, path: bytes, match: Any = "tree"
+) -> int:
+    """Returns the revision that --rev or --at names for a read of `path`, and 0 for the present."""
+    if at is None:
+        return revision or 0
+    if revision is not None:
+        raise click.UsageError("use either --rev or --at, not both")
+    return client.history.revision_at(at, path, match=match)

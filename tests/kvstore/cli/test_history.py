@@ -1,0 +1,328 @@
+"""The commands about the past, against a real node without keys. Each test has a kept path of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import subprocess
+import sys
+from datetime import datetime, timedelta
+
+import pytest
+from click.testing import CliRunner
+
+from kvstore import protocol
+from kvstore.cli import cli, exit_codes
+from kvstore.cli.admin import wal
+from kvstore.cli.history import undo
+from kvstore.client import Client
+from kvstore.protocol import history
+from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.kvstore.cli.test_terminal import TRICKS, WAIT_SECONDS, assert_is_text
+
+pytestmark = pytest.mark.slow
+
+
+class Desk:
+    """Types commands, in which ~ stands for the test's path."""
+
+    def __init__(self, client: Client, endpoint: str, path: str) -> None:
+        self.client, self.endpoint, self.path = client, endpoint, path
+
+    def __call__(self, typed: str, *more: str, data: str | None = None, expect: int = 0):
+        words = ["--timeout", str(WAIT_SECONDS), *typed.replace("~", self.path).split(), *more]
+        variables = {"ASSENT_ENDPOINTS": self.endpoint, "ASSENT_KEYS": None, "SUDO_USER": "alice"}
+        done = CliRunner().invoke(cli, words, input=data, env=variables, prog_name="assent")
+        assert done.exit_code == expect, f"{words}: {done.output} {done.exception!r}"
+        return done
+
+    def json(self, typed: str, *more: str, **options):
+        return json.loads(self(f"{typed} -w json", *more, **options).stdout)
+
+    def lines(self, typed: str, *more: str, **options) -> list[str]:
+        return self(typed, *more, **options).stdout.replace(self.path, "~").splitlines()
+
+    def put(self, name: str, value: str | bytes, **options) -> int:
+        return self.client.put(f"{self.path}/{name}", value, **options).revision
+
+    def forget(self) -> None:
+        self.client.compact(self.client.put("/elsewhere", "").revision)
+
+    @property
+    def values(self) -> dict[str, bytes]:
+        return {item.key.decode()[len(self.path) + 1 :]: item.value for item in self.client.walk(self.path)}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with (
+        ProcessCluster(tmp_path_factory.mktemp("history"), size=1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS, name="billing.py") as client,
+    ):
+        yield client, cluster.endpoints[0]
+
+
+@pytest.fixture
+def desk(node, tmp_path) -> Desk:
+    desk = Desk(*node, f"/{tmp_path.name}")
+    desk("history keep ~ 30d")
+    return desk
+
+
+# ---- looking
+
+
+def test_the_log_tells_who_did_what_and_why(desk):
+    first = desk.put("a", "30")
+    desk("put ~/a 90 -m slow")
+    desk("txn -m both --then", f"put {desk.path}/b 1")
+    desk("del --recursive ~ -m tidy")
+    desk.forget()
+    entries = desk.json("log ~ --patch")["entries"]
+    assert [(each["stamp"]["client"], each["stamp"]["message"]) for each in entries] == [
+        ("assent del by alice", "tidy"),
+        ("assent txn by alice", "both"),
+        ("assent put by alice", "slow"),
+        ("billing.py", ""),
+    ]
+    assert [(each["kind"], each["before"]) for each in entries[0]["changes"]] == [
+        ("deleted", "90"),
+        ("deleted", "1"),
+    ]
+    shown = desk.lines(f"log ~ --patch --since {first + 1} --until {first + 1}")
+    assert "calls itself 'assent put by alice'" in shown[0]
+    assert shown[1:] == ["  message: slow", "  changed  ~/a", "    - 30", "    + 90", ""]
+    assert len(desk.json("log ~ --user alice --since 1h")["entries"]) == 3
+    assert f"--until {first + 2}" in desk("log ~ --limit 1").stderr
+    assert len(desk.lines("log ~ -w table")) == 6
+    assert "complete only after" in desk("log /elsewhere").stderr
+
+
+def test_stored_text_names_and_messages_stay_text(desk):
+    with Client(desk.endpoint, timeout_seconds=WAIT_SECONDS, name=TRICKS) as client:
+        revision = client.put(f"{desk.path}/{TRICKS}", TRICKS, message=TRICKS).revision
+    for command in (
+        "log ~ -p",
+        "log ~ -p -w table",
+        f"undo {revision} --dry-run",
+        f"diff ~ --from {revision - 1}",
+    ):
+        shown = desk(command).stdout
+        assert_is_text(shown)
+        assert "\n/forged" not in shown
+
+
+def test_a_difference_shows_the_changed_lines_of_a_text_and_the_size_of_a_binary_value(desk):
+    text = "".join(f"line {number}\n" for number in range(50))
+    desk.put("text", text)
+    start = desk.put("binary", b"\xff\x00")
+    desk.put("text", text.replace("line 20", "other"))
+    desk.put("binary", b"\xff\x01")
+    shown = desk.lines(f"diff ~ --from {start}")
+    assert [line.strip() for line in shown if line.startswith(("    -", "    +"))] == [
+        "- (binary, 2 bytes)",
+        "+ (binary, 2 bytes)",
+        "- line 20",
+        "+ other",
+    ]
+    assert len(shown) < 15
+    assert desk.json(f"diff ~ --from {start}")["changes"][0]["after"] == {"base64": "/wE="}
+    assert desk.lines(f"diff ~ --from {start} --to {start}") == []
+
+
+READS = [
+    "get ~/b",
+    "ls ~",
+    "tree ~ --values",
+    "export ~",
+    "get --prefix ~/",
+    "get --prefix ~/ --count-only",
+    "get --prefix ~/ --keys-only --limit 2",
+    "get --prefix ~/ --sort-by value --order descending --limit 2",
+    "get --prefix ~/ --sort-by mod --min-create-rev {second}",
+]
+
+
+def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
+    second = desk.put("c/d", "2") + 1
+    desk.put("b", "3")
+    revision = desk.put("a", "1")
+    reads = [read.format(second=second) for read in READS]
+    then = [desk.lines(read) for read in reads]
+    time = datetime.fromisoformat(desk.json("log ~ -n 1")["entries"][0]["stamp"]["time"])
+    while desk.client.history.log("/tick", until=desk.client.put("/tick", "").revision).entries[
+        0
+    ].stamp.time <= time + timedelta(milliseconds=1):
+        pass  # until later changes have a later time
+    desk("del --recursive ~")
+    desk.forget()
+    for read, shown in zip(reads, then):
+        assert (
+            desk.lines(f"{read} --rev {revision}") == shown == desk.lines(f"{read} --at {time.isoformat()}")
+        )
+    assert "slash" in desk(f"get --prefix ~ --rev {revision}", expect=exit_codes.COMPACTED).stderr
+    desk("get ~/a --at 2001-01-01T00:00Z", expect=exit_codes.COMPACTED)
+    desk("history release ~")
+    desk(f"ls ~ --rev {revision}", expect=exit_codes.COMPACTED)
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("get ~ --at 1405", "--rev"),
+        ("ls ~ --at now --rev 2", "not both"),
+        ("diff ~ --from yesterday", "whole day"),
+        ("history keep ~ 30", "30d"),
+        ("history keep ~ 0d", "between"),
+        ("revert ~", "either"),
+        ("put ~ v -m " + "ü" * 129, "258 bytes"),
+        ("import - --prefix ~ --replace --if-absent", "not both"),
+        ("import --from-etcd http://127.0.0.1:1 --dry-run", "does not go with"),
+    ],
+)
+def test_wrong_usage_says_what_to_do(desk, typed, said):
+    assert said in desk(typed, expect=exit_codes.USAGE).stderr
+
+
+# ---- taking back
+
+
+def test_an_undo_needs_consent_names_what_it_leaves_and_can_be_undone(desk):
+    desk.put("a", "secret")
+    desk.put("b", "2")
+    desk.put("lock", "me", lease=desk.client.grant_lease(3600).id)
+    revision = desk.json("del --recursive ~")["revision"]
+    desk.put("b", "later")
+    assert "    + secret" in desk.lines(f"undo {revision}", data="y\n", expect=exit_codes.USAGE)
+    assert desk.json(f"undo {revision} --dry-run")["revisions"] == [] and desk.values == {"b": b"later"}
+    done = desk.json(f"undo {revision} --yes -m sorry")
+    assert [each["key"].rpartition("/")[2] for each in done["skipped"]] == ["b", "lock"]
+    assert "secret" not in str(done) and desk.values == {"a": b"secret", "b": b"later"}
+    assert desk.json("log ~")["entries"][0]["stamp"]["message"] == "sorry"
+    desk(f"undo {done['revisions'][0]} --yes")
+    assert desk.values == {"b": b"later"}
+    desk(f"undo {revision} --yes --force")
+    assert desk.values == {"a": b"secret", "b": b"2"}
+
+
+@pytest.mark.parametrize(("answer", "code", "values"), [("y", 0, {}), ("", exit_codes.GENERAL, {"a": b"1"})])
+def test_on_a_terminal_the_answer_decides(desk, answer, code, values):
+    words = [sys.executable, "-m", "assentd", "--endpoints", desk.endpoint, "undo", str(desk.put("a", "1"))]
+    ours, theirs = pty.openpty()
+    with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb"):
+        keyboard.write(f"{answer}\n".encode())
+        ended = subprocess.run(words, cwd=ROOT, stdin=theirs, stdout=theirs, timeout=WAIT_SECONDS)
+    assert (ended.returncode, desk.values) == (code, values)
+
+
+def test_a_key_that_changes_while_the_question_is_open_stays_and_is_named(desk, monkeypatch):
+    start = desk.put("a", "1")
+    desk.put("a", "2")
+    desk.put("b", "2")
+    monkeypatch.setattr(undo, "_ask", lambda may_ask: desk.put("a", "meanwhile") and exit_codes.OK)
+    shown = desk.lines(f"revert ~ --to {start}", expect=exit_codes.REFUSED)
+    assert "billing.py" in shown[1] and shown[-2].startswith("  left out  ~/a")
+    assert desk.values == {"a": b"meanwhile"}
+
+
+def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
+    large = {f"large{number}": bytes([number]) * 900_000 for number in range(6)}  # more than a page
+    for name, value in (large | {"z": b"1"}).items():
+        desk.put(name, value)
+    desk("put ~-x 1")
+    desk(f"snapshot save {tmp_path}/backup")
+    desk("del --recursive ~")
+    desk("put ~-x 2")
+    desk.put("new", "1")
+    assert len(desk.json(f"revert ~ --from {tmp_path}/backup --yes")["revisions"]) > 1
+    assert desk.values == large | {"z": b"1"} and desk.lines("get ~-x") == ["2"]
+    desk(f"revert /unknown --from {tmp_path}/backup --yes", expect=exit_codes.KEY_NOT_FOUND)
+    desk(f"revert ~ --from {os.devnull} --yes", expect=exit_codes.CORRUPT)
+    desk("revert --to 1 --yes", "", expect=exit_codes.BAD_KEY)
+
+
+def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
+    desk.put("a", "1")
+    revision = desk.put("oops", "hunter2")
+    assert "still has its current value" in desk("history purge ~/oops").stderr
+    desk("del ~/oops")
+    assert desk.json("history purge ~/oops")["values"] == 1
+    assert "hunter2" not in desk("log ~ --patch").stdout
+    desk(f"get ~/oops --rev {revision}", expect=exit_codes.COMPACTED)
+    assert json.loads(desk(f"export ~ --rev {revision}").stdout) == {"a": 1}
+    desk("import - --format json", data=desk(f"get --prefix ~/ --rev {revision} -w json").stdout)
+    desk(f"undo {revision + 1} --yes")
+    assert desk.values == {"a": b"1"}
+
+
+def test_kept_paths_are_listed_with_their_bounds(desk):
+    [kept] = desk.json("history keep ~ 2w --bytes 1MiB")
+    assert (kept["seconds"], kept["max_bytes"]) == (14 * 86_400, 1 << 20) and kept in desk.json(
+        "history list"
+    )
+    assert any(line.startswith("~\t14 days\t0 bytes of 1.0 MiB") for line in desk.lines("history list"))
+    assert [desk.json("history release ~")["released"] for _ in range(2)] == [True, False]
+
+
+# ---- files
+
+
+def test_the_json_of_get_is_imported_as_it_was_except_for_keys_of_leases(desk):
+    values = {"a": b"\xff\x00", "b/c": b"two\nlines", "empty": b""}
+    for name, value in values.items():
+        desk.put(name, value)
+    desk.put("lock", "me", lease=desk.client.grant_lease(3600).id)
+    dump, single = desk("get --prefix ~/ -w json").stdout, desk("get ~/a -w json").stdout
+    for words in ("", "--prefix ~ --replace"):
+        desk("del --recursive ~")
+        assert "/lock" in desk(f"import - --format json {words}", data=dump).stderr
+        assert desk.values == values
+    desk("import - --format json --prefix ~/copy", data=single)
+    assert desk.values[f"copy{desk.path}/a"] == values["a"]
+
+
+@pytest.mark.parametrize(
+    "read", ["get --prefix ~/ --limit 1", "get --prefix ~/ --keys-only", "ls ~", "tree ~"]
+)
+def test_json_that_lacks_keys_or_values_is_not_imported(desk, read):
+    desk.put("a", "1")
+    desk.put("b", "2")
+    dump = desk(f"{read} -w json").stdout
+    desk("import - --format json --prefix ~", data=dump, expect=exit_codes.BAD_TREE)
+    assert desk.values == {"a": b"1", "b": b"2"}
+
+
+@pytest.mark.parametrize(
+    ("words", "kinds"),
+    [
+        ("", ["changed", "created"]),
+        ("--if-absent", ["created"]),
+        ("--replace", ["changed", "created", "deleted"]),
+    ],
+)
+def test_a_dry_run_shows_what_the_import_then_does(desk, words, kinds):
+    for name in ("a", "c", "same"):
+        start = desk.put(name, "1")
+    typed, file = f"import - --format json --prefix ~ {words}", '{"a": 2, "b": 2, "same": 1}'
+    foretold = desk.json(f"{typed} --dry-run", data=file)
+    assert [each["kind"] for each in foretold["changes"]] == kinds and not desk.lines(
+        f"diff ~ --from {start}"
+    )
+    assert ("/a: it exists" in desk(f"{typed} -m why", data=file).stderr) == (words == "--if-absent")
+    assert desk.json(f"diff ~ --from {start}") == foretold
+    assert desk.json("log ~")["entries"][0]["stamp"]["message"] == "why"
+
+
+@pytest.mark.parametrize(
+    ("body", "shown"),
+    [
+        (history.time_body(1500), "time=1970-01-01T00:00:01.500+00:00"),
+        (history.time_body(1 << 62), f"arguments={1 << 62}"),
+        (history.name_body(7, "root", "a\nb", "web1"), 'session=7 user="root" client="a\\nb" host="web1"'),
+        (history.keep_body(0, 0, 0, b"/app", 60, 0), 'key="/app" seconds=60 max_bytes=0'),
+        (history.with_message(protocol.put_body(1, 1, 0, b"k", b"vv"), "why"), 'value_bytes=2 message="why"'),
+    ],
+)
+def test_a_dump_of_the_log_names_the_fields_of_history(body, shown):
+    assert wal._cells(wal._command(body, False))[-1].endswith(shown)
