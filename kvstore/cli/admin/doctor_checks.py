@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli.admin.alarms import ToldAlarm, merged
-from kvstore.cli.history.times import format_duration
+from kvstore.cli.times import format_duration
 from kvstore.health.findings import Finding, findings, newest_of
 from kvstore.health.remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile

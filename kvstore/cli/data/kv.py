@@ -15,7 +15,7 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound
-from kvstore.cli.history.params import AT, MESSAGE, REV, revision_of
+from kvstore.cli.moments import AT, MESSAGE, REV, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
@@ -181,7 +181,7 @@ def _pages(
     except Compacted:
         if not (prefix and asked["revision"]):
             raise
-    from kvstore.cli.history.kept_range import kept_range
+    from kvstore.cli.data.kept_range import kept_range
 
     return iter([kept_range(client, key, asked)])
 

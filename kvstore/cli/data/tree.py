@@ -13,7 +13,7 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.data.kv import path_bytes
-from kvstore.cli.history.params import AT, REV, revision_of
+from kvstore.cli.moments import AT, REV, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.client.results import Child

@@ -15,7 +15,7 @@ import click
 from kvstore.cli import output
 from kvstore.cli.data.kv import item_json, key_bytes
 from kvstore.cli.exit_codes import BadKey
-from kvstore.cli.history.params import MESSAGE
+from kvstore.cli.moments import MESSAGE
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
 

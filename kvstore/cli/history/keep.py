@@ -10,11 +10,11 @@ from kvstore.cli import Group, escapes, output
 from kvstore.cli.admin.compact import compact_logs
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.data.quotas import size_text
-from kvstore.cli.history.params import Period
-from kvstore.cli.history.times import format_duration, format_time
+from kvstore.cli.moments import Period
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Size
 from kvstore.cli.progress import Progress
+from kvstore.cli.times import format_duration, format_time
 from kvstore.errors import PermissionDenied
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.cli import escapes, output
-from kvstore.cli.history.times import format_time
+from kvstore.cli.times import format_time
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
@@ -39,9 +39,9 @@ def when_and_who(stamp: Stamp | None) -> str:
     return f"{format_time(stamp.time)}  {stamp.author}" if stamp else "(no time and author are recorded)"
 
 
-def write_change(change: KeyChange, *, values: bool, note: str = "", is_planned: bool = False) -> None:
+def write_change(change: KeyChange, *, values: bool, is_planned: bool = False) -> None:
     verb = change.kind.removesuffix("d" * is_planned)
-    write(f"  {verb}  {escapes.in_one_line(change.key)}{note}", _COLOURS[change.kind])
+    write(f"  {verb}  {escapes.in_one_line(change.key)}", _COLOURS[change.kind])
     for line in _patch(change) if values else ():
         write(f"    {line}", _COLOURS.get(line[0]))
 

@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 from datetime import datetime
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,19 +15,19 @@ import click
 from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.history import show
-from kvstore.cli.history.look import PREFIX, keys_of
-from kvstore.cli.history.params import MESSAGE, Moment
-from kvstore.cli.history.times import format_time
+from kvstore.cli.history.look import PREFIX, explained, keys_of
+from kvstore.cli.moments import MESSAGE, Moment
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
+from kvstore.cli.times import format_time
 from kvstore.client.history.undo import CHANGED_SINCE
 from kvstore.errors import AssentError
 from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
 if TYPE_CHECKING:
-    from kvstore.client import Applied, Client, KeyValue, Plan
+    from kvstore.client import Applied, Client, KeyChange, KeyValue, Plan
 
 
 class Consent(NamedTuple):
@@ -57,7 +58,7 @@ def undo(ctx: click.Context, /, revision: int, force: bool, **consent: Any) -> N
     The undo is a new change, which can be undone in turn.
     """
     with ctx.obj.client() as client:
-        with Progress("making a plan"):
+        with Progress("making a plan"), explained():
             plan = client.history.plan_undo(revision, force=force)
         title = f"undo revision {revision}  {show.when_and_who(plan.stamp)}"
         _carry_out(ctx, client, plan, title, Consent(**consent))
@@ -91,7 +92,7 @@ def revert(
     if not path:  # an unset variable in a script would revert the whole store
         raise exit_codes.BadKey("bad key: the path is empty. For the root, write /")
     with ctx.obj.client() as client:
-        with Progress("making a plan"):
+        with Progress("making a plan"), explained():
             root, match = keys_of(client, path, prefix)
             if backup is not None:
                 plan = client.history.plan_restore(root, _records_in(backup, root, prefix), match=match)
@@ -171,19 +172,30 @@ def _apply(client: Client, plan: Plan, message: str) -> Applied:
 
 
 def _write_plan(plan: Plan, title: str, values: bool) -> None:
+    """Groups the keys by their last change, the newest last, so that it stands next to the question."""
+
     def last(key: bytes) -> str:
         stamp = plan.last_changes.get(key)
-        if stamp is None or stamp == plan.stamp:
+        if stamp == plan.stamp:
             return ""
-        return f"  (last change: revision {stamp.revision}  {show.when_and_who(stamp)})"
+        return f"revision {stamp.revision}  {show.when_and_who(stamp)}" if stamp else "an unknown revision"
+
+    def age(change: KeyChange) -> int:
+        stamp = plan.last_changes.get(change.key)
+        return stamp.revision if stamp else 0
 
     show.write(title, "yellow")
     if plan.stamp and plan.stamp.message:
         show.write(f"  message: {plan.stamp.message}")
-    for change in plan.changes:
-        show.write_change(change, values=values, note=last(change.key), is_planned=True)
+    by_age = sorted(plan.changes, key=lambda change: (bool(last(change.key)), age(change)))
+    for heading, changes in groupby(by_age, lambda change: last(change.key)):
+        if heading:
+            show.write(f"last changed in {heading}", "yellow")
+        for change in changes:
+            show.write_change(change, values=values, is_planned=True)
     for key, reason in plan.skipped:
-        show.write(f"  left out  {escapes.in_one_line(key)}: {reason}{last(key)}", "yellow")
+        who = f", in {last(key)}" if reason == CHANGED_SINCE and last(key) else ""
+        show.write(f"  left out  {escapes.in_one_line(key)}: {reason}{who}", "yellow")
     if plan.unseen:
         unseen = output.counted(plan.unseen, "more key")
         show.write(f"  left out  {unseen}, which you may not read, or the history no longer has", "yellow")

@@ -20,7 +20,7 @@ from kvstore.cli.exit_codes import BadKey, KeyNotFound
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import DUMPS, dump_of
 from kvstore.cli.formats.tree import Item, normal_prefix, rebuild
-from kvstore.cli.history.params import AT, MESSAGE, REV, revision_of
+from kvstore.cli.moments import AT, MESSAGE, REV, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.from_file import Reading, items_of

@@ -7,7 +7,7 @@ import os
 import pty
 import subprocess
 import sys
-from datetime import datetime, timedelta
+from datetime import datetime
 
 import pytest
 from click.testing import CliRunner
@@ -151,10 +151,10 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
     reads = [read.format(second=second) for read in READS]
     then = [desk.lines(read) for read in reads]
     time = datetime.fromisoformat(desk.json("log ~ -n 1")["entries"][0]["stamp"]["time"])
-    while desk.client.history.log("/tick", until=desk.client.put("/tick", "").revision).entries[
-        0
-    ].stamp.time <= time + timedelta(milliseconds=1):
-        pass  # until later changes have a later time
+    for _ in range(100_000):  # until changes get a later time
+        desk.client.put("/tick", "")
+        if desk.client.history.log("/tick", limit=1).entries[0].stamp.time > time:
+            break
     desk("del --recursive ~")
     desk.forget()
     for read, shown in zip(reads, then):
@@ -164,6 +164,8 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
     assert "slash" in desk(f"get --prefix ~ --rev {revision}", expect=exit_codes.COMPACTED).stderr
     desk("get ~/a --at 2001-01-01T00:00Z", expect=exit_codes.COMPACTED)
     desk("history release ~")
+    assert "--from FILE" in desk(f"undo {revision}", expect=exit_codes.COMPACTED).stderr
+    assert "newest" in desk("revert ~ --to 99999999", expect=exit_codes.REFUSED).stderr
     desk(f"ls ~ --rev {revision}", expect=exit_codes.COMPACTED)
 
 

@@ -28,7 +28,7 @@ class Moment(click.types.StringParamType):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         from datetime import UTC, datetime
 
-        from kvstore.cli.history.times import parse_time
+        from kvstore.cli.times import parse_time
 
         if re.fullmatch(r"[0-9]+", value.strip()):
             if not self._may_be_revision:
@@ -46,7 +46,7 @@ class Period(click.types.IntParamType):
     name = "duration"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.cli.history.times import parse_duration
+        from kvstore.cli.times import parse_duration
 
         try:
             seconds = parse_duration(value)
