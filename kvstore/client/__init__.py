@@ -118,7 +118,7 @@ if TYPE_CHECKING:
     from kvstore.client.blocking.locks import Election, Leadership, Lock
     from kvstore.client.history.methods import History
     from kvstore.client.history.past import Past
-    from kvstore.client.history.results import (
+    from kvstore.client.history_results import (
         Applied,
         KeptPath,
         KeyChange,
@@ -297,9 +297,9 @@ def _import(name: str) -> object:
 
         return getattr(methods, name)
     if name in ("Applied", "KeptPath", "KeyChange", "Log", "LogEntry", "Plan", "Purged", "Skipped", "Stamp"):
-        from kvstore.client.history import results
+        from kvstore.client import history_results
 
-        return getattr(results, name)
+        return getattr(history_results, name)
     if name == "Attempt":
         from kvstore.client.ops import atomic
 

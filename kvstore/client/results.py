@@ -20,7 +20,7 @@ from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import MAX_INTEGER
 
 if TYPE_CHECKING:
-    from kvstore.client.history.results import Stamp
+    from kvstore.client.history_results import Stamp
 
 _MAX_NAME_CHARACTERS = 1024
 

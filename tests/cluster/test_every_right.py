@@ -16,7 +16,7 @@ import pytest
 import zmq
 
 from kvstore import protocol, protocol_codes
-from kvstore.client import Client, Compare, Operation, PermissionDenied, Right
+from kvstore.client import Client, Compare, KeyChange, KeyValue, Operation, PermissionDenied, Plan, Right
 from kvstore.client.engine.credentials import encrypt
 from kvstore.etcd.front import member_number
 from kvstore.etcd.passwords import hashed
@@ -43,6 +43,8 @@ from tests.kvstore.state_machine.test_judging import (
 WAIT_SECONDS = 30.0
 ADMIN: Final = {"admin"}  # who may also read and write everything
 ROOT_ALONE: Final[set[str]] = set()
+RECORD = KeyValue(b"/app/a", b"v", 2, 2, 1, 0)
+PLAN = Plan([KeyChange(b"/app/a", RECORD, None, "deleted")], [], {})
 NONCE = b"of the snapshot."
 
 
@@ -223,11 +225,25 @@ CLIENT: dict[str, tuple[Method, set[str]]] = {
     "usage": (lambda client: client.usage("/app"), READERS),
     "lease_owners": (lambda client: client.lease_owners(), OPERATORS),
     "quotas": (lambda client: client.quotas.set("/app", keys=1), OPERATORS),
+    "history.log": (lambda client: client.history.log("/app"), READERS),
+    "history.as_of": (lambda client: client.history.as_of(2).get("/app/a"), READERS),
+    "history.diff": (lambda client: client.history.diff("/app", 1), READERS),
+    "history.stamps": (lambda client: client.history.stamps([RECORD]), READERS),
+    "history.plan_undo": (lambda client: client.history.plan_undo(2), READERS),
+    "history.plan_revert": (lambda client: client.history.plan_revert("/app", 1), READERS),
+    "history.plan_restore": (lambda client: client.history.plan_restore("/app", []), READERS),
+    "history.apply": (lambda client: client.history.apply(PLAN), BOTH),
+    "history.undo": (lambda client: client.history.undo(2), BOTH),
+    "history.revert": (lambda client: client.history.revert("/app", 1, message=""), BOTH),
+    "history.keep": (lambda client: client.history.keep("/app", 60), OPERATORS),
+    "history.release": (lambda client: client.history.release("/app"), OPERATORS),
+    "history.purge": (lambda client: client.history.purge("/app/a"), OPERATORS),
     "initialise": (lambda client: client.initialise(endpoint_of(client)), ROOT_ALONE),
 }
-# What concerns the client itself, what every user may do, and the names of the two groups.
+# What concerns the client itself, what every user may do, and the names of the groups.
 FREE = {"add_listener", "remove_listener", "state", "counters", "close"}
 FREE |= {"status", "status_all", "metrics", "watch_cluster", "grant_lease", "lease", "cluster", "users"}
+FREE |= {"history", "history.revision_at", "history.kept"}  # which tell of a path only those who may read it
 FREE |= {"lowlevel"}  # sends the same requests as the rows above
 
 
@@ -241,7 +257,8 @@ def public_names(item: object, prefix: str = "") -> set[str]:
 
 def test_each_method_of_the_client_is_refused(world: World) -> None:
     groups = public_names(world.root.cluster, "cluster.") | public_names(world.root.users, "users.")
-    assert CLIENT.keys() == (public_names(world.root) - FREE) | groups, "a method has no row"
+    groups |= public_names(world.root.history, "history.")
+    assert CLIENT.keys() == (public_names(world.root) | groups) - FREE, "a method has no row"
     for name, keys in world.keys.items():
         with Client(world.cluster.endpoints, keys=keys, timeout_seconds=WAIT_SECONDS) as client:
             for what, (call, allowed) in CLIENT.items():

@@ -11,23 +11,24 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvstore.client.history.past import moment_steps
-from kvstore.client.history.results import KeyChange, Log, LogEntry, Stamp, decode_row, decode_stamp, fields
 from kvstore.client.history.spans import Keys, When, milliseconds
 from kvstore.client.history.stamps import read_steps
+from kvstore.client.history_results import (
+    KeyChange,
+    Log,
+    LogEntry,
+    Page,
+    Stamp,
+    decode_row,
+    decode_stamp,
+    fields,
+)
 from kvstore.client.steps import Steps
 from kvstore.errors import PermissionDenied
 from kvstore.protocol import history
 from kvstore.protocol_codes import KEYS_ONLY
 
 _KEYS_FOR_A_PAGE: Final = 32  # a page of the log takes about as long as this many questions about one key
-
-
-class Page(NamedTuple):
-    revision: int
-    floor: int
-    next: tuple[int, bytes] | None  # for the node alone: its key is one of the whole store
-    rows: list[tuple[int, KeyChange]]
-    stamps: dict[int, Stamp]
 
 
 class Revision(NamedTuple):

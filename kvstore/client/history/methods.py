@@ -16,7 +16,9 @@ from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.history import undo
 from kvstore.client.history.log import log_steps
 from kvstore.client.history.past import Past, diff_steps, revision_steps
-from kvstore.client.history.results import (
+from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
+from kvstore.client.history.stamps import read_steps, stamps_steps
+from kvstore.client.history_results import (
     Applied,
     KeptPath,
     KeyChange,
@@ -27,8 +29,6 @@ from kvstore.client.history.results import (
     fields,
     time_of,
 )
-from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
-from kvstore.client.history.stamps import read_steps, stamps_steps
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.messages import check_message

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from kvstore.client.history.results import KeyChange, change_of, fields, time_of
 from kvstore.client.history.spans import Keys, When, keys_of, milliseconds
 from kvstore.client.history.stamps import read_call, read_steps
+from kvstore.client.history_results import KeyChange, change_of, fields, time_of
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
@@ -55,7 +55,8 @@ def revision_steps(keys: Keys, when: When) -> Steps[int]:
     raise Compacted(f"the history of {keys} does not go back that far: it begins at {shown}", floor)
 
 
-def _read(call: Call) -> Steps[Any]:
+def read_past(call: Call) -> Steps[Any]:
+    """Makes a read, and repeats it in the kept paths if its revision is compacted."""
     body, decode = call.body, call.decode  # a call that was made is used up
     try:
         return (yield call)
@@ -73,7 +74,7 @@ def records_steps(
     pager = Pager(keys.spans, "linearizable", limit=limit, revision=revision, keys_only=keys_only)
     records: list[KeyValue] = []
     while (call := pager.next_call()) is not None:
-        page: RangeResult = yield from _read(call)
+        page: RangeResult = yield from read_past(call)
         pager.took(page)
         records += page.items
     return records
@@ -113,7 +114,7 @@ class Past(Generic[Found, Named, Listed]):
     def get(self, key: str | bytes, *, timeout_seconds: float | None = None) -> Found:
         """Returns the key, or None if it did not exist."""
         call = kv.get_call(self._inside(key, "key").name, "linearizable", self.revision)
-        found: Found = self._carry_out(_read(call), timeout_seconds)
+        found: Found = self._carry_out(read_past(call), timeout_seconds)
         return found
 
     def children(
@@ -127,7 +128,7 @@ class Past(Generic[Found, Named, Listed]):
         """Returns the names directly below a path, as client.children()."""
         name = self._inside(path, "tree").name
         call = tree.children_call(name, "linearizable", limit, start_after, self.revision)
-        named: Named = self._carry_out(_read(call), timeout_seconds)
+        named: Named = self._carry_out(read_past(call), timeout_seconds)
         return named
 
     def walk(

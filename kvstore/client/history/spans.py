@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Literal, NamedTuple, TypeAlias
 
 from kvstore.client.arguments import wrong
-from kvstore.client.history.results import EPOCH, MILLISECOND
+from kvstore.client.history_results import EPOCH, MILLISECOND
 from kvstore.client.ops import kv, tree
 from kvstore.protocol import is_integer
 from kvstore.protocol.key_paths import SEPARATOR, below, is_at_or_below, normal_path, tree_range

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final
 
 from kvstore import errors
-from kvstore.client.history.results import Stamp, decode_stamp, fields
+from kvstore.client.history_results import Stamp, decode_stamp, fields
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.upgrades import is_from_old_node, once_upgraded
 from kvstore.client.results import Event, WatchBatch

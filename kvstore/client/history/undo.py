@@ -13,9 +13,9 @@ from typing import Final
 
 from kvstore.client.history.log import last_changes_steps, revision_rows_steps
 from kvstore.client.history.past import differences, is_same, records_steps, revision_steps
-from kvstore.client.history.results import Applied, KeyChange, Plan, Skipped, Stamp, change_of
 from kvstore.client.history.spans import Keys, When
 from kvstore.client.history.stamps import stamps_steps
+from kvstore.client.history_results import Applied, KeyChange, Plan, Skipped, Stamp, change_of
 from kvstore.client.ops.messages import noted_steps
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue

@@ -15,6 +15,7 @@ from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
     from kvstore.client.engine.links import Link
+    from kvstore.client.steps import Result, Steps
 
 # Kinds of calls: without an answer, the outcome of a change is unknown.
 CHANGES: Final = frozenset({protocol.WRITE, protocol.ADMIN})
@@ -105,3 +106,19 @@ def final_error(error: AssentError, call: Call) -> AssentError:
     if call.may_be_applied and not error.may_be_applied:
         return OutcomeUnknown(f"{error}; an earlier attempt may have been applied")
     return error
+
+
+def each_call(steps: Steps[Result], instead: Callable[[Call], Steps[Any]]) -> Steps[Result]:
+    """Returns the same steps, but for each call those of `instead`."""
+    try:
+        step = next(steps)
+        while True:
+            try:
+                outcome = (yield from instead(step)) if isinstance(step, Call) else (yield step)
+            except Exception as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(outcome)
+    except StopIteration as end:
+        result: Result = end.value
+        return result

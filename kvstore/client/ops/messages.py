@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from kvstore.client.arguments import wrong
-from kvstore.client.ops.call import Call
+from kvstore.client.ops.call import Call, each_call
 from kvstore.client.ops.upgrades import is_from_old_node, once_upgraded
 from kvstore.client.steps import Finish, Result, Steps
 from kvstore.errors import BadRequest, TooLarge, UpgradeNeeded
@@ -55,22 +55,8 @@ def noting(steps: Steps[Result], message: str) -> Steps[Result]:
     if not message:
         return steps
     check_message(message)
-    return _noting(steps, message)
+    return each_call(steps, partial(_noted_if_write, message))
 
 
-def _noting(steps: Steps[Result], message: str) -> Steps[Result]:
-    try:
-        step = next(steps)
-        while True:
-            try:
-                if isinstance(step, Call) and step.kind == WRITE:
-                    outcome = yield from noted_steps(step, message)
-                else:
-                    outcome = yield step
-            except Exception as error:
-                step = steps.throw(error)
-            else:
-                step = steps.send(outcome)
-    except StopIteration as end:
-        result: Result = end.value
-        return result
+def _noted_if_write(message: str, call: Call) -> Steps[Any]:
+    return (yield from noted_steps(call, message)) if call.kind == WRITE else (yield call)

@@ -19,8 +19,7 @@ import msgpack
 
 from kvstore import protocol_codes
 from kvstore.client.arguments import wrong
-from kvstore.client.history.log import Page
-from kvstore.client.history.results import KeyChange
+from kvstore.client.history_results import KeyChange, Page
 from kvstore.client.ops.call import ABOUT_NODES, Call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.tree import tree_path

@@ -19,8 +19,9 @@ import msgpack
 import zmq
 
 from kvstore import protocol
-from kvstore.protocol import watch
+from kvstore.protocol import history, limits, watch
 from kvstore.protocol.admin import Member, Membership, encode_membership
+from kvstore.protocol_codes import NEW_RULES
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import MAX_STREAMS, WatchPlane
 from tests.kvstore.client.doorkeeper import Doorkeeper
@@ -242,6 +243,7 @@ class FakeCluster:
         self.term = 1
         self.log: list[bytes | None] = []
         self._incarnations = 0
+        self._records = False
         self._commands: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="fake-cluster", daemon=True)
         self._stops = threading.Event()
@@ -324,6 +326,14 @@ class FakeCluster:
             self.term += 1
 
         self.do(change)
+
+    def tell_time(self, unix_time: float) -> None:
+        """Later revisions have this time. The first call switches the new rules on, and begins to record."""
+        time_ms = round(unix_time * 1000)
+        first = [limits.switch_rules_body(NEW_RULES), history.begin_body(time_ms)]
+        bodies = [history.time_body(time_ms)] if self._records else first
+        self._records = True
+        self.do(lambda: self.commit(self.nodes[self.leader or ""], bodies))
 
     def kill(self, name: str) -> None:
         self.do(self.nodes[name].die)

@@ -50,12 +50,21 @@ def steps_of(store):
     yield "watch_tree", lambda: seen(store.watch_tree("/", start_revision=12))
     yield "watch_tree", lambda: seen(store.watch_tree("/t", start_revision=12))
     yield "under", lambda: [store.under("t").get("/1"), store.under("/t/").under("/").prefix("/")]
+    yield "history", lambda: history(store)
     yield "delete", lambda: [store.delete("/a", previous=True), store.delete("/none")]
     yield "delete_prefix", lambda: store.delete_prefix("/t/1", previous=True)
     yield "delete_tree", lambda: store.delete_tree("/t/2")
     yield "delete_all", lambda: store.delete_all("/t/3")
     yield "delete_tree", lambda: store.delete_tree("/")
     yield "delete_all", lambda: store.delete_all("")
+
+
+def history(store):
+    then = store.put("/t/7", "new", message="why").revision - 1
+    past = store.history.as_of(then)
+    looks = [past.get("/t/7"), past.children("/"), past.walk("/t"), store.history.diff("/", then)]
+    logs = [store.history.log(path, since=since).entries for path, since in (("/", then + 1), ("/t", 12))]
+    return looks, logs, store.history.stamps(store.walk("/t")), store.history.revert("/", then)
 
 
 def transaction(store):
@@ -126,12 +135,19 @@ REFUSED = {
     "cluster": lambda store: store.cluster.members(),
     "users": lambda store: store.users.list(),
     "quotas": lambda store: store.quotas.list(),
+    "history.undo": lambda store: store.history.undo(2),
+    "history.keep": lambda store: store.history.keep("/a", 60),
+    "history.release": lambda store: store.history.release("/a"),
+    "history.kept": lambda store: store.history.kept(),
+    "history.purge": lambda store: store.history.purge("/a"),
     "initialise": lambda store: store.initialise("tcp://127.0.0.1:9"),
 }
 
 
 def test_each_method_does_the_same_in_a_part_as_in_a_store_of_its_own(cluster):
     with FakeCluster(1) as other, Client(other.endpoints) as own, Client(cluster.endpoints) as client:
+        for each in (cluster, other):
+            each.tell_time(100)
         for name in NEIGHBOURS:
             client.put(name, name)
             own.put("/gone", "")

@@ -139,6 +139,16 @@ class Purged(NamedTuple):
     compact_revision: int
 
 
+class Page(NamedTuple):
+    """One answer to a LOG. Each row has its revision."""
+
+    revision: int
+    floor: int
+    next: tuple[int, bytes] | None  # for the node alone: its key is one of the whole store
+    rows: list[tuple[int, KeyChange]]
+    stamps: dict[int, Stamp]
+
+
 def fields(item: Any, *types: type) -> list[Any]:
     """Returns the first fields of an array, if they have these types. `object` stands for any."""
     is_long_enough = type(item) is list and len(item) >= len(types)
