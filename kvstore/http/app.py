@@ -20,6 +20,7 @@ from starlette.staticfiles import StaticFiles
 
 from kvstore.client import AssentError, AsyncClient, BadFrame
 from kvstore.http import prometheus
+from kvstore.http.changes_as_json import changes_routes
 from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, report
 from kvstore.http.observer import Observer
 from kvstore.http.overview_data import overview
@@ -53,7 +54,11 @@ class App:
         self._store = (
             closed_store_routes(closed_because)
             if closed_because
-            else [*store_routes(client, self.observer, user=user), *usage_routes(client, self.observer)]
+            else [
+                *store_routes(client, self.observer, user=user),
+                *changes_routes(client, user=user),
+                *usage_routes(client, self.observer),
+            ]
         )
 
     def routes(self) -> Starlette:

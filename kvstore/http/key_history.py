@@ -1,18 +1,20 @@
-"""The history of one key, newest first, as far back as the last compaction.
+"""The history of one key, newest first, as far back as the store or a kept path knows it.
 
-May know: the client. Past versions are read one revision at a time. Only where the key did not exist is the
-watch history searched for the revision that deleted it.
+May know: the client. Past versions are read one revision at a time, and the log tells which revision deleted
+the key. Nodes of version 0.2 have no log, so there the watch history is searched for that revision.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from time import monotonic
 from typing import Final, NamedTuple
 
-from kvstore.client import AsyncClient, Compacted, KeyValue
+from kvstore.client import AsyncClient, Compacted, KeyValue, UpgradeNeeded
 from kvstore.client.ops.kv import history_call
 from kvstore.client.results import History
 from kvstore.http.lease_listing import Reading
+from kvstore.http.past_reader import PastReader
 
 PAGE: Final = 20
 WINDOW_REVISIONS: Final = 16_384  # searched together; a node makes one page of them, unless they are large
@@ -31,12 +33,12 @@ class Past(NamedTuple):
     go_on_at: int
 
 
-async def past_versions(client: AsyncClient, key: bytes, revision: int, reading: Reading) -> Past:
+async def past_versions(reader: PastReader, key: bytes, revision: int) -> Past:
     """Returns the versions of the key at `revision` and before. Revision 0 means now."""
     found: list[KeyValue] = []
     while len(found) < PAGE:
         try:
-            page = await client.range(key, b"", revision=revision, **reading)
+            page = await reader.range((key, b""), revision=revision)
         except Compacted:
             return Past(found, "compacted", 0)
         if not page.items:
@@ -54,8 +56,13 @@ class Search(NamedTuple):
     go_on_at: int
 
 
-async def last_deletion(client: AsyncClient, key: bytes, revision: int, seconds: float) -> Search:
-    """Looks for the last revision up to this one that deleted the key."""
+async def last_deletion(client: AsyncClient, key: bytes, revision: int, reading: Reading) -> Search:
+    """Looks for the revision that deleted a key which does not exist at this one."""
+    with suppress(UpgradeNeeded):
+        history = PastReader(client, reading).history
+        log = await history.log(key, match="key", until=revision or None, limit=1, values=False)
+        return Search(sum(each.revision for each in log.entries if each.changes[0].kind == "deleted"), 0)
+    seconds = reading["timeout_seconds"]
     until = monotonic() + SEARCH_SECONDS
     while revision > 0 and monotonic() < until:
         first = max(1, revision - WINDOW_REVISIONS + 1)

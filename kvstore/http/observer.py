@@ -17,7 +17,6 @@ from kvstore.http.observation_types import SeenNode
 from kvstore.http.problems import leader_of
 from kvstore.http.rates import LastMinute, LostLately, Rates
 from kvstore.http.recent_events import Timeline, present_happenings
-from kvstore.http.revision_times import RevisionTimes
 
 PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the page
 FRESH_SECONDS: Final = 0.9  # a viewer sees answers that are not much older than this
@@ -60,7 +59,6 @@ class Observer:
         self.has_heard_own = False  # whether the node at the first endpoint has ever answered
         self.timeline = Timeline()
         self.rates = Rates()
-        self.revision_times = RevisionTimes()
 
     @property
     def nodes(self) -> list[SeenNode]:
@@ -143,7 +141,6 @@ class Observer:
             self._commits.append((self._now(), max(status.commit_index for status in statuses)))
         self._replaced_by = None if statuses else self._stranger
         now = self._unix_time()
-        self.revision_times.add(max((status.revision for status in statuses), default=0), now)
         self.rates.note([(before[node.name], node) for node in heard if node.name in before], now)
         self.timeline.note(present_happenings(self.nodes, now), now)
         self.timeline.note_restarts(heard, now)

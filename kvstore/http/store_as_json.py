@@ -6,6 +6,7 @@ answer is one page of something, so it takes as long with a million keys as with
 - In JSON, keys and values are text. A byte that is not valid UTF-8 becomes a lone surrogate, as with Python's
   "surrogateescape". In a URL, keys are percent-encoded bytes.
 - Without a leader, any node answers from what it has. The answer then has `is_stale`.
+- With `at`, a revision or a time, the keys are shown as they were then.
 """
 
 from __future__ import annotations
@@ -33,14 +34,16 @@ from kvstore.client import (
     Unreachable,
     UpgradeNeeded,
 )
-from kvstore.client.ops.kv import key_prefix
-from kvstore.client.ops.tree import tree_path
+from kvstore.client.history.past import read_past
+from kvstore.client.history_results import Stamp
+from kvstore.client.ops.kv import key_prefix, key_range, one_key
+from kvstore.client.ops.tree import children_call, tree_path
 from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
+from kvstore.http.past_reader import Moment, PastReader
 from kvstore.http.problems import is_heard
-from kvstore.http.revision_times import RevisionTimes
 from kvstore.protocol_codes import ADMINISTERS, READS, TREE
 
 PAGE: Final = 200  # names or keys in one answer
@@ -48,6 +51,7 @@ PAGE_LEASES: Final = 100
 SHOWN_KEYS: Final = 3  # of each lease in a list
 FEW_KEYS: Final = 100  # a list shows no keys for a lease with more than this: reading them takes too long
 MOST_KEYS: Final = 10_000  # that a lease can have
+MOST_MOMENTS: Final = 1000
 VALUE_BYTES: Final = 64 << 10  # of a value, unless all of it is asked for
 LABEL_BYTES: Final = 200  # of a value that says who holds a lock
 FROM_LEADER: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 1.0}
@@ -63,9 +67,6 @@ class ObserverView(Protocol):
 
     @property
     def nodes(self) -> Sequence[SeenNode]: ...
-
-    @property
-    def revision_times(self) -> RevisionTimes: ...
 
     async def attend(self) -> None:
         """Polls the nodes again, unless their answers are fresh."""
@@ -115,7 +116,7 @@ def closed_store_routes(reason: str) -> list[Route]:
     async def refuse(_: Request) -> Response:
         return _json({"error": reason}, 403)
 
-    parts = ("keys", "leases", "locks", "watches", "clients", "space")
+    parts = ("keys", "changes", "leases", "locks", "watches", "clients", "space")
     return [Route(f"/api/{part}{{rest:path}}", refuse) for part in parts]
 
 
@@ -165,12 +166,82 @@ async def _nothing() -> None:
     """A placeholder for a read that is not needed."""
 
 
+def told(stamp: Stamp | None) -> Found:
+    """Describes a revision. Its time is [Unix time, whether it is exact]. What is not known is null."""
+    if stamp is None:
+        return {"changed": None, "author": None, "message": None}
+    return {"changed": Moment(stamp.time.timestamp(), True), "author": stamp.author, "message": stamp.message}
+
+
+async def places_of(client: AsyncClient, name: str, reading: Reading) -> list[list[object]]:
+    """Returns what a user may read if that is not everything: [path, True] or [prefix, False]."""
+    if not name:
+        return []
+    try:
+        user = await client.users.show(name, timeout_seconds=reading["timeout_seconds"])
+    except AssentError:
+        return []
+    return [
+        [text_of(right.key), right.scope == TREE]
+        for right in user.rights
+        if right.allows & READS and not right.allows & ADMINISTERS
+    ]
+
+
+async def _nameless(reader: PastReader, path: bytes, revision: int) -> list[list[object]]:
+    """Returns a child without a name if there are keys such as "/a/" or "/a//b". CHILDREN omits them."""
+    spans = one_key(path + b"/"), key_prefix(path + b"//")
+    own, below = await asyncio.gather(*(reader.range(it, revision=revision, count_only=True) for it in spans))
+    return [["", own.count > 0, below.count > 0]] if own.count or below.count else []
+
+
+async def _count_pathless(reader: PastReader, revision: int) -> int:
+    counts = (reader.range(span, revision=revision, count_only=True) for span in PATHLESS)
+    try:
+        return sum(page.count for page in await asyncio.gather(*counts))
+    except (PermissionDenied, Compacted):  # a kept root has only the keys of paths
+        return 0
+
+
+async def _count_below(reader: PastReader, key: bytes, revision: int) -> int:
+    try:
+        return (await reader.range(key_prefix(key + b"/"), revision=revision, count_only=True)).count
+    except (PermissionDenied, TooLarge):  # the longest keys have none below them
+        return 0
+
+
+async def _versions(reader: PastReader, records: list[KeyValue]) -> list[Found]:
+    """Describes versions. A lease id is a string: it has too many digits for a JavaScript number."""
+    asked = {(each.key, at) for each in records for at in (each.mod_revision, each.create_revision) if at}
+    stamps = await reader.stamps(sorted(asked))
+    long_ago = await reader.long_ago() if len(stamps) < len(asked) else None
+
+    def moment(revision: int) -> Moment | None:
+        return Moment(stamps[revision].time.timestamp(), True) if revision in stamps else long_ago
+
+    return [
+        {
+            "revision": record.mod_revision,
+            **told(stamps.get(record.mod_revision)),
+            "changed": moment(record.mod_revision),
+            "create_revision": record.create_revision,
+            "created": moment(record.create_revision) if record.create_revision else None,
+            "version": record.version,
+            "size": len(record.value),
+            "lease": str(record.lease or ""),
+            "is_purged": not record.create_revision,
+        }
+        for record in records
+    ]
+
+
 class _Store:
     def __init__(self, client: AsyncClient, observer: ObserverView, user: str) -> None:
         self._client = client
         self._observer = observer
         self._user = user
         self._locks = LockQueues(client)
+        self._moments: dict[int, Moment | None] = {}  # by the revision since which a lock is held
 
     # -- keys ------------------------------------------------------------------------------------------
 
@@ -179,125 +250,89 @@ class _Store:
         path, start, after = tree_path(asked.key("path")), asked.key("from"), asked.key("after")
         if start:
             after = just_before(start)
-        is_first = not after
+        is_first, reader = not after, PastReader(self._client, reading)
         try:
+            revision = await reader.revision(asked.key("at"), path, "tree")
             page, nameless, pathless = await asyncio.gather(
-                self._client.children(path, start_after=after, limit=PAGE, **reading),
-                self._nameless(path, reading) if is_first else _nothing(),
-                self._count_pathless(reading) if is_first and not path else _nothing(),
+                reader.run(read_past(children_call(path, "linearizable", PAGE, after, revision))),
+                _nameless(reader, path, revision) if is_first else _nothing(),
+                _count_pathless(reader, revision) if is_first and not path else _nothing(),
             )
         except PermissionDenied as error:
-            places = [] if path else await self._places(reading)
+            places = [] if path else await places_of(self._client, self._user, reading)
             if not places:
                 raise
             return {"items": [], "more": False, "places": places, "refusal": str(error)}
+        except Compacted as error:
+            kept = [] if path else [each.path for each in await reader.history.kept() if each.path != b"/"]
+            if not kept:
+                raise
+            places = [[text_of(each), True] for each in kept]
+            return {"items": [], "more": False, "places": places, "refusal": str(error), "are_kept": True}
         items = [[text_of(child.name), child.has_value, child.has_children] for child in page.items]
         found = {"items": [*(nameless or []), *items], "more": page.more}
         return found if pathless is None else {**found, "pathless": pathless}
 
-    async def _nameless(self, path: bytes, reading: Reading) -> list[list[object]]:
-        """Returns a child without a name if there are keys such as "/a/" or "/a//b". CHILDREN omits them."""
-        own, below = await asyncio.gather(
-            self._client.get(path + b"/", **reading),
-            self._client.prefix(path + b"//", count_only=True, **reading),
-        )
-        return [["", own is not None, below.count > 0]] if own or below.count else []
-
-    async def _count_pathless(self, reading: Reading) -> int:
-        counts = (self._client.range(*span, count_only=True, **reading) for span in PATHLESS)
-        try:
-            return sum(page.count for page in await asyncio.gather(*counts))
-        except PermissionDenied:
-            return 0
-
-    async def _places(self, reading: Reading) -> list[list[object]]:
-        """Returns what this user may read if that is not everything: [path, True] or [prefix, False]."""
-        if not self._user:
-            return []
-        try:
-            user = await self._client.users.show(self._user, timeout_seconds=reading["timeout_seconds"])
-        except AssentError:
-            return []
-        return [
-            [text_of(right.key), right.scope == TREE]
-            for right in user.rights
-            if right.allows & READS and not right.allows & ADMINISTERS
-        ]
-
     async def pathless(self, asked: Question, reading: Reading) -> Found:
         """The keys that no path leads to, after the key `after`."""
         after, keys, more = asked.key("after"), list[str](), False
+        reader = PastReader(self._client, reading)
+        revision = await reader.revision(asked.key("at"), b"", "prefix")
         for first, end in PATHLESS:
             start = max(first, after + b"\0") if after else first
             if start < end or end == b"\0":
-                page = await self._client.range(start, end, limit=PAGE, keys_only=True, **reading)
+                page = await reader.range(
+                    key_range(start, end), limit=PAGE, revision=revision, keys_only=True
+                )
                 keys += [text_of(item.key) for item in page.items]
                 more = more or page.more
         return {"keys": keys[:PAGE], "more": more or len(keys) > PAGE}
 
     async def search(self, asked: Question, reading: Reading) -> Found:
         """The keys that begin with `prefix`, after the key `after`."""
-        after = asked.key("after")
+        after, reader = asked.key("after"), PastReader(self._client, reading)
         start, end = key_prefix(asked.key("prefix"))
-        page = await self._client.range(
-            after + b"\0" if after else start, end, limit=PAGE, keys_only=True, **reading
-        )
+        revision = await reader.revision(asked.key("at"), asked.key("prefix"), "prefix")
+        span = key_range(after + b"\0" if after else start, end)
+        page = await reader.range(span, limit=PAGE, revision=revision, keys_only=True)
         return {"keys": [text_of(item.key) for item in page.items], "more": page.more, "count": page.count}
 
     async def value(self, asked: Question, reading: Reading) -> Found:
         """A key as it is, or as it was at `revision`. A long value is cut, unless `whole` is 1."""
-        key, revision = asked.key("key"), asked.number("revision")
+        key, reader = asked.key("key"), PastReader(self._client, reading)
+        tree_revision = await reader.revision(asked.key("at"), key, "key")
+        revision = asked.number("revision") or tree_revision
         try:
-            record, below = await asyncio.gather(
-                self._client.get(key, revision=revision, **reading), self._count_below(key, reading)
+            page, below = await asyncio.gather(
+                reader.range(one_key(key), revision=revision), _count_below(reader, key, tree_revision)
             )
         except Compacted as error:
             oldest = error.compact_revision
             raise ValueError(f"revision {revision} is forgotten: {oldest} is the oldest left") from None
-        if record is None:
+        if not page.items:
             return {"record": None, "below": below}
+        record = page.items[0]
         value = record.value if asked.number("whole") else beginning_of(record.value, VALUE_BYTES)
-        shown = {**self._version(record), "value": text_of(value), "is_cut": len(value) < len(record.value)}
+        [version] = await _versions(reader, [record])
+        shown = {**version, "value": text_of(value), "is_cut": len(value) < len(record.value)}
         return {"record": shown, "below": below}
-
-    async def _count_below(self, key: bytes, reading: Reading) -> int:
-        try:
-            return (await self._client.prefix(key + b"/", count_only=True, **reading)).count
-        except (PermissionDenied, TooLarge):  # the longest keys have none below them
-            return 0
 
     async def history(self, asked: Question, reading: Reading) -> Found:
         """Returns the key's versions at `revision` and before. With `search` 1, the key did not exist at
         `revision`, and the list begins with the revision that deleted it."""
-        key, revision = asked.key("key"), asked.number("revision")
+        key, revision = one_key(asked.key("key"))[0], asked.number("revision")
+        reader = PastReader(self._client, reading)
         deleted: list[Found] = []
         if asked.number("search"):
-            search = await last_deletion(self._client, key, revision, reading["timeout_seconds"])
-            if not search.deleted_at:
-                then = "absent" if search.go_on_at else "compacted"
-                return {"versions": [], "then": then, "go_on_at": search.go_on_at}
-            deleted = [{"revision": search.deleted_at, "is_delete": True, **self._when(search.deleted_at)}]
-            revision = search.deleted_at - 1
-        past = await past_versions(self._client, key, revision, reading)
-        versions = deleted + [self._version(version) for version in past.versions]
+            deleted_at, go_on_at = await last_deletion(self._client, key, revision, reading)
+            if not deleted_at:
+                return {"versions": [], "then": "absent" if go_on_at else "compacted", "go_on_at": go_on_at}
+            stamp = (await reader.stamps([(key, deleted_at)])).get(deleted_at)
+            deleted = [{"revision": deleted_at, "is_delete": True, **told(stamp)}]
+            revision = deleted_at - 1
+        past = await past_versions(reader, key, revision)
+        versions = deleted + await _versions(reader, past.versions)
         return {"versions": versions, "then": past.then, "go_on_at": past.go_on_at}
-
-    def _version(self, record: KeyValue) -> Found:
-        """Describes a version. The lease id is a string: it has too many digits for a JavaScript number."""
-        created = self._observer.revision_times.moment(record.create_revision)
-        return {
-            "revision": record.mod_revision,
-            **self._when(record.mod_revision),
-            "create_revision": record.create_revision,
-            "created": created,
-            "version": record.version,
-            "size": len(record.value),
-            "lease": str(record.lease or ""),
-        }
-
-    def _when(self, revision: int) -> Found:
-        """The time of a revision: [Unix time, whether it is exact], or null."""
-        return {"changed": self._observer.revision_times.moment(revision)}
 
     # -- leases, locks and watches ---------------------------------------------------------------------
 
@@ -333,13 +368,15 @@ class _Store:
         shown = [each for queue in queues for each in queue.contenders[: None if name else 1]]
         owners = await self._owners([each.lease for each in shown], reading)
         return {
-            "locks": [self._lock(queue, owners) for queue in queues if queue.size],
+            "locks": await asyncio.gather(
+                *(self._lock(each, owners, reading) for each in queues if each.size)
+            ),
             "count": len(names),
             "is_all": is_all and len(names) <= PAGE,
         }
 
-    def _lock(self, queue: Queue, owners: dict[int, str]) -> Found:
-        since = self._observer.revision_times.moment(queue.held_since) if queue.held_since else None
+    async def _lock(self, queue: Queue, owners: dict[int, str], reading: Reading) -> Found:
+        since = await self._moment(queue.held_since, reading) if queue.held_since else None
         if since and not queue.is_since_exact:
             since = since._replace(is_exact=False)
         return {
@@ -358,6 +395,14 @@ class _Store:
                 for each in queue.contenders
             ],
         }
+
+    async def _moment(self, revision: int, reading: Reading) -> Moment | None:
+        """Asks once for each revision, so a lock's time stays exact after a compaction."""
+        if revision not in self._moments:
+            self._moments[revision] = await PastReader(self._client, reading).moment(revision)
+            if len(self._moments) > MOST_MOMENTS:
+                del self._moments[next(iter(self._moments))]
+        return self._moments.get(revision)
 
     async def watches(self, _: Question, __: Reading) -> Found:
         """Each node's figures about its watchers. Nodes count streams, and do not report what is watched."""

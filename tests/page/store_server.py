@@ -17,10 +17,10 @@ from starlette.staticfiles import StaticFiles
 
 from kvstore.client import AsyncClient
 from kvstore.client.aio.acting_for_user import ActingClient
+from kvstore.http.changes_as_json import changes_routes
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.overview_data import overview
 from kvstore.http.request_protection import Protection
-from kvstore.http.revision_times import RevisionTimes
 from kvstore.http.server import serve
 from kvstore.http.store_as_json import store_routes
 from kvstore.http.usage_as_json import usage_routes
@@ -28,6 +28,7 @@ from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
 MANY = 450  # keys in one folder: three pages
+ODD_MESSAGE = "<img src=x onerror=alert(1)>\u202e tidy up"
 ODD_NAMES = ("<img src=x onerror=alert(1)>", "new\nline", "\u202egnp.exe", "עברית", " ", "a?b=c&d#e%20", "\0")
 
 
@@ -79,7 +80,6 @@ class StoreServer:
     async def attend(self) -> None:
         status = await self.client.status()
         self.nodes = [SeenNode(status.node, status.client_endpoint, status, {}, time.time(), 0.001)]
-        self.revision_times.add(status.revision, time.time())
 
     async def _overview(self, _: object) -> JSONResponse:
         await self.attend()
@@ -90,15 +90,17 @@ class StoreServer:
         return [
             Route("/api/cluster", self._overview),
             *store_routes(client, self, user=user),
+            *changes_routes(client, user=user),
             *usage_routes(client, self),
             page,
         ]
 
     async def _serve(self) -> None:
         self._loop, self._stopping = asyncio.get_running_loop(), asyncio.Event()
-        self.revision_times = RevisionTimes()
+        self._cluster.tell_time(time.time() - 600)
         async with AsyncClient(self._cluster.endpoints) as self.client, AsyncExitStack() as stack:
             await self.attend()
+            await self._make_a_mistake()
             await fill(self.client, stack)
             await self.attend()
             added = await self.client.users.add("viewer", read="/app")
@@ -106,6 +108,18 @@ class StoreServer:
             app = Starlette(routes=[viewer, *self._routes(self.client)])
             self._is_ready.set()
             await serve(Protection(app), self._listener, self._stopping)
+
+    async def _make_a_mistake(self) -> None:
+        """The kept path /shop is there ten minutes ago, and deleted five minutes later. All else is
+        compacted."""
+        await self.client.history.keep("/shop", 86_400)
+        deploy = ActingClient(self.client, (await self.client.users.add("deploy", write="/")).number)
+        await deploy.put("/shop/prices/tea", "3.50", message="winter prices")
+        await deploy.put("/shop/open", "yes")
+        self.mistake_at = time.time() - 300
+        self._cluster.tell_time(self.mistake_at)
+        await self.client.compact((await deploy.delete_tree("/shop", message=ODD_MESSAGE)).revision)
+        self._cluster.tell_time(time.time())
 
     def put(self, key: str, value: str) -> None:
         async def change() -> None:

@@ -1,4 +1,4 @@
-"""The parts "Keys", "Leases", "Locks" and "Watches" of the page in a real browser."""
+"""The parts "Keys", "Changes", "Leases", "Locks" and "Watches" of the page in a real browser."""
 
 from __future__ import annotations
 
@@ -92,10 +92,55 @@ def test_a_deleted_key_still_has_its_past(page):
     assert "This key was deleted." in text_of(shown, "article p")
 
 
+def test_a_deletion_names_its_author_and_leads_to_the_tree_before_it(page):
+    shown = page("#changes/shop")
+    shown.wait_for("document.querySelectorAll('tbody tr').length == 3")
+    shown.run("document.querySelector('.bar a:not([aria-current])').click()")
+    shown.wait_for("document.querySelectorAll('tbody tr').length == 1")
+    row = text_of(shown, "tbody tr")
+    for part in ("min ago", "deploy", r"<img src=x onerror=alert(1)>\u{202e} tidy up", "deleted /shop/open"):
+        assert part in row
+    assert shown.run("document.images.length") == 0
+    shown.run("document.querySelector('tbody td:last-child a').click()")
+    shown.wait_for("document.querySelector('[role=group]')?.innerText.startsWith('open')")
+    shown.run("document.querySelector('[role=group] a').click()")
+    assert text_of(shown, ".value") == "yes"
+    assert "deploy" in text_of(shown, ".facts")
+    shown.wait_for("document.querySelector('article tbody')?.innerText.includes('tidy up')")
+    shown.run("document.querySelector('.past a').click()")
+    shown.wait_for("document.querySelector('article p')?.innerText.includes('was deleted')")
+    shown.wait_for("document.querySelector('[role=tree]').innerText.startsWith('app')")
+
+
+def test_earlier_changes_are_added_below(page):
+    shown = page("#changes/orders")
+    shown.wait_for("document.querySelectorAll('tbody tr').length == 25")
+    shown.run("document.querySelector('.scroll + p button').click()")
+    shown.wait_for("document.querySelectorAll('tbody tr').length == 50")
+    revisions = shown.run("[...document.querySelectorAll('tbody th')].map((it) => Number(it.innerText))")
+    assert revisions == list(range(revisions[0], revisions[0] - 50, -1))
+
+
+def test_a_typed_time_shows_the_tree_as_it_was(page, server):
+    shown = page("#keys/shop/prices/tea")
+    field = "document.querySelector('[name=at]')"
+    shown.wait_for(f"!!{field}")
+    for wrong in ("yesterday", "25:00", "2030-02-30 14:05", "0"):
+        shown.run(f"{field}.setCustomValidity(''); {field}.value = '{wrong}'; {field}.form.requestSubmit()")
+        assert shown.run(f"{field}.validationMessage") and "at=" not in shown.run("location.hash")
+    shown.run(f"{field}.select()")
+    shown.call(
+        "Input.insertText", text=shown.run(f"new Date({1000 * (server.mistake_at - 1)}).toISOString()")
+    )
+    shown.run(f"{field}.form.requestSubmit()")
+    assert text_of(shown, ".value") == "3.50"
+    assert shown.wait_for(f"{CURRENT}?.innerText") == "tea"
+
+
 def test_the_tree_is_walked_by_keys_alone(page):
     shown = page("#keys")
     shown.wait_for("!!document.querySelector('[role=treeitem]')")
-    shown.run("document.querySelector('input').focus()")
+    shown.run("document.querySelector('[type=search]').focus()")
     shown.press("Tab")
     focused = "document.activeElement.innerText"
     assert shown.run(focused) == "app"
@@ -153,8 +198,8 @@ def test_a_long_value_is_shown_whole_on_demand(page):
 
 def test_a_search_stays_beside_the_keys_that_it_found(page):
     shown = page("#keys")
-    shown.wait_for("!!document.querySelector('input')")
-    shown.run("document.querySelector('input').focus()")
+    shown.wait_for("!!document.querySelector('[type=search]')")
+    shown.run("document.querySelector('[type=search]').focus()")
     shown.call("Input.insertText", text="/app/")
     shown.wait_for("document.querySelector('.names')?.innerText.includes('/app/motd')")
     shown.run("[...document.querySelectorAll('.names a')].at(-1).click()")
@@ -189,7 +234,8 @@ def test_whoever_may_read_a_part_sees_that_part_and_is_told_so(page):
 
 
 def test_everything_can_be_read_on_a_phone(page):
-    for part in ("keys/app/config", "keys/uploads/%ff%fe", "keys/?prefix=/app", "leases", "locks/app/leader"):
+    parts = ("keys/app/config", "keys/uploads/%ff%fe", "keys/?prefix=/app", "keys/shop/open?at=3")
+    for part in (*parts, "changes/shop", "leases", "locks/app/leader"):
         shown = page(f"#{part}", 360)
         shown.wait_for("!!document.querySelector('main table, main .names')")
         for scheme in ("light", "dark"):

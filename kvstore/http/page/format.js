@@ -43,3 +43,11 @@ export function clock(unixTime, { seconds = true } = {}) {
   const parts = [at.getHours(), at.getMinutes(), ...(seconds ? [at.getSeconds()] : [])];
   return parts.map((part) => String(part).padStart(2, "0")).join(":");
 }
+
+/** The same with its date, unless that is today: "2030-01-31 14:02:11" */
+export function dated(unixTime, { always = false } = {}) {
+  const at = new Date(unixTime * 1000);
+  if (!always && at.toDateString() === new Date().toDateString()) return clock(unixTime);
+  const parts = [at.getFullYear(), at.getMonth() + 1, at.getDate()];
+  return `${parts.map((part) => String(part).padStart(2, "0")).join("-")} ${clock(unixTime)}`;
+}

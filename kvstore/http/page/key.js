@@ -4,7 +4,7 @@ import { difference } from "./difference.js";
 import { make, table, update } from "./elements.js";
 import { bytes, count } from "./format.js";
 import { indented } from "./json.js";
-import { when } from "./moments.js";
+import { when, who } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { ask, askEach } from "./server.js";
 import { addressOf, bytesOf, isText, nameText, query, searchAddress, valueText } from "./text.js";
@@ -12,7 +12,7 @@ import { addressOf, bytesOf, isText, nameText, query, searchAddress, valueText }
 const PERIOD_MS = 2000;
 const NEAR_LINES = 3; // of a difference: how many equal lines stand around a change
 const MOST_LINES = 2000; // of a difference
-const HISTORY_COLUMNS = [["Revision"], ["When"], ["Change"], ["Size", "number"], ["Compare"]];
+const HISTORY_COLUMNS = [["Revision"], ["When"], ["Who", "words"], ["Change"], ["Size", "number"], ["Compare"]];
 
 /** Shows a key in this element until hide(). */
 export class KeyView {
@@ -20,6 +20,7 @@ export class KeyView {
   #asking = null;
   #key = "";
   #revision = ""; // empty: the newest
+  #at = ""; // the revision or the time of the tree; empty: now
   #against = ""; // the revision to compare with; empty: the one before
   #prefix = undefined; // of the search that found the key; its result stays beside it
   #isWhole = false; // a long value is shown whole
@@ -33,13 +34,14 @@ export class KeyView {
     this.#element = element;
   }
 
-  show(key, { revision = "", against = "", prefix }) {
+  show(key, { revision = "", against = "", at = "", prefix }) {
     if (key !== this.#key) {
       this.hide();
       this.#key = key;
     }
     this.#revision = revision;
     this.#against = against;
+    this.#at = at;
     this.#prefix = prefix;
     if (this.#asking) {
       this.#asking.now();
@@ -61,23 +63,24 @@ export class KeyView {
   }
 
   #address(parameters = {}) {
-    return addressOf(this.#key, { ...parameters, prefix: this.#prefix });
+    return addressOf(this.#key, { at: this.#at, ...parameters, prefix: this.#prefix });
   }
 
   #path(revision = this.#revision) {
-    return `api/keys/value${query({ key: this.#key, revision, whole: this.#isWhole && 1 })}`;
+    return `api/keys/value${query({ key: this.#key, revision, at: this.#at, whole: this.#isWhole && 1 })}`;
   }
 
   async #take(answer) {
     const key = this.#key;
     this.#answer = answer;
-    this.#isPast = this.#revision !== "";
+    this.#isPast = this.#revision !== "" || this.#at !== "";
     this.#render();
     const newest = answer.record?.revision ?? 0;
-    const isNew = !this.#revision && newest !== this.#history.newest;
+    const isNew = !this.#isPast && newest !== this.#history.newest;
+    const isFirst = this.#history.newest < 0;
     if (isNew) await this.#readHistory({}, newest);
-    else if (this.#history.newest < 0) await this.#readHistory({}, 0);
-    if (isNew && key === this.#key && !answer.record && !answer.below) await this.#findDeletion();
+    else if (isFirst) await this.#readHistory({}, 0);
+    if ((isNew || isFirst) && key === this.#key && (answer.record || !answer.below)) await this.#findDeletion();
     if (key === this.#key) await this.#readBase();
   }
 
@@ -117,10 +120,11 @@ export class KeyView {
       this.#heading(),
       stale(this.#answer),
       this.#isPast && make("p", {},
-        record ? `This is revision ${record.revision}. ` : "", make("a", { href: this.#address() }, "Show the newest")),
+        record ? `This is revision ${record.revision}. ` : "",
+        make("a", { href: this.#address({ at: "" }) }, "Show the newest")),
       record ? this.#facts(record, below) : this.#absence(below),
-      record && this.#value(record),
-      record && this.#difference(record),
+      record && (record.is_purged ? make("p", {}, "This value was purged.") : this.#value(record)),
+      record && !record.is_purged && this.#difference(record),
       this.#pastVersions(record));
   }
 
@@ -129,7 +133,7 @@ export class KeyView {
     const names = this.#key.split("/");
     const links = names.map((name, at) => {
       if (!name || at === names.length - 1) return name && nameText(name);
-      return make("a", { href: addressOf(names.slice(0, at + 1).join("/")) }, nameText(name));
+      return make("a", { href: addressOf(names.slice(0, at + 1).join("/"), { at: this.#at }) }, nameText(name));
     });
     return make("h2", { class: "path" }, links.flatMap((link, at) => (at ? ["/", make("wbr"), link] : [link])));
   }
@@ -138,7 +142,8 @@ export class KeyView {
     const facts = [
       ["Size", bytes(record.size)],
       ["Changed", this.#moment(record.changed, record.revision)],
-      ["Created", this.#moment(record.created, record.create_revision)],
+      record.author && ["By", who(record)],
+      !record.is_purged && ["Created", this.#moment(record.created, record.create_revision)],
       ["Version", count(record.version)],
       record.lease && ["Lease", make("a", { href: `#leases/${record.lease}` }, record.lease)],
       below > 0 && ["Below it", this.#linkBelow(below)],
@@ -153,7 +158,7 @@ export class KeyView {
 
   #linkBelow(below) {
     const text = below === 1 ? "1 key" : `${count(below)} keys`;
-    return make("a", { href: searchAddress(`${this.#key}/`) }, text);
+    return make("a", { href: searchAddress(`${this.#key}/`, this.#at) }, text);
   }
 
   #absence(below) {
@@ -192,7 +197,7 @@ export class KeyView {
 
   #difference(record) {
     const base = this.#base.record;
-    if (!base || base.revision === record.revision) return null;
+    if (!base || base.is_purged || base.revision === record.revision) return null;
     const [first, second] = base.revision < record.revision ? [base, record] : [record, base];
     const compared = [(it) => indented(it.value), (it) => isText(it.value) && it.value, (it) => hexLines(it.value)]
       .map((form) => [form(first), form(second)])
@@ -215,7 +220,7 @@ export class KeyView {
     const row = (version, at) => {
       const { revision } = version;
       const link = make("a", {
-        href: this.#address({ revision: at > 0 ? revision : "" }),
+        href: this.#address({ revision: at > 0 || this.#at ? revision : "" }),
         "aria-current": revision === shown && "true",
       }, revision);
       const compare = record && !version.is_delete && revision !== shown && make("a", {
@@ -223,8 +228,8 @@ export class KeyView {
         "aria-label": `Compare with revision ${revision}`,
       }, "compare");
       const change = version.is_delete ? "deleted" : version.version === 1 ? "created" : "changed";
-      const size = version.is_delete ? "" : bytes(version.size);
-      return { key: revision, cells: [link, when(version.changed), change, size, compare] };
+      const size = version.is_delete ? "" : version.is_purged ? "purged" : bytes(version.size);
+      return { key: revision, cells: [link, when(version.changed), who(version), change, size, compare] };
     };
     const further = (text, place) =>
       make("button", { type: "button", onclick: () => this.#readHistory(place) }, text);
@@ -237,7 +242,9 @@ export class KeyView {
     return make("section", { "data-key": "history" },
       make("h3", {}, "History"),
       versions.length > 0 && table("History", HISTORY_COLUMNS, versions.map(row)),
-      make("p", { class: "quiet" }, end[then] ?? then));
+      make("p", { class: "quiet" }, end[then] ?? then),
+      this.#key.startsWith("/") &&
+        make("p", {}, make("a", { href: addressOf(this.#key, {}, "changes") }, "Recent changes of this path")));
   }
 }
 

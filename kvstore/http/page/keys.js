@@ -1,10 +1,12 @@
 /* The part "Keys": a tree, or what a search found, and beside it one key.
  *
- * #keys/app/config shows a key, ?revision=12 its past, and #keys/?prefix=/app all keys that begin like this. */
+ * #keys/app/config shows a key, ?revision=12 its past, and #keys/?prefix=/app all keys that begin like this.
+ * With ?at=, a revision or a time, all keys are shown as they were then. */
 
 import { make, update } from "./elements.js";
 import { count } from "./format.js";
 import { KeyView } from "./key.js";
+import { atText, parseAt } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { ask } from "./server.js";
 import { addressOf, keyText, parseAddress, query, searchAddress } from "./text.js";
@@ -21,6 +23,7 @@ export function show(element, argument) {
   const isSearch = parameters.prefix !== undefined;
   shown.key = key;
   shown.prefix = parameters.prefix;
+  showMoment(parameters.at ?? "");
   list.hidden = isSearch;
   found.hidden = !isSearch;
   if (document.activeElement !== input) input.value = parameters.prefix ?? "";
@@ -28,7 +31,7 @@ export function show(element, argument) {
     search(parameters.prefix);
   } else {
     shown.results = null;
-    tree.reveal(key);
+    tree.reveal(key, shown.at);
   }
   shown.hint.hidden = key !== "";
   if (key) view.show(key, parameters);
@@ -57,13 +60,42 @@ function fill(element) {
     event.preventDefault();
     go();
   };
+  const moment = make("input", {
+    name: "at", autocomplete: "off", placeholder: "14:05, or a revision", oninput: () => moment.setCustomValidity(""),
+  });
+  const past = make("span", { class: "past", role: "status" });
   element.replaceChildren(
+    make("form", { class: "bar", onsubmit: goToMoment },
+      make("label", {}, "As it was at", moment), make("button", {}, "Show"), past),
     make("div", { class: "store" },
       make("div", { class: "finder" }, make("form", { role: "search", onsubmit: submit }, input), list, found),
       hint,
       article));
-  const parts = { element, input, list, found, hint, tree: new KeyTree(list), view: new KeyView(article) };
-  return { ...parts, key: "", prefix: undefined, results: null, typing: 0 };
+  const parts = { element, input, moment, past, list, found, hint, tree: new KeyTree(list), view: new KeyView(article) };
+  return { ...parts, key: "", at: "", prefix: undefined, results: null, typing: 0 };
+}
+
+function addressAt(at) {
+  const parameters = { prefix: shown.prefix, at };
+  return shown.key ? addressOf(shown.key, parameters) : `#keys/${query(parameters)}`;
+}
+
+function showMoment(at) {
+  if (at !== shown.at) shown.results = null;
+  shown.at = at;
+  shown.moment.value = atText(at);
+  update(shown.past, at !== "" && ["This is the past. ", make("a", { href: addressAt("") }, "Show the present")]);
+}
+
+function goToMoment(event) {
+  event.preventDefault();
+  const at = parseAt(shown.moment.value.trim());
+  if (at !== null) {
+    location.hash = addressAt(at);
+    return;
+  }
+  shown.moment.setCustomValidity("Type a revision, a time such as 14:05, or a date and a time: 2030-01-31 14:05.");
+  shown.moment.reportValidity();
 }
 
 /** Shows what the reader typed. The way back leads over the first letter only. */
@@ -72,7 +104,7 @@ function go() {
   clearTimeout(shown.typing);
   const { value } = shown.input;
   if (value === (shown.prefix ?? "")) return;
-  const address = value ? searchAddress(value) : "#keys";
+  const address = value || shown.at ? searchAddress(value, shown.at) : "#keys";
   if (shown.prefix === undefined) location.hash = address;
   else location.replace(address);
 }
@@ -89,7 +121,8 @@ async function search(prefix) {
 
 async function readMore(results) {
   const { prefix, keys } = results;
-  const answer = await ask(`api/keys/search${query({ prefix, after: keys.at(-1) })}`).catch((error) => ({ error }));
+  const asked = query({ prefix, at: shown.at, after: keys.at(-1) });
+  const answer = await ask(`api/keys/search${asked}`).catch((error) => ({ error }));
   if (results !== shown?.results) return;
   if (answer.error) {
     update(shown.found, refusal(answer.error));
@@ -105,7 +138,8 @@ function render(results) {
   const { prefix, keys, size, more } = results;
   const row = (key) =>
     make("li", { "data-key": key },
-      make("a", { href: addressOf(key, { prefix }), "aria-current": key === shown.key && "true" }, keyText(key)));
+      make("a", { href: addressOf(key, { prefix, at: shown.at }), "aria-current": key === shown.key && "true" },
+        keyText(key)));
   update(shown.found,
     results.stale,
     make("p", { role: "status" }, size === 1 ? "1 key begins" : `${count(size)} keys begin`, " with ", keyText(prefix)),

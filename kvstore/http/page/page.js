@@ -11,6 +11,7 @@ import { make } from "./elements.js";
 const PARTS = {
   cluster: () => import("./cluster.js"),
   keys: () => import("./keys.js"),
+  changes: () => import("./changes.js"),
   leases: () => import("./leases.js"),
   locks: () => import("./locks.js"),
   watches: () => import("./watches.js"),

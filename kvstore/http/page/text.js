@@ -115,8 +115,8 @@ export function addressOf(key, parameters = {}, part = "keys") {
 }
 
 /** The address of all keys that begin with this. */
-export function searchAddress(prefix) {
-  return `#keys/${query({ prefix })}`;
+export function searchAddress(prefix, at = "") {
+  return `#keys/${query({ prefix, at })}`;
 }
 
 /** Undoes addressOf(), from what follows the name of the part. The key is empty if the address has none. */

@@ -66,31 +66,33 @@ class Folder {
   }
 }
 
-function folderOf(path) {
+/** With `at`, a revision or a time, it is the folder as it was then. */
+function folderOf(path, at) {
   return new Folder(path, async (place) => {
-    const { items, more, places = [], pathless } = await ask(`api/keys${query({ path, ...place })}`);
+    const { items, more, places = [], pathless, are_kept } = await ask(`api/keys${query({ path, at, ...place })}`);
     const entries = items.map(([name, hasValue, hasChildren]) => {
       const key = `${path}/${name}`;
       // No path leads below an empty name, but a search does.
-      const address = name || hasValue ? addressOf(key) : searchAddress(`${key}/`);
-      return { name, key, label: nameText(name), address, hasValue, folder: name && hasChildren ? folderOf(key) : null };
+      const address = name || hasValue ? addressOf(key, { at }) : searchAddress(`${key}/`, at);
+      return { name, key, label: nameText(name), address, hasValue, folder: name && hasChildren ? folderOf(key, at) : null };
     });
-    // What this page may read, if that is not everything.
+    // What this page may read, if that is not everything, or the paths that reach further back.
     for (const [key, isPath] of places) {
-      const address = isPath ? addressOf(key) : searchAddress(key);
-      entries.push({ name: key, key, label: keyText(key), address, folder: isPath ? folderOf(key) : null });
+      const address = isPath ? addressOf(key, { at }) : searchAddress(key, at);
+      entries.push({ name: key, key, label: keyText(key), address, folder: isPath ? folderOf(key, at) : null });
     }
-    const note = places.length > 0 && make("p", { class: "quiet" }, "This page may read only these:");
+    const why = are_kept ? "That moment is forgotten, except perhaps in these kept paths:" : "This page may read only these:";
+    const note = places.length > 0 && make("p", { class: "quiet" }, why);
     if (pathless === undefined) return { entries, more, note }; // only the first page tells it
     const label = pathless === 1 ? "1 key without a slash" : `${count(pathless)} keys without a slash`;
-    return { entries, more, last: pathless ? [{ key: "", label, address: "#keys", folder: pathlessKeys() }] : [] };
+    return { entries, more, last: pathless ? [{ key: "", label, address: `#keys/${query({ at })}`, folder: pathlessKeys(at) }] : [] };
   });
 }
 
-function pathlessKeys() {
+function pathlessKeys(at) {
   return new Folder(null, async (place) => {
-    const { keys, more } = await ask(`api/keys/pathless${query(place)}`);
-    const entries = keys.map((key) => ({ name: key, key, label: keyText(key), address: addressOf(key), hasValue: true }));
+    const { keys, more } = await ask(`api/keys/pathless${query({ at, ...place })}`);
+    const entries = keys.map((key) => ({ name: key, key, label: keyText(key), address: addressOf(key, { at }), hasValue: true }));
     return { entries, more };
   });
 }
@@ -98,7 +100,8 @@ function pathlessKeys() {
 /** Makes an empty `ul` the tree of all keys. */
 export class KeyTree {
   #element;
-  #root = folderOf("");
+  #at = "";
+  #root = folderOf("", "");
   #entries = new Map(); // by the id of their element
   #shown = ""; // the key that the page shows beside the tree
   #reached = ""; // the id of the element that the tab key leads to
@@ -113,7 +116,9 @@ export class KeyTree {
   }
 
   /** Opens the folders that lead to a key, and marks it. Without a key, shows the first level. */
-  async reveal(key) {
+  async reveal(key, at) {
+    if (at !== this.#at) this.#root = folderOf("", at);
+    this.#at = at;
     const own = ++this.#newest;
     this.#shown = key;
     for (let folder = this.#root; folder; ) {

@@ -14,11 +14,11 @@ from urllib.parse import quote
 import pytest
 from starlette.applications import Starlette
 
-from kvstore.client import AsyncClient
+from kvstore.client import AsyncClient, History, UpgradeNeeded
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.http import key_history, lock_queues, store_as_json
+from kvstore.http.changes_as_json import changes_routes
 from kvstore.http.observation_types import SeenNode
-from kvstore.http.revision_times import RevisionTimes
 from kvstore.http.store_as_json import closed_store_routes, store_routes
 from kvstore.recipes import ReadLock
 from tests.kvstore.client.fake_server import FakeCluster
@@ -29,7 +29,6 @@ class Observer:
 
     def __init__(self) -> None:
         self.nodes: list[SeenNode] = []
-        self.revision_times = RevisionTimes()
 
     async def attend(self) -> None:
         pass
@@ -41,7 +40,9 @@ class Page:
     def __init__(self, client: AsyncClient, user: str = "") -> None:
         self.client = client
         self.observer = Observer()
-        self.app = Starlette(routes=store_routes(client, self.observer, user=user))
+        self.app = Starlette(
+            routes=[*store_routes(client, self.observer, user=user), *changes_routes(client, user=user)]
+        )
 
     async def ask(self, path: str, /, *, status: int = 200, **parameters: Any) -> Any:
         given = ((name.rstrip("_"), value) for name, value in parameters.items())
@@ -202,13 +203,13 @@ def test_a_long_value_is_cut_between_two_characters_unless_all_of_it_is_wanted(r
     run(scenario)
 
 
-def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run):
+def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run, cluster):
     async def scenario(page: Page) -> None:
         lease = await page.client.grant_lease(60, id=2**62 + 1)
         await page.client.put("/a", "1")
-        page.observer.revision_times.add(1, 100.0)
-        page.observer.revision_times.add(2, 200.0)
-        await page.client.put("/a", "22", lease=lease)
+        cluster.tell_time(100)  # the first revision has no time
+        cluster.tell_time(200)
+        await page.client.put("/a", "22", lease=lease, message="why")
         await put(page.client, "/a/b", "/a-b")
         assert await page.ask("keys/value", key="/a") == {
             "record": {
@@ -216,9 +217,12 @@ def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run):
                 "is_cut": False,
                 "size": 2,
                 "revision": 3,
-                "changed": None,
+                "changed": [200.0, True],
+                "author": "unknown",
+                "message": "why",
+                "is_purged": False,
                 "create_revision": 2,
-                "created": [200.0, True],
+                "created": [100.0, False],
                 "version": 2,
                 "lease": str(2**62 + 1),
             },
@@ -230,7 +234,14 @@ def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run):
     run(scenario)
 
 
-def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run, monkeypatch):
+async def too_old(*_: object, **__: object) -> None:
+    raise UpgradeNeeded("a node of version 0.2 has no log")
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run, monkeypatch, has_log):
+    if not has_log:
+        monkeypatch.setattr(History, "log", too_old)
     monkeypatch.setattr(key_history, "PAGE", 2)
     monkeypatch.setattr(key_history, "WINDOW_REVISIONS", 4)
 
@@ -301,9 +312,10 @@ def test_leases_come_in_pages_with_some_of_their_keys(run, monkeypatch):
     run(scenario)
 
 
-def test_a_lock_shows_who_holds_it_since_when_and_who_waits(run):
+def test_a_lock_shows_who_holds_it_since_when_and_who_waits(run, cluster):
     async def scenario(page: Page) -> None:
-        client, times = page.client, page.observer.revision_times
+        client = page.client
+        cluster.tell_time(100)
         await put(client, "/x/1")  # neither this nor the next one is a contender
         await client.put("/services/web", "", lease=await client.grant_lease(60))
         async with AsyncExitStack() as stack:
@@ -316,12 +328,12 @@ def test_a_lock_shows_who_holds_it_since_when_and_who_waits(run):
             assert (alone["name"], alone["since_revision"], alone["count"]) == ("/alone", lone.token, 1)
             assert (leader["name"], leader["since_revision"]) == ("/leader", first.token)
             assert [each["says"] for each in leader["contenders"]] == ["host-1", "host-2"]
-            times.add((await client.prefix("/")).revision, 100.0)
             await put(client, "/y")
+            cluster.tell_time(200)
             await first.resign()
             second = await waiting
             resigned_at = (await client.prefix("/")).revision
-            times.add(resigned_at, 200.0)
+            cluster.tell_time(300)
             [leader] = (await page.ask("locks", name="/leader/"))["locks"]
             assert [each["says"] for each in leader["contenders"]] == ["host-2"]
             assert leader["contenders"][0]["token"] == second.token < resigned_at == leader["since_revision"]
@@ -345,13 +357,13 @@ def test_an_open_page_does_not_search_all_leases_each_second(run, monkeypatch):
     run(scenario)
 
 
-def test_a_holder_from_before_the_compaction_has_had_the_lock_for_longer(run):
+def test_a_holder_from_before_the_compaction_has_had_the_lock_for_longer(run, cluster):
     async def scenario(page: Page) -> None:
+        cluster.tell_time(100)
         async with page.client.lock("/alone"):
+            cluster.tell_time(200)
             await put(page.client, "/a", "/b")
             await page.client.compact(4)
-            page.observer.revision_times.add(1, 100.0)
-            page.observer.revision_times.add(4, 200.0)
             [lock] = (await page.ask("locks"))["locks"]
             assert (lock["since_revision"], lock["since"]) == (4, [200.0, False])
 
@@ -414,7 +426,14 @@ def test_a_reader_of_all_paths_sees_no_keys_beside_them(cluster):
 def test_a_closed_store_says_why():
     async def main() -> None:
         app = Starlette(routes=closed_store_routes("start it with --keys"))
-        for path in ("/api/keys", "/api/keys/value", "/api/leases", "/api/locks", "/api/watches"):
+        for path in (
+            "/api/keys",
+            "/api/keys/value",
+            "/api/changes",
+            "/api/leases",
+            "/api/locks",
+            "/api/watches",
+        ):
             assert await get(app, path) == (403, b'{"error": "start it with --keys"}')
 
     asyncio.run(main())

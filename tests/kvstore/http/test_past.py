@@ -1,0 +1,86 @@
+"""The past as the page gets it: authors, the changes of a path, and keys as they were."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvstore.client import AsyncClient
+from kvstore.client.aio.acting_for_user import ActingClient
+from kvstore.http import changes_as_json, store_as_json
+from tests.kvstore.client.fake_server import FakeCluster
+from tests.kvstore.http.test_browse import Page
+
+BETWEEN = "1970-01-01T01:02:30+01:00"  # 150 s
+
+
+@pytest.fixture
+def run():
+    """deploy deletes the kept path /app in revision 6, at 200 s. Revision 7 is compacted."""
+
+    async def main(cluster, scenario):
+        async with AsyncClient(cluster.endpoints) as root, asyncio.timeout(10):
+            deploy = ActingClient(root, (await root.users.add("deploy", read="/app", write="/app")).number)
+            await root.history.keep("/app", 3600)
+            for key in ("/app/a", "/app/a", "/app/b/c", "/other"):
+                await root.put(key, "1")
+            cluster.tell_time(200)
+            await deploy.delete_tree("/app", message="oops")
+            await root.compact((await root.put("/other", "2")).revision)
+            await scenario(Page(root), Page(deploy, "deploy"), cluster)
+
+    with FakeCluster(1) as cluster:
+        cluster.tell_time(100)
+        yield lambda scenario: asyncio.run(main(cluster, scenario))
+
+
+def test_changes_come_in_pages_with_authors_and_say_how_far_they_reach(run, monkeypatch):
+    monkeypatch.setattr(changes_as_json, "PAGE_REVISIONS", 2)
+    monkeypatch.setattr(changes_as_json, "SHOWN_KEYS", 1)
+
+    async def scenario(page, limited, _):
+        first = await page.ask("changes", path="/app")
+        deletion = {"revision": 6, "changed": [200.0, True], "author": "deploy", "message": "oops"}
+        deletion |= {"keys": [["/app/a", "deleted"]], "count": 2, "is_whole": True}
+        assert (first["entries"][0], first["go_on_at"], first["floor"]) == (deletion, 3, 1)
+        second = await page.ask("changes", path="/app", until=3)
+        assert ([each["revision"] for each in second["entries"]], second["go_on_at"]) == ([3, 2], 0)
+        assert (await limited.ask("changes", path="/app", deleted=1))["entries"] == [deletion]
+        assert (await page.ask("changes"))["floor"] == 7
+        assert ["/app", True] in (await limited.ask("changes"))["places"]
+        await limited.ask("changes", path="/other", status=403)
+
+    run(scenario)
+
+
+def test_the_tree_of_a_kept_path_is_shown_as_it_was(run):
+    async def scenario(page, *_):
+        for at in (BETWEEN, 5):
+            assert (await page.ask("keys", at=at))["places"] == [["/app", True]]
+            assert (await page.ask("keys", path="/app", at=at))["items"] == [
+                ["a", True, False],
+                ["b", False, True],
+            ]
+            assert (await page.ask("keys/search", prefix="/app/", at=at))["keys"] == ["/app/a", "/app/b/c"]
+            assert (await page.ask("keys/value", key="/app/a", at=at))["record"]["changed"] == [100.0, True]
+            assert await page.ask("keys/value", key="/app", at=at) == {"record": None, "below": 2}
+            await page.ask("keys/value", key="/other", at=at, status=400)
+        for at in ("14:05", "2030-01-31T14:05", b"\xff", "9" * 30):
+            assert "expected a revision" in (await page.ask("keys", at=at, status=400))["error"]
+
+    run(scenario)
+
+
+def test_versions_of_a_kept_key_have_their_authors_also_without_a_leader(run, monkeypatch):
+    monkeypatch.setitem(store_as_json.FROM_LEADER, "timeout_seconds", 0.1)
+
+    async def scenario(page, _, cluster):
+        await page.client.history.purge("/app/a")
+        cluster.lead(None)
+        past = await page.ask("keys/history", key="/app/a", revision=7, search=1)
+        assert [each["revision"] for each in past["versions"]] == [6, 3, 2]
+        assert (past["versions"][0]["author"], past["versions"][1]["is_purged"]) == ("deploy", True)
+        assert past["is_stale"]
+
+    run(scenario)
