@@ -16,7 +16,6 @@ from kvstore.cli import main
 from kvstore.state_machine.snapshot_format import (
     _HEADER_ITEMS,
     FORMAT_VERSION,
-    WITHOUT_USERS,
     StateHeader,
     encode_state,
 )
@@ -25,8 +24,8 @@ LATER: Final = FORMAT_VERSION + 1
 
 
 def be_of_a_later_version() -> None:
-    _HEADER_ITEMS[LATER] = _HEADER_ITEMS[WITHOUT_USERS]
-    setattr(kvstore.state_machine.snapshot_format, "WITHOUT_USERS", LATER)  # noqa: B010
+    _HEADER_ITEMS[LATER] = _HEADER_ITEMS[FORMAT_VERSION]
+    setattr(kvstore.state_machine.snapshot_format, "FORMAT_VERSION", LATER)  # noqa: B010
 
 
 def have_bad_memory() -> None:
