@@ -38,19 +38,15 @@ class Chores:
         kept = self._machine.history.kept
         if kept.age_ms != self._age_ms:
             self._age_ms, self._age_seen_at = kept.age_ms, now_seconds
-        paths, elapsed = (
-            [each for each in kept.paths.values() if each.changes],
-            now_seconds - self._age_seen_at,
-        )
+        paths = [each for each in kept.paths.values() if each.changes]
+        elapsed = now_seconds - self._age_seen_at
         if not paths:
             return []
         pause = min(AGE_SECONDS[1], max(AGE_SECONDS[0], min(each.seconds for each in paths) / GRAINS))
         is_behind = any(each.is_overfull or each.expired_revision(kept.age_ms) for each in paths)
-        return (
-            [age_body(kept.age_ms, kept.age_ms + int(elapsed * 1000))]
-            if is_behind or elapsed >= pause
-            else []
-        )
+        # The age always grows, so that every node that has led measures anew from this command on.
+        to_ms = kept.age_ms + max(1, int(elapsed * 1000))
+        return [age_body(kept.age_ms, to_ms)] if is_behind or elapsed >= pause else []
 
     def _expiries(self) -> list[bytes]:
         """Ends the leases of removed users as if all time had passed. Every version knows that command.

@@ -3,7 +3,10 @@
 May know: the store, stamps, kept paths, users and sessions. Stamps change the result of no command, and are
 not in the fingerprint. So a leader may write TELL_TIME and NAME_SESSION while there are nodes of 0.2, which
 take them for malformed. They have no effect here either, until BEGIN_HISTORY says that all members know them.
-Kept paths and messages also need the new rules.
+Kept paths and messages need the new rules.
+
+A node that went back to 0.2 for a while may have passed over BEGIN_HISTORY. So under the new rules, which no
+node of 0.2 follows, each command of the history makes a node record.
 """
 
 from __future__ import annotations

@@ -24,6 +24,7 @@ import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.history import Author
+from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.state_machine.history import History
 from kvstore.store.kept import KeptChange, KeptPath, row_key, row_revision, row_sum
 from kvstore.store.stamps import Runs, Sieve
@@ -138,6 +139,8 @@ class HistoryLoader:
             self._end_path()
         if kind == HEAD:
             began_ms, time_ms, history.kept.age_ms = _typed(fields, [int] * 3)
+            if not (0 <= began_ms <= time_ms <= MAX_INTEGER and self._began_revision <= self._revision):
+                raise ValueError("the history begins after its end")
             history.begin(self._began_revision, began_ms)
             history.tell_time(time_ms)
             history.stamps.revision = self._revision
@@ -149,15 +152,29 @@ class HistoryLoader:
         elif kind == ROWS:
             self._take_rows(*fields)
         elif kind == TIMES:
-            _extend(history.stamps.times, *fields)
+            starts, times = fields
+            if not _is_rising([*history.stamps.times.values[-1:], *times, history.stamps.time_ms + 1]):
+                raise ValueError("the time runs backwards")
+            self._extend(history.stamps.times, starts, times)
         elif kind == AUTHORS:
             starts, places, listed = fields
             authors = [Author(*_typed(each, _AUTHOR_TYPES)) for each in listed]
             shared = [self._authors.setdefault(author, author) for author in authors]
-            _extend(history.stamps.authors, starts, [shared[place] for place in places])
+            self._extend(history.stamps.authors, starts, [shared[place] for place in places])
         elif kind != END:
             raise ValueError(f"the history has no item of kind {kind!r}")
+        elif self._revision > self._began_revision and not (
+            history.stamps.times.starts and history.stamps.authors.starts
+        ):
+            raise ValueError("the stamps are missing")
         return bool(kind != END)
+
+    def _extend(self, runs: Runs[Any], starts: Sequence[int], values: Sequence[Any]) -> None:
+        last = runs.starts[-1] if runs.starts else self._began_revision
+        if len(starts) != len(values) or not _is_rising([last, *starts, self._revision + 1]):
+            raise ValueError("the stamps are not in order")
+        runs.starts.extend(starts)
+        runs.values.extend(values)
 
     def _begin_path(
         self, path: bytes, seconds: int, max_bytes: int, floor: int, checksum: int, ages: Sequence[Any]
@@ -171,7 +188,7 @@ class HistoryLoader:
         if kept is None:
             raise ValueError("rows without a path")
         for total, before, after in rows:
-            _typed(after, _VERSION_TYPES)
+            _typed((total, *after), [int, *_VERSION_TYPES])
             if before is True:
                 before = kept.rows.get(after[0], [])[-1][1]
             elif before is not None:
@@ -179,7 +196,7 @@ class HistoryLoader:
             last = kept.changes[-1].rows[-1] if kept.changes else None
             if last is not None and (row_revision(last), row_key(last)) >= (after[3], after[0]):
                 raise ValueError("the rows of a kept path are not in order")
-            kept.add(int(total), (before, after))
+            kept.add(total, (before, tuple(after)))
 
     def _end_path(self) -> None:
         if self._path is not None and self._path.summary()[4] != self._checksum:
@@ -193,13 +210,5 @@ def _typed(fields: Any, types: list[type]) -> Any:
     return fields
 
 
-def _extend(runs: Runs[Any], starts: Sequence[int], values: Sequence[Any]) -> None:
-    if len(starts) != len(values) or any(
-        one >= other for one, other in pairwise([*runs.starts[-1:], *starts])
-    ):
-        raise ValueError("the stamps are not in order")
-    try:
-        runs.starts.extend(starts)
-        runs.values.extend(values)
-    except OverflowError as error:
-        raise ValueError("a stamp is out of range") from error
+def _is_rising(numbers: list[int]) -> bool:
+    return all(one < other for one, other in pairwise(numbers))

@@ -15,7 +15,7 @@ from typing import Any, Final, cast
 import msgpack
 
 from kvstore.protocol import KeyValue
-from kvstore.protocol.key_paths import is_at_or_below, normal_path
+from kvstore.protocol.key_paths import below, is_at_or_below, normal_path
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import (
@@ -132,25 +132,26 @@ class Log:
         self._limit: int = min(limit or MAX_ROWS, MAX_ROWS)
         self._author: str = author
         self._concerns = range_filter(self._key, self._end, is_tree=bool(self._flags & TREE_ONLY))
+        # The range of a tree also has its neighbours, such as "/a-b" for "/a". They may be many.
+        self._spans = [(self._key, b""), below(self._key)] if self._flags & TREE_ONLY else [read[1:3]]
         self._rows: list[Row] = []  # candidates for the page; one more than fit shows where the next begins
 
     def steps(self) -> Iterator[bytes | None]:
         past = self._past_of()
         following: tuple[int, bytes] | None = None
-        if self._newest > past.floor and past.store.width(self._key, self._end) > NARROW_KEYS:
+        if self._newest > past.floor and past.store.width(*self._spans[-1]) > NARROW_KEYS:
             following = yield from self._by_revisions()
         elif self._oldest <= self._newest:
-            yield from self._by_keys()
+            for start, end in self._spans:
+                yield from self._by_keys(start, end)
         past, rows = self._past_of(), sorted(self._rows, key=_order)
         page = _fitting(rows, self._limit, keys_only=bool(self._flags & KEYS_ONLY))
         if len(page) < len(rows):
             following = row_revision(rows[len(page)]), row_key(rows[len(page)])
         kept = past.keeper(self._key, b"" if self._flags & TREE_ONLY else self._end)
-        revisions = dict.fromkeys(map(row_revision, page))
-        if past.floor >= min(revisions, default=past.floor + 1):
-            # A compaction and a snapshot between the steps may have taken a stamp away.
-            revisions = {row_revision(row): None for row in page if past.has_version(row_key(row), row[1][3])}
-        stamps = [*filter(None, map(past.stamps.of, revisions))]
+        # A compaction between the steps may have taken a version away, and a snapshot then its stamp.
+        page = [row for row in page if row[1][3] > past.floor or past.has_version(row_key(row), row[1][3])]
+        stamps = [*filter(None, map(past.stamps.of, dict.fromkeys(map(row_revision, page))))]
         yield _pack((OK, self._revision, past.floor if kept is None else kept.floor, following, page, stamps))
 
     def _is_by_author(self, past: Past, revision: int) -> bool:
@@ -178,13 +179,12 @@ class Log:
                 past = self._past_of()
         return (revision, b"") if revision >= max(self._oldest, FIRST_REVISION + 1) else None
 
-    def _by_keys(self) -> Iterator[None]:
-        start: bytes | None = self._key
+    def _by_keys(self, start: bytes | None, end: bytes) -> Iterator[None]:
         work = 0
         while start is not None:
             past = self._past_of()
-            names, start = names_in(past.store, past.kept.paths.values(), start, self._end, STEP_KEYS)
-            for key in filter(self._concerns, names):
+            names, start = names_in(past.store, past.kept.paths.values(), start, end, STEP_KEYS)
+            for key in names:
                 found = 0
                 for row in past.rows(key, self._newest - (key < self._from_key)):
                     if row_revision(row) < self._oldest or found > self._limit:

@@ -14,6 +14,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from kvstore.protocol.leases import queue_of
+from kvstore.store.kept import Kept
 from kvstore.store.store import Store
 
 # A later time, after the year 2112, is taken for a wrong clock. This leaves as many revisions again below
@@ -45,7 +46,7 @@ def raised_revision(microseconds: int, highest: int) -> int:
     return highest + BLIND_RAISE + min(max(microseconds, 0), 2 * LATEST_MICROSECONDS) // 1000
 
 
-def raise_store(store: Store, revision: int) -> Store:
+def raise_store(store: Store, revision: int, kept: Kept) -> Store:
     """Returns a store with the records of `store` and no history, at `revision` or a little above.
 
     The token of a lock is the revision at which its holder's key was created. A contender that outlived the
@@ -58,4 +59,5 @@ def raise_store(store: Store, revision: int) -> Store:
         return store
     places = sorted(store.delete_keys(sorted(keys)), key=itemgetter(2, 0))
     store.put_all((key, value, lease) for key, value, _, _, _, lease in places)
+    kept.feed(store.take_changes(), store.record_before)
     return store.raised(store.revision + 1)  # no watcher is to see that as a release of the locks

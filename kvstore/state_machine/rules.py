@@ -18,7 +18,11 @@ from kvstore.store.quotas import Quota, Quotas
 
 NOT_SWITCHED: Final = error_result(
     UPGRADE_NEEDED,
-    "this needs version 0.3 on all members, and the leader has yet to confirm that",
+    "limits and quotas need version 0.3 on all members, and the leader has yet to confirm that",
+)
+HISTORY_NOT_SWITCHED: Final = error_result(
+    UPGRADE_NEEDED,
+    "kept paths, purges and messages need version 0.3 on all members, and the leader has yet to confirm that",
 )
 _QUOTA_TYPES: Final = [bytes, int, int, int, int, bytes]
 

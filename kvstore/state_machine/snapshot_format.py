@@ -228,7 +228,7 @@ class StateReader:
             self._unpacker.feed(data)
             for item in self._unpacker:
                 self._take(item)
-        except (ValueError, TypeError, IndexError, msgpack.UnpackException) as error:
+        except (ValueError, TypeError, IndexError, OverflowError, msgpack.UnpackException) as error:
             raise CorruptState(f"a snapshot has an item that is none: {error!r}") from error
 
     def finish(self) -> StateHeader:

@@ -69,7 +69,7 @@ from kvstore.state_machine.quotas import count_quotas, counts_left, nearly_full_
 from kvstore.state_machine.reads import Reads
 from kvstore.state_machine.restore import State, StoreRestorer
 from kvstore.state_machine.rights import UNKNOWN, Rights
-from kvstore.state_machine.rules import NOT_SWITCHED, new_bounds
+from kvstore.state_machine.rules import HISTORY_NOT_SWITCHED, NOT_SWITCHED, new_bounds
 from kvstore.state_machine.sessions import EXPIRED, Sessions
 from kvstore.state_machine.snapshot_format import StateHeader, encode_state
 from kvstore.state_machine.transactions import (
@@ -242,7 +242,7 @@ class StoreMachine(BaseStateMachine):
             command = MALFORMED if body is None else decode_write(body)
             if not isinstance(command, bytes) and command[3] == RAISE_RESTORED:
                 revision = max(command[4], self._store.revision + 1, index + 1)
-                self._use(raise_store(self._store, revision))
+                self._use(raise_store(self._store, revision, self.history.kept))
                 self._number(Numbering(awaits_raise=False, id_offset=revision - index))
                 self.watch_plane.restart(self._store.revision)
                 self.history.sign(self._store.revision, b"", 0)
@@ -360,9 +360,11 @@ class StoreMachine(BaseStateMachine):
                     self.history.sign(store.revision, mark, session_id)
                     return result
         message = ""
-        if command[3] in NEEDS_HISTORY and (self.rules == OLD_RULES or not self.history.is_recorded):
-            self._unasked_bytes = -1
-            return self._before_switch(command, [1], rights)
+        if command[3] in NEEDS_HISTORY:
+            if self.rules == OLD_RULES:
+                self._unasked_bytes = -1
+                return self._before_switch(command, [1], rights)
+            self.history.begin(self._store.revision, 1)  # no result may depend on whether this node records
         if command[3] == WITH_MESSAGE:
             message, command = command[4:]
         result = self._apply_command(index, command, rights)
@@ -402,7 +404,7 @@ class StoreMachine(BaseStateMachine):
         if not any(bounds):
             return _pack((OK, self._store.revision, 0, 0))  # there is nothing to remove
         self._was_refused = True
-        return NOT_SWITCHED
+        return HISTORY_NOT_SWITCHED if command[3] in NEEDS_HISTORY else NOT_SWITCHED
 
     def _switch_rules(self, command: list[Any]) -> bytes:
         self._was_switched |= self.rules != command[4]
@@ -426,9 +428,9 @@ class StoreMachine(BaseStateMachine):
     def _tell_history(self, command: list[Any]) -> bytes:
         """Carries out one of the leader's own commands for the history."""
         operation, *arguments = command[3:]
-        if operation == TELL_TIME:
+        if operation == TELL_TIME and self.rules == OLD_RULES:
             self.history.tell_time(*arguments)
-        elif operation == BEGIN_HISTORY:
+        elif operation in (TELL_TIME, BEGIN_HISTORY):
             self.history.begin(self._store.revision, *arguments)
         elif operation == NAME_SESSION:
             self.history.name_session(*arguments)

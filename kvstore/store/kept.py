@@ -103,8 +103,7 @@ class KeptPath:
         if rows := self.rows.get(key):
             place = bisect_right(rows, revision, key=row_revision)
             version = rows[place - 1][1] if place else rows[0][0]
-        # A restore makes the keys of locks anew, without a change that could be kept.
-        return version if version is not None and version[4] and version[3] <= revision else None
+        return version if version is not None and version[4] else None
 
     # -- forgetting ------------------------------------------------------------------------------------
 

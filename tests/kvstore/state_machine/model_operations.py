@@ -80,7 +80,7 @@ class Pair:
     def _compare(self, asked: object, given: bytes | None, expected: Result | None) -> Result | None:
         self.story.append((self.number, asked) if self.number else asked)
         result = None if given is None else without_text(msgpack.unpackb(given))
-        assert result == expected, f"{result} instead of {expected}, after {self.story}"
+        assert result == expected, f"{result} instead of {expected}, after {self.story[-60:]}"
         if result is not None:
             self.codes[protocol.CODE_NAMES[result[0]]] += 1
         return result

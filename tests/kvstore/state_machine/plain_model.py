@@ -107,6 +107,7 @@ class PlainModel:
         self.events: list[list[Event]] = [[], []]  # by revision
         self.compact_revision = 0
         self.index = 0  # of the last command
+        self.id_offset = 0  # of sessions and leases, after a restore
         self.sessions: dict[int, PlainSession] = {}  # by id, the one unused for longest first
         self._max_sessions = max_sessions
         self._writes: dict[int, Callable[..., Result]] = {
@@ -189,8 +190,8 @@ class PlainModel:
             del self.sessions[own[0]]
         elif len(self.sessions) == self._max_sessions:
             del self.sessions[next(iter(self.sessions))]
-        session = PlainSession(nonce, [OK, self.revision, self.index], owner)
-        self.sessions[self.index] = session
+        session = PlainSession(nonce, [OK, self.revision, self.index + self.id_offset], owner)
+        self.sessions[session.opened[2]] = session
         return session.opened
 
     def _identify(self, number: int) -> int | None:
@@ -305,7 +306,7 @@ class PlainModel:
         if lease in self.leases:
             raise Refused(protocol.LEASE_EXISTS)
         if not lease:
-            lease = self.index
+            lease = self.index + self.id_offset
             while lease in self.leases:
                 lease += 1
         owner = 0 if self._user is None else self._user.number

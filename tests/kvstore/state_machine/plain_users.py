@@ -16,6 +16,12 @@ ADMINISTER, OPERATE, LEASE, LEASE_END = "administer", "operate", "lease", "end o
 # ADMINISTER, OPERATE, (LEASE or LEASE_END, id), or (READS or WRITES, key, range_end)
 Demand = tuple[Any, ...]
 ALL = (b"\x00", b"\x00")
+OF_OPERATORS = {
+    protocol_codes.COMPACT,
+    protocol_codes.LEASE_LIST,
+    protocol_codes.KEEP_HISTORY,
+    protocol_codes.PURGE_HISTORY,
+}
 
 
 class PlainUser:
@@ -58,7 +64,12 @@ def demands(operation: int, *arguments: Any) -> Iterator[Demand]:
     elif operation in (protocol_codes.LEASE_KEEPALIVE, protocol_codes.LEASE_TIME_TO_LIVE):
         for lease in arguments if operation == protocol_codes.LEASE_KEEPALIVE else arguments[:1]:
             yield LEASE, lease
-    elif operation in (protocol_codes.COMPACT, protocol_codes.LEASE_LIST):
+    elif operation == protocol_codes.STAMPS:
+        for key in arguments[::2]:
+            yield READS, key, b""
+    elif operation == protocol_codes.FROM_KEPT:
+        yield from demands(*arguments)
+    elif operation in OF_OPERATORS:
         yield (OPERATE,)
     elif operation == protocol_codes.CHANGE_USER:
         yield (ADMINISTER,)
@@ -81,7 +92,7 @@ class PlainUsers:
         keys = [number for user in self.by_name.values() for number, _ in user.keys.values()]
         return [*(user.number for user in self.by_name.values()), *keys]
 
-    def _granted(self, user: PlainUser) -> list[tuple[int, tuple[int, bytes, bytes]]]:
+    def granted(self, user: PlainUser) -> list[tuple[int, tuple[int, bytes, bytes]]]:
         names = {name for name, known in self.by_name.items() if known is user}
         while True:
             more = names.union(*(self.by_name[name].includes for name in names))
@@ -91,15 +102,15 @@ class PlainUsers:
         return [(allows, place) for name in names for place, allows in self.by_name[name].rights.items()]
 
     def may_all(self, user: PlainUser) -> bool:
-        return any(allows & protocol_codes.ADMINISTERS for allows, _ in self._granted(user))
+        return any(allows & protocol_codes.ADMINISTERS for allows, _ in self.granted(user))
 
     def may_operate(self, user: PlainUser) -> bool:
-        return self.may_all(user) or any(allows & OPERATES for allows, _ in self._granted(user))
+        return self.may_all(user) or any(allows & OPERATES for allows, _ in self.granted(user))
 
     def has(self, user: PlainUser, allows: int, key: bytes, range_end: bytes) -> bool:
         """A gap can only begin where the range begins, or where something that is granted ends."""
         spans: list[tuple[bytes, bytes]] = [ALL] if self.may_all(user) else []
-        for granted, (scope, *span) in self._granted(user):
+        for granted, (scope, *span) in self.granted(user):
             if granted & allows and scope == protocol_codes.TREE:
                 spans += [(span[0], b""), (span[0] + b"/", span[0] + b"0")]
             elif granted & allows:

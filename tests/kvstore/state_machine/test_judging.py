@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import leases, limits
+from kvstore.protocol import history, leases, limits
 from kvstore.protocol.command_decoding import _READ_CHECKS, _WRITE_CHECKS
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body
@@ -55,7 +55,7 @@ class World:
 
     def __init__(self) -> None:
         self.log = UserLog()
-        self.log.apply(limits.switch_rules_body(protocol_codes.NEW_RULES))
+        self.log.apply(limits.switch_rules_body(protocol_codes.NEW_RULES), history.begin_body(1000))
         mark = mark_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
@@ -258,6 +258,45 @@ TABLE: dict[str, Row] = {
     "list quotas": Row(protocol_codes.QUOTAS, lambda _: limits.quotas_body(), EVERYBODY),
     "sum up a path": Row(protocol_codes.USAGE, lambda _: limits.usage_body(b"/app/"), READERS),
     "sum up the root": Row(protocol_codes.USAGE, lambda _: limits.usage_body(b""), {"admin"}),
+    "keep a path": Row(
+        protocol_codes.KEEP_HISTORY, write(protocol_codes.KEEP_HISTORY, b"/app", 9, 0), OPERATORS
+    ),
+    "purge a key": Row(
+        protocol_codes.PURGE_HISTORY, write(protocol_codes.PURGE_HISTORY, b"/app/a"), OPERATORS
+    ),
+    "put with a message": Row(
+        protocol_codes.WITH_MESSAGE, write(protocol_codes.WITH_MESSAGE, "why", *PUT), WRITERS
+    ),
+    "put elsewhere with a message": Row(
+        protocol_codes.WITH_MESSAGE, write(protocol_codes.WITH_MESSAGE, "why", *PUT_SECRET), {"admin"}
+    ),
+    "read elsewhere in a transaction with a message": Row(
+        protocol_codes.WITH_MESSAGE,
+        lambda asker: history.with_message(transaction([], [nested(GET_SECRET)])(asker), "why"),
+        {"admin"},
+    ),
+    "log of a tree": Row(
+        protocol_codes.LOG, lambda _: history.log_body(*tree_range(b"/app"), TREE_ONLY), READERS
+    ),
+    "log of a tree with its neighbours": Row(
+        protocol_codes.LOG, lambda _: history.log_body(*tree_range(b"/app")), {"admin"}
+    ),
+    "see a change": Row(protocol_codes.CHANGE, lambda _: history.change_body(2), READERS),
+    "see a change elsewhere": Row(protocol_codes.CHANGE, lambda _: history.change_body(3), {"admin"}),
+    "find a moment": Row(protocol_codes.MOMENT, lambda _: history.moment_body(b"/b", 5), EVERYBODY),
+    "see a stamp": Row(protocol_codes.STAMPS, lambda _: history.stamps_body([(b"/app/a", 2)]), READERS),
+    "see a stamp elsewhere": Row(
+        protocol_codes.STAMPS, lambda _: history.stamps_body([(b"/app/a", 2), (b"/b", 3)]), {"admin"}
+    ),
+    "list kept paths": Row(protocol_codes.KEPT_PATHS, lambda _: history.kept_paths_body(), EVERYBODY),
+    "read from a kept path": Row(
+        protocol_codes.FROM_KEPT, lambda _: history.from_kept(protocol.children_body(b"/app")), READERS
+    ),
+    "read elsewhere from a kept path": Row(
+        protocol_codes.FROM_KEPT,
+        lambda _: history.from_kept(protocol.range_body(b"/b", revision=3)),
+        {"admin"},
+    ),
     "see oneself": Row(protocol_codes.USERS, lambda asker: users_body(asker.name), EVERYBODY),
     "see another user": Row(protocol_codes.USERS, lambda _: users_body("admin"), {"admin"}),
     "see all users": Row(protocol_codes.USERS, lambda _: users_body(), {"admin"}),
