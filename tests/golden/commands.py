@@ -9,10 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import leases, limits
+from kvstore.protocol import history, leases, limits
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
 from tests.kvstore.state_machine.machine_log import Log
+
+DATE_MS = 1_800_000_000_000
+# The reads whose answers the descriptions have. Stamps are in no result of a write, and in no fingerprint.
+HISTORY_READS = (history.log_body(b"\0", b"\0"), history.kept_paths_body())
 
 _PUT, _DELETE, _RANGE = protocol_codes.PUT, protocol_codes.DELETE, protocol_codes.RANGE
 
@@ -25,6 +29,9 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
         protocol.open_session_body(b"nonce of session"),
         protocol.open_session_body(b"nonce of another"),
         put(0, 0, 0, b"a", b"1"),
+        history.time_body(DATE_MS - 1),  # too early
+        history.begin_body(DATE_MS),
+        history.name_body(session, "", "billing", "web1"),
         put(session, 1, 0, b"a", b"2", flags=protocol_codes.PREV_KV),
         put(session, 1, 0, b"a", b"2", flags=protocol_codes.PREV_KV),  # sent again
         put(0, 0, 0, b"binary\0\xff", bytes(range(256))),
@@ -39,11 +46,41 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     ):
         apply(body)
     _users(log, apply)
-    for body in new_rules():
+    for body in (history.keep_body(0, 0, 0, b"/early", 60, 0), *new_rules(), *kept_paths()):
         apply(body)
     half()
-    for body in (*_leases(log), *_transactions(session), *_endings(session)):
+    for body in (*_leases(log), *_transactions(session), *_later_history(), *_endings(session)):
         apply(body)
+
+
+def kept_paths() -> list[bytes]:
+    """Nested kept paths, one of them beyond its bound, with messages, ages and a purged value."""
+    put = protocol.put_body
+    return [
+        history.time_body(DATE_MS + 10),
+        put(0, 0, 0, b"/kept/old", b"from before"),
+        history.keep_body(0, 0, 0, b"/kept", 10, 0),
+        history.keep_body(0, 0, 0, b"/kept/small", 3600, 1200),
+        history.with_message(put(0, 0, 0, b"/kept/old", b"changed"), "why"),
+        history.age_body(0, 1000),
+        history.time_body(DATE_MS + 2000),
+        *(put(0, 0, 0, b"/kept/small/a", value) for value in (b"1", b"secret", b"3")),
+        history.time_body(DATE_MS - 5000),  # of a leader whose clock is behind
+        history.with_message(protocol.delete_body(0, 0, 0, b"/kept/", b"/kept0"), "aufräumen"),
+        history.purge_body(0, 0, 0, b"/kept/small/a"),
+        history.age_body(1000, 5000),
+    ]
+
+
+def _later_history() -> list[bytes]:
+    then = encode_list([(_PUT, b"/kept/a", b"1", 0, 0), (_PUT, b"elsewhere", b"1", 0, 0)])
+    return [
+        history.time_body(DATE_MS + 9000),
+        history.with_message(transaction_body(0, 0, 0, b"", then, b""), "both"),
+        history.age_body(1000, 99_000),  # late
+        history.age_body(5000, 11_000),
+        history.keep_body(0, 0, 0, b"/kept/small", 0, 0),
+    ]
 
 
 def new_rules() -> list[bytes]:
@@ -162,8 +199,8 @@ def _transactions(session: int) -> list[bytes]:
 def _endings(session: int) -> list[bytes]:
     return [
         leases.revoke_body(session, 5, 4, 77),
-        protocol.compact_body(session, 6, 5, 5),
-        protocol.compact_body(0, 0, 0, 5),  # refused: it is done
+        protocol.compact_body(session, 6, 5, 23),
+        protocol.compact_body(0, 0, 0, 23),  # refused: it is done
         protocol.delete_body(0, 0, 0, b"a", b"c"),
         protocol.raise_revision_body(session, 7, 6, 1000),
         protocol.close_session_body(3, 1, 0),

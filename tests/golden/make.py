@@ -16,8 +16,8 @@ from pathlib import Path
 from kvstore import protocol, protocol_codes
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
-from kvstore.protocol import leases
-from kvstore.protocol.command_decoding import decode_write
+from kvstore.protocol import history, leases
+from kvstore.protocol.command_decoding import decode_write, unwrapped
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import mark_of, split_mark, user_body, users_body
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION as STATE_VERSION
@@ -160,7 +160,13 @@ def make_node(target: Path) -> dict[str, object]:
     disk.close()
     directory.close()
     (target / LOCK_NAME).unlink()
-    return {"cluster_id": CLUSTER_ID, "node_id": NODE, "members": ADDRESSES, "entries": found}
+    node = {"cluster_id": CLUSTER_ID, "node_id": NODE, "members": ADDRESSES, "entries": found}
+    return {**node, "history": history_of(log)}
+
+
+def history_of(log: Log) -> list[list[str]]:
+    """Returns reads of the history with their answers, in hexadecimal digits."""
+    return [[read.hex(), log.machine.query([read])[0].hex()] for read in commands.HISTORY_READS]
 
 
 def make_restored(target: Path) -> dict[str, object]:
@@ -191,7 +197,7 @@ def make_restored(target: Path) -> dict[str, object]:
     (target / LOCK_NAME).unlink()
     for unused in ("reserve", "reserve.tmp"):
         (target / "wal" / unused).unlink(missing_ok=True)
-    return {"cluster_id": restored.cluster_id, "node_id": NODE, "entries": found}
+    return {"cluster_id": restored.cluster_id, "node_id": NODE, "entries": found, "history": history_of(log)}
 
 
 def operation_of(body: bytes) -> str:
@@ -199,7 +205,7 @@ def operation_of(body: bytes) -> str:
     command = decode_write(split_mark(body)[1])
     if isinstance(command, bytes):
         return "unreadable"
-    return WRITES[command[3]].name
+    return WRITES[unwrapped(command)[3]].name
 
 
 def make_backup(target: Path) -> dict[str, object]:
@@ -231,6 +237,7 @@ def make_state(target: Path) -> dict[str, object]:
     mark = mark_of(log.machine.applied_index)
     first = log.open_session(b"nonce of session")
     log.put(b"a", b"1")
+    log.apply(history.begin_body(commands.DATE_MS), history.name_body(first, "root", "billing", "web1"))
     log.put(b"b", b"gone")
     log.put(b"a", b"2")
     log.delete(b"b")
@@ -253,7 +260,7 @@ def make_state(target: Path) -> dict[str, object]:
         mark + leases.grant_body(0, 0, 0, 60, 79),
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
-    log.apply(*commands.new_rules())
+    log.apply(*commands.new_rules(), *commands.kept_paths())
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
@@ -269,6 +276,7 @@ def make_state(target: Path) -> dict[str, object]:
         "time_ms": log.machine.leases.time_ms,
         # As a read of all users answers, in hexadecimal digits.
         "users": log.machine.query([users_body()])[0].hex(),
+        "history": history_of(log),
         # commands of sessions that were applied once, and what each is answered when it comes again
         "retries": [[body.hex(), result.hex()] for body, result in zip(retries, results) if result],
     }
@@ -308,7 +316,7 @@ def make_durable_end(target: Path) -> dict[str, object]:
 
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
-NODE_FILES, BACKUP_FILE = "node-4", "backup-4.bin"
+NODE_FILES, BACKUP_FILE = "node-5", "backup-5.bin"
 MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {
     f"log-{LOG_VERSION}": make_log,
     f"installed-{LOG_VERSION}": make_installed,

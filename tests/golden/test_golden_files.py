@@ -154,6 +154,7 @@ def test_a_snapshot_of_the_store_of_each_version_is_restored(name: str) -> None:
     assert (leases, log.machine.leases.time_ms) == (content.get("leases", []), content.get("time_ms", 0))
     if "users" in content:
         assert log.machine.query([users_body()])[0].hex() == content["users"]
+    check_history(log, content)
     retries = [bytes.fromhex(body) for body, _ in content["retries"]]
     results = log.machine.apply(log.machine.applied_index + 1, retries)
     assert [result.hex() for result in results if result] == [result for _, result in content["retries"]]
@@ -216,6 +217,7 @@ def test_a_node_of_each_version_comes_to_the_same_state(
         [result] = log.machine.apply(log.machine.applied_index + 1, [body if kind == 1 and body else None])
         assert result == (known["result"] and bytes.fromhex(known["result"]))
         assert fingerprint_of(log) == known["fingerprint"], "nodes of both versions would fence themselves"
+    check_history(log, content)
     disk.close()
     data.close()
 
@@ -230,8 +232,14 @@ def test_a_restored_node_of_each_version_comes_to_the_same_state(name: str, tmp_
     for (_, _, body), known in zip(recovered.entries, content["entries"], strict=True):
         [result] = log.machine.apply(log.machine.applied_index + 1, [body])
         assert (result.hex(), fingerprint_of(log)) == (known["result"], known["fingerprint"])
+    check_history(log, content)
     disk.close()
     data.close()
+
+
+def check_history(log: Log, content: dict[str, Any]) -> None:
+    for read, answer in content.get("history", ()):
+        assert log.machine.query([bytes.fromhex(read)])[0].hex() == answer
 
 
 def fingerprint_of(log: Log) -> str:
@@ -269,6 +277,8 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
     assert found == operations._WRITE_CHECKS.keys() | {
         *(protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE),
         *(protocol_codes.SWITCH_RULES, protocol_codes.COUNT_QUOTAS),
+        *(protocol_codes.BEGIN_HISTORY, protocol_codes.TELL_TIME),
+        *(protocol_codes.NAME_SESSION, protocol_codes.AGE_KEPT),
     }
 
 
