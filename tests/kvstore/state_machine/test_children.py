@@ -120,14 +120,14 @@ def test_what_is_below_a_child_is_passed_over_unread(monkeypatch: pytest.MonkeyP
     keys = [b"/%d/%05d" % (child, number) for child in range(3) for number in range(10_000)]
     log.machine.apply(1, [protocol.put_body(0, 0, 0, key, b"") for key in keys])
     looked_at: list[int] = []
-    look = store_module.Store._names
+    look = store_module.Store.names
 
     def counted(self: store_module.Store, *arguments: object) -> tuple[list[bytes], bytes | None]:
         found = look(self, *arguments)  # type: ignore[arg-type]
         looked_at.append(len(found[0]))
         return found
 
-    monkeypatch.setattr(store_module.Store, "_names", counted)
+    monkeypatch.setattr(store_module.Store, "names", counted)
     assert names(log.ask(children(b"/"))) == [b"0", b"1", b"2"]
     assert sum(looked_at) <= 3 * children_module.FEW_KEYS
 

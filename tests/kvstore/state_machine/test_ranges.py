@@ -61,7 +61,7 @@ def test_no_step_looks_at_more_than_its_share(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(long_range_reads, "SLICE_KEYS", 100)
     monkeypatch.setattr(store_module.Store.slice_as_of, "__defaults__", (100,))
     looked_at: list[int] = []
-    names = store_module.Store._names
+    names = store_module.Store.names
 
     def counted_names(
         self: store_module.Store, start: bytes, end: bytes, most: int
@@ -69,7 +69,7 @@ def test_no_step_looks_at_more_than_its_share(monkeypatch: pytest.MonkeyPatch) -
         looked_at.append(most)
         return names(self, start, end, most)
 
-    monkeypatch.setattr(store_module.Store, "_names", counted_names)
+    monkeypatch.setattr(store_module.Store, "names", counted_names)
     log = filled(2500)
     revision = log.machine.revision
     for number in range(2500):

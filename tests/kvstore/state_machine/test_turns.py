@@ -10,18 +10,25 @@ import pytest
 
 from kvstore import protocol
 from kvstore.protocol import IGNORE_VALUE, MAX_PUT_BYTES, PREV_KV, put_body
+from kvstore.protocol.history import name_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
 from kvstore.protocol.watch import stream_topic
 from kvstore.protocol_codes import (
     ADD_KEY,
     ADD_USER,
+    AGE_KEPT,
+    BEGIN_HISTORY,
     CHANGE_USER,
     COUNT_QUOTAS,
+    KEEP_HISTORY,
+    NAME_SESSION,
     NEW_RULES,
+    PURGE_HISTORY,
     RAISE_RESTORED,
     SET_QUOTA,
     SWITCH_RULES,
+    TELL_TIME,
 )
 from kvstore.state_machine.state_machine import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
 from tests.kvstore.state_machine.machine_log import Log
@@ -76,6 +83,12 @@ OTHERS: dict[int, bytes] = {
     SET_QUOTA: of(SET_QUOTA, b"", 9, 9),
     COUNT_QUOTAS: internal(COUNT_QUOTAS, 1),
     SWITCH_RULES: internal(SWITCH_RULES, NEW_RULES),
+    KEEP_HISTORY: of(KEEP_HISTORY, b"", 9, 9),
+    PURGE_HISTORY: of(PURGE_HISTORY, b"k"),
+    BEGIN_HISTORY: internal(BEGIN_HISTORY, 1),
+    TELL_TIME: internal(TELL_TIME, 1),
+    NAME_SESSION: name_body(1, "", "billing", "web1"),
+    AGE_KEPT: internal(AGE_KEPT, 0, 1),
 }
 
 
