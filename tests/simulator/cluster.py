@@ -40,6 +40,7 @@ from tests.simulator.watched import WatchedMachine, WatchedStorage, Watcher
 
 CLUSTER_ID = 7
 CHECK_EVERY = 16  # entries between two fingerprints: runs are short
+DATE = 1_800_000_000.0  # when a run begins
 SPARE_AFTER_SECONDS = 2  # in runs with spares
 TURN_SECONDS = 0.001  # what a turn costs at least; what arrives meanwhile is the next turn's batch
 
@@ -58,6 +59,7 @@ class SimulatedNode:
         self.is_founder = True  # False: it waits to be added
         self.has_new_disk = False  # it has lost the old one, and was not started since
         self.rng = rng
+        self.date_at_start = DATE  # of the run, as this node's calendar has it
         self.life = 0  # counts the starts of the process
         self.died_at = -1.0
         self.paused = False
@@ -198,6 +200,7 @@ class Cluster:
             cast(Storage, WatchedStorage(storage, node, self._watcher)),
             transport=self.network.memory.transport(limits),
             clock=node.clock,
+            unix_time=lambda: node.date_at_start + self.schedule.now + node.clock.busy_seconds,
             rng=Random(node.rng.getrandbits(64)),
             origin=Origin(
                 CLUSTER_ID,

@@ -16,10 +16,15 @@ import msgpack
 from kvstore import protocol
 from kvstore.protocol_codes import (
     INTERNAL_BYTE,
+    KEEP_HISTORY,
+    LEASE_EXPIRE,
     LEASE_GRANT,
     LEASE_KEEPALIVE,
     LEASE_REVOKE,
     LEASE_TICK,
+    SWITCH_RULES,
+    UPGRADE_NEEDED,
+    WITH_MESSAGE,
 )
 from tests.kvstore.state_machine.plain_transaction import holds, is_in
 
@@ -62,6 +67,8 @@ class StoreModel:
         self.time_ms = 0
         self.leases: dict[int, Lease] = {}
         self.expired: Callable[[int], None] = _nobody  # told of each lease that a leader ends
+        self.has_new_rules = False
+        self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self._index = 0  # of the command that is being applied
         self.repeats = 0  # commands that came again, and must not have had an effect
 
@@ -85,8 +92,14 @@ class StoreModel:
         self._index = index
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
-            return self._tick(*arguments) if operation == LEASE_TICK else self._expire(*arguments)
+            self.has_new_rules |= operation == SWITCH_RULES
+            execute = {LEASE_TICK: self._tick, LEASE_EXPIRE: self._expire}.get(operation)
+            return [protocol.OK, self.revision] if execute is None else execute(*arguments)
         session, sequence, floor, operation, *arguments = msgpack.unpackb(body)
+        if operation in (KEEP_HISTORY, WITH_MESSAGE) and not self.has_new_rules:
+            return [UPGRADE_NEEDED]
+        if operation == WITH_MESSAGE:
+            _, operation, *arguments = arguments
         if operation == protocol.OPEN_SESSION:
             return self._open(index, arguments[0])
         if session == 0:
@@ -129,6 +142,10 @@ class StoreModel:
             return self._transact(arguments)
         if operation == protocol.COMPACT:
             return self._compact(*arguments)
+        if operation == KEEP_HISTORY:
+            was_kept = arguments[0] in self.kept_from
+            self.kept_from.setdefault(arguments[0], self.revision)
+            return [protocol.OK, self.revision, int(was_kept)]
         if operation == LEASE_GRANT:
             return self._grant(*arguments)
         if operation == LEASE_REVOKE:

@@ -50,6 +50,7 @@ class Nemesis:
             (swarm.crash_points, 1.0, self._lay_ambush),
             (swarm.disk_errors, 2.0, self._break_disk),
             (swarm.jumps, 2.0, self._jump),
+            (swarm.date_jumps, 0.5, self._jump_date),
             (swarm.transfers and swarm.size > 1, 1.0, self._transfer),
             (swarm.changes, 1.0, self._change),
             (swarm.bends, 0.5, self._bend),
@@ -220,6 +221,12 @@ class Nemesis:
         node = self._victim()
         if node.runs:
             self._cluster.jump_clock(node, self._life_seconds())
+
+    def _jump_date(self) -> None:
+        """By a moment, an hour or a year."""
+        node, seconds = self._victim(), self._rng.choice([-1, 1]) * self._rng.choice([0.3, 3600.0, 3e7])
+        self._trace.say(node.name, "date jump", f"seconds={seconds:g}")
+        node.date_at_start += seconds
 
     def _bend(self) -> None:
         """One node, once: with two of them there might be no majority that is right. When it is found out,

@@ -19,6 +19,7 @@ from raft.core.messages import AppendResponse, RequestVote, VoteResponse
 from tests.simulator.cluster import CHECK_EVERY, Cluster, SimulatedNode
 from tests.simulator.membership_oracle import MembershipOracle
 from tests.simulator.model import StoreModel
+from tests.simulator.stamping import Stamping
 from tests.simulator.timekeeping import Timekeeping
 from tests.simulator.tracing import Trace, Violation
 
@@ -71,6 +72,7 @@ class Oracles:
         self.model = StoreModel()
         self.membership = MembershipOracle(trace)
         self.times = Timekeeping(self.model)
+        self.stamping = Stamping(self.model, trace)
         self._shadows: dict[str, Shadow] = {}  # by node
         self._observed: dict[str, Observed] = {}  # by node; of its present life
         self._copies: set[str] = set()  # nodes whose disk is an old copy, from their first start with it on
@@ -291,6 +293,7 @@ class Oracles:
             elif self._results[index - 1] != result:
                 raise Violation(f"{node.name} gives another result at {index} than others did")
         self.times.applied(node, first_index, bodies)
+        self.stamping.check_age(node, self.cluster)
         last = first_index + len(bodies) - 1
         if (last + 1) % node.machine.PIECE == 0:
             self._check_hash(node, last, node.machine.inner.digest())
@@ -308,6 +311,7 @@ class Oracles:
         self.times.check(index, body, self.cluster.swarm)
         expected = self.model.apply(index, body)
         self._revisions[-1] = self.model.revision
+        self.stamping.note(body, self.cluster)
         given = msgpack.unpackb(result)
         # An error has a text behind its code, for people; of a success all counts.
         if given[0] != expected[0] or (given[0] == 0 and given != expected):
@@ -333,6 +337,7 @@ class Oracles:
         if records != self.model.contents(machine.revision):
             raise Violation(f"{node.name} restored {records} from a snapshot at {index}")
         self._check_hash(node, index, machine.digest())
+        self.stamping.check(node)
 
     def _check_hash(self, node: SimulatedNode, index: Index, digest: bytes) -> None:
         if self._hashes.setdefault(index, digest) != digest:
@@ -484,6 +489,7 @@ class Oracles:
             records = [list(record) for record in store.range(b"\x00", b"\x00").records]
             if records != self.model.contents():
                 raise Violation(f"{node.name} holds {records}, expected {self.model.contents()}")
+            self.stamping.check(node)
 
     def command_of(self, index: Index, term: Term) -> bytes | None:
         entry = self._entries[index, term]

@@ -26,6 +26,7 @@ def plain(swarm: Swarm) -> Swarm:
         trees=False,
         busy_apply=0.0,
         overtakes=False,
+        keeping=False,
     )
 
 
@@ -121,9 +122,21 @@ def calm(swarm: Swarm) -> Swarm:
     return replace(all_together(peaceful(swarm)), watchers=8, lessees=0, changes=False, history_revisions=0)
 
 
+def reshuffled(swarm: Swarm) -> Swarm:
+    """All together, and the members change so often that most runs have a joint configuration."""
+    return replace(all_together(peaceful(swarm)), partitions=False, clogs=False, think_seconds=0.2, calm=1.0)
+
+
 def transacting(swarm: Swarm) -> Swarm:
     """Peace, and transactions of all kinds."""
     return replace(peaceful(swarm), transactions=True, range_deletes=True, trees=True)
+
+
+def keeping(swarm: Swarm) -> Swarm:
+    """A path keeps its history while dates jump and leaders come and go. Monotonic clocks are right."""
+    few = replace(all_together(peaceful(swarm)), clients=2, think_seconds=0.15, watchers=0, lessees=0)
+    steady = replace(few, quota_bytes=0, changes=False, partitions=False, jumps=False, drift=0.0)
+    return replace(steady, keeping=True, date_jumps=True, kills=True, calm=4.0)
 
 
 def attentive(swarm: Swarm) -> Swarm:
@@ -223,9 +236,11 @@ SHAPES: dict[str, Shape] = {
     "crowded": crowded,
     "distant": distant,
     "forgetful": forgetful,
+    "keeping": keeping,
     "leasing": leasing,
     "peaceful": peaceful,
     "plain": plain,
+    "reshuffled": reshuffled,
     "restless": restless,
     "together": all_together,
     "transacting": transacting,

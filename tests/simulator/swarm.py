@@ -82,6 +82,9 @@ class Swarm:
     trees: bool  # keys are paths, and clients ask for children and watch trees
     busy_apply: float  # seconds that each command takes a node to apply
     overtakes: bool  # heartbeats and votes pass what is clogged, as on a slow link
+    # The history.
+    date_jumps: bool  # the date of a node jumps, forwards or backwards
+    keeping: bool  # a path keeps its history for a second, and writes carry messages
     # Sites and versions, which only shapes change.
     distance_seconds: float = 0.0  # what each frame between two nodes takes at least
     halved_timeouts: bool = False  # every other node has half the election timeout, as the nodes of 0.1.0
@@ -191,6 +194,8 @@ def draw(rng: Random, size: int | None = None) -> Swarm:
         trees=on(),
         busy_apply=some(0.0002, 0.003),
         overtakes=on(),
+        date_jumps=on(),
+        keeping=on(),
     )
 
 

@@ -14,6 +14,7 @@ from raft.actor_messages import Committed
 from raft.applier.applier_actor import ApplierActor
 from raft.applier.housekeeping_proposals import Housekeeping
 from tests.simulator.run import first_failure, merged, passed
+from tests.simulator.timekeeping import Timekeeping
 
 SECONDS = 4.0
 MOST_SEEDS = 60
@@ -28,6 +29,7 @@ def renewals_that_are_answered_and_do_not_count(patch: pytest.MonkeyPatch) -> No
 def expiry_at_a_moment_that_the_keeper_makes_up(patch: pytest.MonkeyPatch) -> None:
     """Of its own clock, whatever the time of the cluster is."""
     patch.setattr(LeaseExpiry, "_counting", lambda keeper, leases, now: Count(0, 0.0))
+    patch.setattr(Timekeeping, "check", lambda *_: None)  # it may be quicker than the oracle of the promises
 
 
 def leases_that_nobody_ends(patch: pytest.MonkeyPatch) -> None:

@@ -47,7 +47,7 @@ def test_all_together_goes_well() -> None:
 
 def test_members_come_and_go_meanwhile() -> None:
     """A change through a joint configuration is done in one of the runs at least."""
-    runs = (merged(passed([seed], SECONDS, "together")) for seed in range(1, MOST_SEEDS + 1))
+    runs = (merged(passed([seed], SECONDS, "reshuffled")) for seed in range(1, MOST_SEEDS + 1))
     assert any(counts["joint configuration"] for counts in runs)
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgpack
 
-from kvstore.protocol_codes import INTERNAL_BYTE, LEASE_TICK
+from kvstore.protocol_codes import INTERNAL_BYTE, LEASE_EXPIRE, LEASE_TICK
 from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS, Count
 from raft.core.entries import EntryBatch, Index, Term
 from tests.simulator.model import StoreModel
@@ -86,7 +86,7 @@ class Timekeeping:
         life.came += [now] * (batch.first_index - 1 - len(life.came))  # a snapshot is being installed
         life.came[batch.first_index - 1 :] = [now] * len(batch.entries)
         for index, (term, _, body) in enumerate(batch.entries, batch.first_index):
-            is_told = term == leads_in and body[:1] == INTERNAL_BYTE and not life.went_back
+            is_told = term == leads_in and is_about_leases(body) and not life.went_back
             if is_told and (index, body) not in self._told:
                 self._told[index, body] = Told(
                     node.name,
@@ -103,7 +103,7 @@ class Timekeeping:
         life = self._lives[node.name]
         now = life.at(node.clock.now())
         for index, body in enumerate(bodies, first_index):
-            if body is not None and body[:1] == INTERNAL_BYTE:
+            if body is not None and is_about_leases(body):
                 life.ticks[index] = now
         life.applied_index = first_index + len(bodies) - 1
 
@@ -126,7 +126,7 @@ class Timekeeping:
 
     def check(self, index: Index, body: bytes, swarm: Swarm) -> None:
         """Of an entry that is applied for the first time anywhere, before the model applies it."""
-        if body[:1] != INTERNAL_BYTE:
+        if not is_about_leases(body):
             return
         is_prompt = not (swarm.pauses or swarm.slow_sync or swarm.busy_apply or swarm.jumps)
         told = self._told.get((index, body))  # None: who said it died before it was in its own log, or so
@@ -178,6 +178,11 @@ class Timekeeping:
                 due_ms = max(known.ends_at_ms, count.time_at(max(known_at, told.led_at)))
                 if time_ms > due_ms + LATE_MS:
                     raise Violation(f"{told.node} ends lease {lease} at {time_ms} ms, not at {due_ms} ms")
+
+
+def is_about_leases(body: bytes) -> bool:
+    """Tells whether this is a leader's tick, or its end of leases."""
+    return body[:1] == INTERNAL_BYTE and msgpack.unpackb(body[1:])[0] in (LEASE_TICK, LEASE_EXPIRE)
 
 
 def _judge(what: str, ahead_ms: float, least_ms: float) -> None:

@@ -13,16 +13,20 @@ from typing import Any
 from actors import MemoryClient
 from kvstore import protocol
 from kvstore.protocol import Refusal, Results
+from kvstore.protocol.history import keep_body, with_message
 from kvstore.protocol.key_paths import below
+from kvstore.protocol_codes import UPGRADE_NEEDED
 from tests.simulator.cluster import Cluster, client_endpoint
 from tests.simulator.history import History, Seen
 from tests.simulator.model import Record
 from tests.simulator.oracles import Oracles
+from tests.simulator.stamping import KEPT_PATH, KEPT_SECONDS
 from tests.simulator.tracing import Violation
 from tests.simulator.transacting import note_reading, note_swap, reading_body, swap_body
 
 ATTEMPT_TIMEOUTS = (0.4, 3.0)  # how long an attempt is waited for, in election timeouts, drawn each time
 BACKOFF_SECONDS = 0.03
+KEEP_AGAIN_SECONDS = 0.5
 MOST_REMEMBERED = 200  # requests of a client whose answers, however late, are still looked at
 UNDONE = frozenset(
     {
@@ -67,6 +71,7 @@ class Workload:
         self.oldest_revision = 0  # what is older is compacted, some client was told
         self.acknowledged = 0  # writes
         self.answered_reads = 0
+        self.is_kept = False  # a path is, so the new rules hold and writes may carry messages
         self.is_closing = False  # no operation is begun any more
         self.clients = [
             SimulatedClient(self, f"c{number}", Random(rng.getrandbits(64)))
@@ -97,6 +102,7 @@ class SimulatedClient:
         self._request_id = 1
         self._writes = 0
         self._known: dict[bytes, Record] = {}  # by key, as this client saw it last
+        self._keeps_at = 0.0  # when it may ask again for the path to be kept
         self._target = ""  # the node that is believed to lead
         self._sent: dict[tuple[str, int], Command] = {}  # by link and request id; answers may come late
         self.pending: list[Command] = []
@@ -109,6 +115,7 @@ class SimulatedClient:
         """The next operation, or the end."""
         if self._workload.is_closing:
             return
+        workload, now = self._workload, self._cluster.schedule.now
         if len(self._sent) > 2 * MOST_REMEMBERED:
             self._sent = dict(list(self._sent.items())[-MOST_REMEMBERED:])
         if not self._session:
@@ -117,6 +124,15 @@ class SimulatedClient:
         elif self._wants_room:
             self._wants_room = False
             self.pending = [self._clear(*self._swarm.all_keys)]
+        elif (
+            self._swarm.keeping
+            and not workload.is_kept
+            and self in workload.clients
+            and self._keeps_at <= now
+        ):
+            self._keeps_at = now + KEEP_AGAIN_SECONDS
+            body = keep_body(0, 0, 0, KEPT_PATH, KEPT_SECONDS, 0)
+            self.pending = [Command(protocol.WRITE, body, Seen(self.name, "keep", b"", now), self._workload)]
         else:
             self.pending = self._invent()
         self._try(self._attempt)
@@ -215,6 +231,8 @@ class SimulatedClient:
     ) -> Command:
         now = self._cluster.schedule.now
         seen = self._workload.history.add(Seen(self.name, name, key, now, range_end=range_end, **more))
+        if kind == protocol.WRITE and self._workload.is_kept and self._rng.random() < 0.3:
+            body = with_message(body, f"{name} of {self.name}")
         return Command(kind, body, seen, self._workload)
 
     # -- attempts --------------------------------------------------------------------------------------
@@ -290,6 +308,12 @@ class SimulatedClient:
             return
         if result[0] == protocol.SPACE_EXCEEDED:
             self._find_no_room("quota" in result[1])
+            return
+        if command.seen is not None and command.seen.kind == "keep":
+            if result[0] not in (protocol.OK, UPGRADE_NEEDED):
+                raise Violation(f"{self.name} was answered {result} to {command.seen}")
+            self._workload.is_kept |= result[0] == protocol.OK
+            self._next()
             return
         if result[0] == protocol.SESSION_EXPIRED and self._swarm.max_sessions:
             self._lose_session()
