@@ -61,15 +61,21 @@ class MixedCluster(KeyedCluster):
         self.wait_until_caught_up(name, WAIT_SECONDS)
 
 
-def run_command(program: Path, cluster: MixedCluster, *words: str) -> None:
+def run_command(
+    program: Path, cluster: MixedCluster, *words: str, check: bool = True
+) -> subprocess.CompletedProcess[str]:
     """Runs the command line of this program, beside the cluster's key files."""
-    subprocess.run(
+    done = subprocess.run(
         [sys.executable, "-P", "-m", "kvstore.cli", *words],
         env={**os.environ, "PYTHONPATH": str(program), "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)},
         cwd=cluster.directory,
-        check=True,
+        capture_output=True,
+        text=True,
+        check=False,
         timeout=WAIT_SECONDS,
     )
+    assert not (check and done.returncode), done.stderr
+    return done
 
 
 def add_user(program: Path, cluster: MixedCluster, name: str, *paths: str) -> Path:
@@ -115,7 +121,8 @@ def finish(process: subprocess.Popen[str]) -> dict[str, Any]:
 def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_notice_nothing(
     tmp_path: Path,
 ) -> None:
-    """Upgraded, taken back, and upgraded again, on the same data. Nodes of both versions lead and follow."""
+    """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
+    versions lead and follow. The cluster records from the last upgrade on, and then there is no way back."""
     released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
         cluster = stack.enter_context(MixedCluster(tmp_path / "nodes", released))
@@ -130,19 +137,61 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         }
         for process in load.values():
             stack.callback(process.kill)
-        for round_number, program in enumerate((ROOT, released, ROOT)):
-            leader = cluster.wait_for_leader()
-            for name in sorted(cluster.names, key=lambda name: name != leader):
+        leader = cluster.wait_for_leader()
+        names = sorted(cluster.names, key=lambda name: name != leader)
+        for round_number, (program, count) in enumerate(((ROOT, 2), (released, 2), (ROOT, 3))):
+            for name in names[:count]:
+                assert not any(is_recording(cluster, each) for each in names)
+                unstamped = client.put("/unstamped", "").revision
                 cluster.replace(name, program)
                 client.cluster.move_leader(name)
                 wait_for_more(client, load)
                 check_metrics(client, cluster)
                 if name == leader:  # nodes of both versions run
                     check_new_user(program, cluster, f"user{round_number}")
+        check_stamps(client, cluster, unstamped)
         client.put("/over", "")
         results = [finish(process) for process in load.values()]
         check_results(client, results)
         check_states(cluster)
+        check_no_way_back(cluster, released)
+
+
+def is_recording(cluster: MixedCluster, name: str) -> bool:
+    status = cluster.wait_for(f"the status of {name}", lambda: cluster.status(name), WAIT_SECONDS)
+    return bool(status.get("history_time_ms"))
+
+
+def check_stamps(client: Client, cluster: MixedCluster, unstamped: int) -> None:
+    """A client of the last release has an author, too."""
+    cluster.wait_for(
+        "recording", lambda: all(is_recording(cluster, name) for name in cluster.names), WAIT_SECONDS
+    )
+    [entry] = client.history.log("/unstamped", limit=1).entries
+    assert (entry.revision, entry.stamp) == (unstamped, None)
+    for name in CLIENTS:
+        stamp = cluster.wait_for(
+            f"a stamp of {name}",
+            lambda key=f"/load/{name}": client.history.log(key, limit=1).entries[0].stamp,
+            WAIT_SECONDS,
+        )
+        assert stamp.user == name
+
+
+def check_no_way_back(cluster: MixedCluster, released: Path) -> None:
+    """The last release refuses a snapshot with stamps, on a node's disk and as a backup, and says why."""
+    name = cluster.names[0]
+    recorded_index = cluster.number(name, "applied_index")
+    with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS) as client:
+        while cluster.number(name, "log_first_index") <= recorded_index:
+            client.put("/filler", "")
+    saved = run_command(released, cluster, "--keys", "root.key", "snapshot", "save", "backup", check=False)
+    assert saved.returncode and "version 7" in saved.stderr and not (cluster.directory / "backup").exists()
+    assert cluster.terminate(name, WAIT_SECONDS) == 0
+    cluster.programs[name] = released
+    cluster.start(name)
+    assert cluster._processes.pop(name).wait(WAIT_SECONDS) == 11
+    assert "version 7" in cluster.log(name).read_text()
 
 
 def check_metrics(client: Client, cluster: MixedCluster) -> None:
