@@ -2,7 +2,8 @@
 
 May know: the store, the history and rights. `kvstore/protocol/history.py` describes the results. A log is
 made of the versions of each key, so its cost follows the range and not the store. Only for a wide range is it
-cheaper to go backwards through the newest revisions.
+cheaper to go backwards through the newest revisions. Of the compacted revisions of a very wide range, a log
+has only the keys that kept paths know: to sort all other keys by their age would outlast a client's deadline.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ from kvstore.store.versions import FIRST_REVISION, change_versions, key_of, mod_
 MAX_ROWS: Final = 2048  # of one answer
 STEP_KEYS: Final = 512  # keys and versions that one step looks at: a few milliseconds
 NARROW_KEYS: Final = 4096
+MAX_SEARCHED_KEYS: Final = 32_768  # for their versions from before the compaction
 MAX_SCANNED_VERSIONS: Final = 65_536  # for one page of a wide range
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
@@ -180,10 +182,11 @@ class Log:
         return (revision, b"") if revision >= max(self._oldest, FIRST_REVISION + 1) else None
 
     def _by_keys(self, start: bytes | None, end: bytes) -> Iterator[None]:
-        work = 0
+        work, only_kept = 0, self._past_of().store.width(start or b"", end) > MAX_SEARCHED_KEYS
         while start is not None:
             past = self._past_of()
-            names, start = names_in(past.store, past.kept.paths.values(), start, end, STEP_KEYS)
+            store = None if only_kept else past.store
+            names, start = names_in(store, past.kept.paths.values(), start, end, STEP_KEYS)
             for key in names:
                 found = 0
                 for row in past.rows(key, self._newest - (key < self._from_key)):

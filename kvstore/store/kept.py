@@ -222,11 +222,11 @@ def _is_within(key: bytes, range_end: bytes, path: bytes) -> bool:
 
 
 def names_in(
-    store: Store, paths: Iterable[KeptPath], start: bytes, range_end: bytes, most: int
+    store: Store | None, paths: Iterable[KeptPath], start: bytes, range_end: bytes, most: int
 ) -> tuple[list[bytes], bytes | None]:
     """Returns the first keys of a range that the store or these paths know of, and the key that follows
     them."""
-    names, following = store.names(start, range_end, most)
+    names, following = ([], None) if store is None else store.names(start, range_end, most)
     if range_end:
         end = None if range_end == ALL_FROM_KEY else range_end
         found = {*names, *([] if following is None else [following])}

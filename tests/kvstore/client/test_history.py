@@ -89,6 +89,25 @@ def test_a_log_says_where_it_is_no_longer_complete(client):
     assert {each.revision: each.is_whole for each in found.entries} == {5: True, 4: False, 2: False}
 
 
+def test_the_compacted_log_of_a_very_wide_range_looks_only_at_kept_keys(client, monkeypatch):
+    monkeypatch.setattr(history_reads, "NARROW_KEYS", 4)
+    monkeypatch.setattr(history_reads, "MAX_SEARCHED_KEYS", 10)
+    client.history.keep("/app", 3600)
+    client.put("/app/a", "1")
+    client.delete_tree("/app")
+    client.txn().then(*(Operation.put(f"/busy/{number}", "") for number in range(50))).commit()
+    client.compact(client.put("/other", "1").revision)
+    client.put("/busy/0", "again")
+    looked_at, rows_of = [], history_reads.Past.rows
+    monkeypatch.setattr(
+        history_reads.Past, "rows", lambda past, key, at: looked_at.append(key) or rows_of(past, key, at)
+    )
+    found = client.history.log()
+    assert rows(found) == [(6, b"/busy/0", "changed"), (3, b"/app/a", "deleted"), (2, b"/app/a", "created")]
+    assert (found.floor, looked_at) == (5, [b"/app/a"])
+    assert rows(client.history.log("/other")) == [(5, b"/other", "created")]
+
+
 def test_each_kind_of_write_carries_its_message(client):
     def write(attempt):
         attempt.put("/k/6", "")
