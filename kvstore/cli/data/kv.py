@@ -327,7 +327,8 @@ def path_bytes(client: Client, text: str) -> bytes:
         shown = shlex.quote(text.rstrip("/"))
         raise BadKey(
             f"bad key: there are keys that begin with {shown} without a slash before it. A path begins with "
-            f"one: write /{shown}. For the others, use --prefix {shown}/ with get, del and watch."
+            f"one: write /{shown}. For the others, use --prefix {shown}/ with get, del, watch, log, diff "
+            "and revert."
         )
     return path
 

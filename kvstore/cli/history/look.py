@@ -19,7 +19,7 @@ from kvstore.cli.params import NOT_NEGATIVE
 from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_time
 from kvstore.errors import Compacted, FutureRevision
-from kvstore.protocol.key_paths import SEPARATOR, normal_path
+from kvstore.protocol.key_paths import SEPARATOR, is_at_or_below, normal_path
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Log, LogEntry
@@ -86,6 +86,7 @@ def log(
         found = client.history.log(
             root, match=match, since=since, until=until, user=user, limit=limit, values=patch
         )
+        is_kept = any(is_at_or_below(root, normal_path(each.path)) for each in client.history.kept())
     if invocation.write_out == "json":
         entries = [_entry_json(entry, patch) for entry in found.entries]
         floor_time = found.floor_time and found.floor_time.isoformat(timespec="milliseconds")
@@ -98,8 +99,10 @@ def log(
             _write_entry(entry, patch)
     output.flush()
     if not found.entries:
-        output.say(f"no change of {escapes.in_one_line(root) or 'any key'} is found")
-    _say_what_is_missing(found, since)
+        by = f" by {escapes.in_one_line(user)}" if user else ""
+        when = " in that period" if since or until else ""
+        output.say(f"no change of {escapes.in_one_line(root) or 'any key'}{by} is found{when}")
+    _say_what_is_missing(found, since, is_kept)
 
 
 def _write_entry(entry: LogEntry, patch: bool) -> None:
@@ -132,7 +135,7 @@ def _entry_json(entry: LogEntry, patch: bool) -> dict[str, object]:
     return entry._asdict() | {"stamp": show.stamp_json(entry.stamp), "changes": changes}
 
 
-def _say_what_is_missing(found: Log, since: int | datetime | None) -> None:
+def _say_what_is_missing(found: Log, since: int | datetime | None, is_kept: bool) -> None:
     if found.more:
         older = found.entries[-1].revision - 1
         output.say(f"there are older changes: --until {older} shows the next ones, and --limit 0 all")
@@ -143,10 +146,8 @@ def _say_what_is_missing(found: Log, since: int | datetime | None) -> None:
         is_whole = (since or 0) > found.floor
     if found.floor > 1 and not is_whole:
         then = f" ({format_time(found.floor_time)})" if found.floor_time else ""
-        output.say(
-            f"the log is complete only after revision {found.floor}{then}. "
-            "`assent history keep` gives a path a longer history"
-        )
+        advice = "" if is_kept else ". `assent history keep` gives a path a longer history"
+        output.say(f"the log is complete only after revision {found.floor}{then}{advice}")
 
 
 @click.command("diff")

@@ -99,6 +99,17 @@ def test_the_log_tells_who_did_what_and_why(desk):
     assert "complete only after" in desk("log /elsewhere").stderr
 
 
+def test_the_log_names_its_filters_and_advises_to_keep_only_a_path_that_is_not_kept(desk):
+    revision = desk.put("a", "1")
+    desk.forget()
+    assert "by nobody" in desk("log ~ --user nobody").stderr
+    assert "period" in desk(f"log ~ --since {revision + 1}").stderr
+    assert "history keep" in desk("log /elsewhere").stderr
+    desk("history keep ~-late 1d")
+    said = desk("log ~-late/a").stderr
+    assert "complete only after" in said and "history keep" not in said
+
+
 def test_stored_text_names_and_messages_stay_text(desk):
     with Client(desk.endpoint, timeout_seconds=WAIT_SECONDS, name=TRICKS) as client:
         revision = client.put(f"{desk.path}/{TRICKS}", TRICKS, message=TRICKS).revision
