@@ -112,4 +112,5 @@ nav:
           - docs/decisions/0019-restore-raises-to-the-time.md
           - docs/decisions/0020-new-rules-when-first-needed.md
           - docs/decisions/0021-save-work-never-wait.md
+          - docs/decisions/0022-stamps-in-runs.md
       - CHANGELOG.md

@@ -176,10 +176,7 @@ def draw(rng: Random, size: int | None = None) -> Swarm:
         hedge=some(0.02, 0.3),
         impatient=some(0.02, 0.3),
         batches=on(),
-        bends=False,
-        old_copies=False,
-        lost_disks=False,
-        crowds=False,
+        **dict.fromkeys(("bends", "old_copies", "lost_disks", "crowds"), False),  # only shapes have these
         calm=rng.choice([4.0, 8.0, 16.0]),
         history_revisions=rng.choice([1, 5, 30]) if on() else 0,
         # What comes later is drawn later, so that it changes nothing about what a seed meant before.
