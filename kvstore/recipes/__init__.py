@@ -14,6 +14,7 @@ from kvstore.recipes.double_barrier import DoubleBarrier, RoundNotBegun
 from kvstore.recipes.partitioner import Partitioner, Share
 from kvstore.recipes.party import Party
 from kvstore.recipes.queue import Job, Queue, QueueEmpty
+from kvstore.recipes.queue_keys import QueueCounts
 from kvstore.recipes.rate_limit import RateExceeded, RateLimit
 from kvstore.recipes.read_write_locks import ReadLock, WriteLock
 from kvstore.recipes.registry import Instances, Registration, Registry
@@ -31,6 +32,7 @@ __all__ = [
     "Partitioner",
     "Party",
     "Queue",
+    "QueueCounts",
     "QueueEmpty",
     "RateExceeded",
     "RateLimit",

@@ -1,13 +1,8 @@
 """A queue of jobs for any number of workers.
 
-May know: the queue of the client's locks, steps and transactions. The keys are:
-
-- `<name>/jobs/<priority>-<revision>-<number>-<chance>`: a job. The priority has three decimal digits. The
-  revision is one that the store had before the put, so a job sorts after all jobs put before it.
-- `<that key>/claim`: has the lease of the worker that does the job. It sorts right after the job. So the
-  first free job is found by reading the keys in order.
-- `<name>/takers/<lease>`: a worker that waits for a job. Only the first of them watches the jobs. So a new
-  job wakes one worker.
+May know: the queue of the client's locks, steps and transactions. `queue_keys.py` has the keys of the jobs.
+A worker that waits has the key `<name>/takers/<lease>`. Only the first of them watches the jobs, and wakes
+when a delayed job is due. So a new job wakes one worker.
 
 A job is deleted when it is done. If the claim ends first, the job is free again. So each job is done at
 least once, and a job may be done twice.
@@ -15,21 +10,25 @@ least once, and a job may be done twice.
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
-from kvstore.client.results import KeyValue, RangeResult
-from kvstore.client.steps import Ask, Change, Steps
-from kvstore.errors import LeaseNotFound, NotApplied
+from kvstore.client.results import KeyValue
+from kvstore.client.steps import FOREVER, Ask, Change, Sleep, Steps
+from kvstore.errors import AssentError, LeaseNotFound, NotApplied, SpaceExceeded, TooLarge
 from kvstore.recipes.lease_holding_base import Held, new_lock
-from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, commit
+from kvstore.recipes.queue_keys import CLAIM, MOVED_BYTES, MOVED_JOBS, QueueCounts, QueueKeys
+from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, commit, numbers_of
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -37,7 +36,9 @@ if TYPE_CHECKING:
 
 MOST_PRIORITY: Final = 999
 _PAGE_KEYS: Final = 100
-_CLAIM: Final = b"/claim"
+_LEAST_SECONDS: Final = 0.05  # between two looks for a delayed job, so that one that cannot move costs little
+_KNOWS_DELAYS: Final = b"delays"  # the value of a worker that waits; those of version 0.2 have none
+_STAND_IN_SECONDS: Final = 1.0  # how often the worker behind one of version 0.2 looks for delayed jobs
 
 
 class QueueEmpty(NotApplied):
@@ -53,33 +54,72 @@ class QueueEmpty(NotApplied):
 class Queue(Recipe[Face]):
     """Jobs, each of which is done at least once: `with queue.take() as job: …`.
 
-    The job of a worker that is killed becomes free after `ttl_seconds`.
+    The job of a worker that is killed becomes free after `ttl_seconds`. A job that fails waits for
+    `retry_seconds`, and twice as long after each further attempt, up to `max_retry_seconds`. After
+    `max_attempts` it goes to the queue `dead`. Each worker follows its own options.
     """
 
-    def __init__(self, client: Face, name: str | bytes, *, ttl_seconds: float = 10.0) -> None:
+    def __init__(
+        self,
+        client: Face,
+        name: str | bytes,
+        *,
+        ttl_seconds: float = 10.0,
+        retry_seconds: float = 1.0,
+        max_retry_seconds: float = 300.0,
+        max_attempts: int | None = None,
+    ) -> None:
         super().__init__(client, name)
         check_seconds("ttl_seconds", ttl_seconds)
+        _check_wait("retry_seconds", retry_seconds)
+        _check_wait("max_retry_seconds", max_retry_seconds)
+        if max_attempts is not None and (type(max_attempts) is not int or max_attempts < 1):
+            raise ValueError(wrong("max_attempts", max_attempts, "a whole number from 1 on, or None"))
         self._ttl_seconds = ttl_seconds
+        self._retry_seconds = float(retry_seconds)
+        self._max_retry_seconds = float(max(max_retry_seconds, retry_seconds))
+        self._max_attempts = max_attempts or math.inf
+        self._places = QueueKeys(self._name)
+
+    @property
+    def dead(self) -> Queue[Face]:
+        """The queue of the jobs that have used up their attempts. They stay until somebody takes them."""
+        return Queue(self._client, self._places.dead, ttl_seconds=self._ttl_seconds)
 
     @both_faces
-    def put(self, *values: str | bytes, priority: int = 100) -> Steps[None]:
+    def put(self, *values: str | bytes, priority: int = 100, delay_seconds: float = 0.0) -> Steps[None]:
         """Adds a job for each value, all or none. Jobs with a lower `priority`, from 0 to 999, come first.
 
+        No worker gets them before `delay_seconds` have passed, if the clocks of the clients agree.
         After an error of the kind MaybeApplied, nobody knows whether they were added.
         """
         if type(priority) is not int or not 0 <= priority <= MOST_PRIORITY:
             raise ValueError(wrong("priority", priority, f"a whole number from 0 to {MOST_PRIORITY}"))
+        _check_wait("delay_seconds", delay_seconds)
+        if delay_seconds or self._max_attempts < math.inf:  # a job that cannot be moved would block the queue
+            for size_bytes in (len(kv.checked_value(value)) for value in values):
+                if size_bytes > MOVED_BYTES:
+                    raise TooLarge(f"the job has {size_bytes} bytes, more than {MOVED_BYTES}")
         now = (yield from commit((), (Operation.get(self._name),))).revision
         chance = secrets.token_hex(8).encode()
-        yield from commit(
-            (),
-            tuple(
-                Operation.put(
-                    b"%s/jobs/%03d-%016x-%04x-%s" % (self._name, priority, now, number, chance), value
-                )
-                for number, value in enumerate(values)
-            ),
-        )
+        ids = [b"%03d-%016x-%04x-%s" % (priority, now, number, chance) for number in range(len(values))]
+        if delay_seconds:
+            due_at = (yield Sleep()) + delay_seconds
+            keys = [self._places.later_key(job_id, due_at) for job_id in ids]
+        else:
+            keys = [self._places.jobs + job_id for job_id in ids]
+        yield from commit((), tuple(map(Operation.put, keys, values)))
+
+    @both_faces
+    def length(self) -> Steps[int]:
+        """Returns the number of jobs that are free, taken or delayed."""
+        counts = yield from self._places.count()
+        return counts.free + counts.taken + counts.delayed
+
+    @both_faces
+    def counts(self) -> Steps[QueueCounts]:
+        """Counts the jobs in each state, as of one revision. It reads the names of all jobs."""
+        return (yield from self._places.count())
 
     @both_faces
     def take(
@@ -90,36 +130,56 @@ class Queue(Recipe[Face]):
         `on_lost` is called when another worker may take the job, as for Client.lock().
         """
         check_function("on_lost", on_lost, may_be_awaited=False)
-        held = new_lock(
-            self._client,
-            self._name,
-            _Claim,
-            is_handed_on=True,
-            ttl_seconds=self._ttl_seconds,
-            wait_seconds=wait_seconds,
-            on_lost=on_lost,
-        )
-        try:
-            yield Do(held.acquire)
-        except HeldByAnother:
-            raise QueueEmpty(self._name) from None
-        return Job(self._client, held)
+        deadline = Deadline(self._client, wait_seconds)
+        while True:
+            held = new_lock(
+                self._client,
+                self._name,
+                _Claim,
+                is_handed_on=True,
+                ttl_seconds=self._ttl_seconds,
+                wait_seconds=max(0.0, deadline.left()),
+                on_lost=on_lost,
+            )
+            try:
+                yield Do(held.acquire)
+            except HeldByAnother:
+                raise QueueEmpty(self._name) from None
+            job = Job(self._client, held, self)
+            if job.attempt <= self._max_attempts:
+                return job
+            try:  # the worker of its last attempt was killed, or gave it back
+                with suppress(NotHeld):
+                    yield from job._put_aside()
+            finally:
+                yield from job._end_claim()
+
+    def _seconds_after(self, attempt: int) -> float:
+        return min(self._max_retry_seconds, self._retry_seconds * 2.0 ** min(attempt - 1, 64))
+
+
+def _check_wait(name: str, seconds: float) -> None:
+    check_seconds(name, seconds)
+    if not 0 <= seconds <= FOREVER:
+        raise ValueError(wrong(name, seconds, f"a number of seconds from 0 to {FOREVER:.0f}"))
 
 
 class Job(Held[Face]):
-    """A job that one worker has claimed: `with job`, or done() and give_back().
+    """A job that one worker has claimed: `with job`, or done(), fail() and give_back().
 
-    At the end of the block the job is done, or given back if an exception was raised. The body of an `async
-    with` is cancelled if the claim is lost.
+    At the end of the block the job is done, or has failed if an exception was raised. An interrupt or a
+    cancellation gives it back. The body of an `async with` is cancelled if the claim is lost.
     """
 
-    def __init__(self, client: Face, held: Any) -> None:
+    def __init__(self, client: Face, held: Any, queue: Queue[Face] | None = None) -> None:
         job: KeyValue = held._place.job
         super().__init__(client, job.key, held)
         self.key = job.key
         self.value = job.value
-        self.attempt = job.version - 1  # the first attempt is number 1
-        self._is_over = False  # done, or given back
+        self.attempt: int = held._place.attempt  # the first attempt is number 1
+        self._queue = queue or Queue(client, held._name)
+        self._id = self._queue._places.id_of(job.key)
+        self._is_over = False  # done, failed, or given back
 
     @both_faces
     def done(self) -> Steps[None]:
@@ -138,11 +198,48 @@ class Job(Held[Face]):
         self._is_over = True
         yield from self._end_claim()
 
-    def _delete(self) -> Steps[None]:
-        deleted = yield from commit((self.is_held(),), (Operation.delete(self.key),))
+    @both_faces
+    def fail(self) -> Steps[None]:
+        """Lets the job wait for its next attempt, or moves it to the dead jobs after its last one.
+
+        Raises NotHeld if the claim was lost. After any other error, the job may be free at once.
+        """
+        try:
+            yield from self._put_aside()
+        finally:
+            yield from self._end_claim()
+
+    def _delete(self, *instead: Operation) -> Steps[None]:
+        """Deletes the job. Without anything to do `instead`, its attempts are forgotten."""
+        changes = Operation.delete(self.key), *(instead or (Operation.delete(self._tried_key()),))
+        deleted = yield from commit((self.is_held(),), changes)
         if not deleted.succeeded:
             raise NotHeld(self._held.key)
         self._is_over = True
+
+    def _tried_key(self) -> bytes:
+        return self._queue._places.tried + self._id
+
+    def _put_aside(self) -> Steps[None]:
+        queue = self._queue
+        if self.attempt >= queue._max_attempts:
+            dead = Operation.put(queue._places.dead_key(self._id), self.value)
+            yield from self._delete(dead, Operation.delete(self._tried_key()))
+            client_log().warning("event=job_dead key=%r", self.key)
+        elif seconds := queue._seconds_after(self.attempt):
+            later = Operation.put(queue._places.later_key(self._id, (yield Sleep()) + seconds), self.value)
+            yield from self._delete(later, Operation.put(self._tried_key(), str(self.attempt)))
+        self._is_over = True
+
+    def _has_failed(self, kind: type[BaseException] | None) -> bool:
+        return kind is not None and issubclass(kind, Exception) and not self._is_over and self.remaining() > 0
+
+    def _fail_quietly(self) -> Steps[None]:
+        """The exception of the body is the one that the program has to see."""
+        try:
+            yield from self._put_aside()
+        except AssentError as error:
+            client_log().warning("event=job_not_delayed key=%r error=%r", self.key, error)
 
     def _end_claim(self) -> Steps[None]:
         try:
@@ -157,9 +254,9 @@ class Job(Held[Face]):
 
     def __exit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         """Raises NotHeld if the claim was lost before the job was deleted."""
-        if kind is None and not self._is_over:
+        if (kind is None and not self._is_over) or self._has_failed(kind):
             try:
-                self._client.lowlevel.run(self._delete())
+                self._client.lowlevel.run(self._fail_quietly() if kind else self._delete())
             except BaseException as error:
                 self._held.__exit__(type(error), error, error.__traceback__)
                 raise
@@ -175,9 +272,9 @@ class Job(Held[Face]):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
-        if kind is None and not self._is_over:
+        if (kind is None and not self._is_over) or self._has_failed(kind):
             try:
-                await self._client.lowlevel.run(self._delete())
+                await self._client.lowlevel.run(self._fail_quietly() if kind else self._delete())
             except BaseException as error:
                 # Raises NotHeld if the lost claim has cancelled the deletion.
                 await self._held.__aexit__(type(error), error, error.__traceback__)
@@ -192,73 +289,113 @@ class Job(Held[Face]):
 class _Claim(Place):
     """A worker's place among those that wait for a job, and then its claim on a job."""
 
+    _needs_values = True
     job: KeyValue  # set once a job is claimed
+    attempt: int  # likewise
 
     def __init__(self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float) -> None:
-        super().__init__(name + b"/takers", value, lease, timeout_seconds)
-        self._jobs = name + b"/jobs/"
+        super().__init__(name + b"/takers", _KNOWS_DELAYS, lease, timeout_seconds)
+        self._places = QueueKeys(name)
+        self._due_seconds = math.inf  # from the last look at the jobs until a delayed one is due
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Claims the first free job. If there is none, or another worker was faster, the worker first waits
         until it is at the head of the line."""
         if (yield from self._claim_free(seconds_left)):
             return
-        yield from super().wait_for_turn(seconds_left)
+        yield from self._wait_in_line(seconds_left)
         while not (yield from self._claim_free(seconds_left)):
-            seconds = seconds_left()
-            if seconds <= 0:
-                raise HeldByAnother(self._jobs)
-            yield Change(
-                self._jobs,
-                self.revision + 1,
-                self._answer_seconds(seconds),
-                min(seconds, self._lease.remaining()),
-                is_prefix=True,
-                puts=True,
-            )
+            change = Change(self._places.watched, self.revision + 1, is_prefix=True, puts=True)
+            yield self._bounded(change, seconds_left(), self._due_seconds)
+
+    def _wait_in_line(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        """A worker of version 0.2 does not know delayed jobs, so the one behind it moves them."""
+        yield from self.join(seconds_left)
+        while before := (yield from self._those_before(seconds_left())):
+            change, most_seconds = Change(before[0].key, self.revision + 1), math.inf
+            if before[0].value != _KNOWS_DELAYS:
+                yield from self._move_due(seconds_left)
+                most_seconds = _STAND_IN_SECONDS
+            yield self._bounded(change, seconds_left(), most_seconds)
+
+    def _bounded(self, change: Change, seconds_left: float, most_seconds: float) -> Change:
+        """Waits no longer than the lease certainly lasts, so that a lost place is noticed."""
+        if seconds_left <= 0:
+            raise HeldByAnother(self._places.jobs)
+        wait_seconds = min(seconds_left, most_seconds, self._lease.remaining())
+        return change._replace(timeout_seconds=self._answer_seconds(seconds_left), wait_seconds=wait_seconds)
+
+    def _move_due(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        with suppress(SpaceExceeded):  # the free jobs go first, which makes room
+            yield from self._places.move_due(self._answer_seconds(seconds_left()))
+
+    def _commit(self, tree: Tree, seconds_left: Callable[[], float]) -> Steps[Any]:
+        return (yield Ask(transaction_call(tree), self._answer_seconds(seconds_left())))
 
     def _claim_free(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Claims the first free job. Returns False if there is none, or if another worker was faster."""
         free = yield from self._first_free(seconds_left)
         if free is None:
             return False
-        claim = free + _CLAIM
+        claim = free + CLAIM
         tree = Tree(
             (Compare.exists(free), Compare.is_absent(claim)),
             (
                 Operation.put(free, b"", ignore_value=True),  # its version counts the attempts
-                Operation.put(claim, self._value, lease=self._lease.id),
+                Operation.put(claim, b"", lease=self._lease.id),
                 Operation.delete(self.key),  # wakes the next one that waits
+                Operation.get(self._places.tried + self._places.id_of(free)),
                 Operation.get(free),
                 Operation.get(claim),
             ),
         )
         try:
-            claimed: TxnResult = yield Ask(transaction_call(tree), self._answer_seconds(seconds_left()))
+            claimed: TxnResult = yield from self._commit(tree, seconds_left)
         except LeaseNotFound:
             raise NotHeld(self.key) from None
         if not claimed.succeeded:
             return False
-        job, own = claimed.results[-2:]
+        tried, job, own = claimed.results[-3:]
+        assert tried is None or isinstance(tried, KeyValue), f"{tried} is no key"
         assert isinstance(job, KeyValue) and isinstance(own, KeyValue), f"{claim!r} was put, and is {own}"
         self.key, self.token, self.revision, self.job = claim, own.create_revision, claimed.revision, job
+        self.attempt = sum(numbers_of(tried)) + job.version - 1
         return True
 
     def _first_free(self, seconds_left: Callable[[], float]) -> Steps[bytes | None]:
         """Reads the jobs in their order, up to the first one that is not followed by a claim."""
-        start, end = kv.key_prefix(self._jobs)
+        _, end = kv.key_prefix(self._places.jobs)
+        found = yield from self._first_page(seconds_left)
         while True:
-            page = Operation.range(start, end, limit=_PAGE_KEYS, keys_only=True)
-            seen: TxnResult = yield Ask(
-                transaction_call(Tree((), (page,))), self._answer_seconds(seconds_left())
-            )
-            [found] = seen.results
-            assert isinstance(found, RangeResult), f"{found} is no range"
-            self.revision = seen.revision
-            keys = [item.key for item in found.items]
+            keys: list[bytes] = [item.key for item in found.items]
             for key, following in pairwise([*keys, b""]):
-                if not key.endswith(_CLAIM) and following != key + _CLAIM and (following or not found.more):
+                if not key.endswith(CLAIM) and following != key + CLAIM and (following or not found.more):
                     return key
             if not found.more:
                 return None
             start = keys[-1]  # if it is a job, its claim may be in the next page
+            page = Operation.range(start, end, limit=_PAGE_KEYS, keys_only=True)
+            [found] = (yield from self._commit(Tree((), (page,)), seconds_left)).results
+
+    def _first_page(self, seconds_left: Callable[[], float]) -> Steps[Any]:
+        """Reads the first keys of the jobs, after the delayed jobs that are due have joined them."""
+        places = self._places
+        look = Tree(
+            (),
+            (
+                Operation.prefix(places.jobs, limit=_PAGE_KEYS, keys_only=True),
+                places.next_delayed(),
+                Operation.prefix(places.tried, limit=MOVED_JOBS, keys_only=True),
+            ),
+        )
+        seen = yield from self._commit(look, seconds_left)
+        if (yield from places.seconds_until(seen.results[1])) < 0:
+            yield from self._move_due(seconds_left)
+            seen = yield from self._commit(look, seconds_left)
+        jobs, delayed, tried = seen.results
+        self.revision = seen.revision
+        self._due_seconds = max(_LEAST_SECONDS, (yield from places.seconds_until(delayed)))
+        if tried.items and not jobs.items and not delayed.items:  # workers of version 0.2 did these jobs
+            forgotten = tuple(Operation.delete(item.key) for item in tried.items)
+            yield from self._commit(Tree((), forgotten), seconds_left)
+        return jobs

@@ -33,7 +33,8 @@ def test_its_code_runs(name):
             env=os.environ | {"ASSENT_ENDPOINTS": ",".join(cluster.endpoints), "PYTHONPATH": str(ROOT)},
             timeout=60,
         )
-    assert (done.returncode, done.stderr) == (0, "")
+    logged = re.sub(r"event=job_dead .*\n", "", done.stderr)  # an example shows it
+    assert (done.returncode, logged) == (0, "")
 
 
 @pytest.mark.parametrize("name", recipes.__all__)

@@ -21,7 +21,7 @@ def client(cluster):
 
 @pytest.fixture
 def queue(client):
-    return Queue(client, "/queue")
+    return Queue(client, "/queue", retry_seconds=0)
 
 
 def values(queue):
@@ -68,7 +68,7 @@ def test_a_job_is_done_at_the_end_of_its_block_and_given_back_after_an_exception
 def test_the_same_with_asyncio(cluster):
     async def main():
         async with AsyncClient(cluster.endpoints) as client:
-            queue = Queue(client, "/queue")
+            queue = Queue(client, "/queue", retry_seconds=0.01)
             await queue.put("a")
             with pytest.raises(ZeroDivisionError):
                 async with await queue.take():
