@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from kvstore.recipes.barrier import Barrier
 from kvstore.recipes.cache import Cache, Changed
+from kvstore.recipes.cache_file import CacheFileUnusable
 from kvstore.recipes.counter import Counter
 from kvstore.recipes.double_barrier import DoubleBarrier, RoundNotBegun
 from kvstore.recipes.partitioner import Partitioner, Share
@@ -24,6 +25,7 @@ from kvstore.recipes.sizes import SizesDiffer
 __all__ = [
     "Barrier",
     "Cache",
+    "CacheFileUnusable",
     "Changed",
     "Counter",
     "DoubleBarrier",

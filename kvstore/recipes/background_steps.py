@@ -139,6 +139,21 @@ class Next(FaceStep):
         return False if self.watch._watch.phase is Phase.ENDED else None
 
 
+class OffLoop(FaceStep):
+    """A step: calls a function that waits for the disk, in a thread if there is an event loop."""
+
+    __slots__ = ("function",)
+
+    def __init__(self, function: Callable[[], Any]) -> None:
+        self.function = function
+
+    def block(self) -> Any:
+        return self.function()
+
+    async def wait(self) -> Any:
+        return await asyncio.to_thread(self.function)
+
+
 class CallBack(FaceStep):
     """A step: calls a function of the program, and returns its result. Exceptions are logged."""
 

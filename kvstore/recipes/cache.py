@@ -1,6 +1,6 @@
 """A copy of a part of the store, in the memory of the program, that follows each change.
 
-May know: reads, watches and steps. It uses no keys of its own.
+May know: reads, watches, steps, and its file. It uses no keys of its own.
 
 The copy begins with a linearizable read, and continues with a watch from the next revision on. So it misses
 nothing, and never goes back. If the watch ends because its history was compacted, everything is read again,
@@ -31,7 +31,8 @@ from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.results import Event, KeyValue, WatchBatch
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
-from kvstore.recipes.background_steps import Background, Bell, CallBack, Next
+from kvstore.recipes.background_steps import Background, Bell, CallBack, Next, OffLoop
+from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, State
 from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, is_awaited
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
@@ -40,6 +41,8 @@ AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an 
 _VOIDING: Final = ClusterMismatch, RevisionWentBack, AmbiguousPath  # the copy is of the wrong keys
 
 if TYPE_CHECKING:
+    from os import PathLike
+
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
@@ -67,6 +70,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     `on_change` is called with each Changed, one after the other, and first for what is there at the start.
     Exceptions that it raises are logged.
+
+    With a `file`, the cache keeps its last state there, and starts from it if the cluster does not answer.
     """
 
     def __init__(
@@ -76,12 +81,14 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         *,
         prefix: bool = False,
         on_change: Callable[[Changed], object] | None = None,
+        file: str | PathLike[str] | None = None,
     ) -> None:
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
         self._prefix = kv.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
         self._unchecked = b"" if prefix else client.lowlevel.unchecked(path)  # until the first read
         self._on_change = on_change
+        self._file = None if file is None else CacheFile(file, client.lowlevel.path, self._prefix)
         self._copy: Items | None = None  # None until start()
         self._revision = 0
         self._is_outdated = False  # changes are missing, so everything has to be read again
@@ -185,7 +192,11 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         if self._watch is not None and self._revision < wanted:
             with suppress(ClientClosed):  # the watch may be that of a parent process
                 self._watch.request_progress()
-        return (yield from self._wait_until(lambda: self._revision >= wanted, ends_at - monotonic()))
+
+        def has_all() -> bool:  # the revision of a file may be that of another cluster
+            return self._revision >= wanted and not self._is_outdated
+
+        return (yield from self._wait_until(has_all, ends_at - monotonic()))
 
     def _wait_until(self, is_met: Callable[[], bool], timeout_seconds: float) -> Steps[bool]:
         if self._following.is_caller():
@@ -212,18 +223,26 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """Reads all keys, and follows them from then on, until close(). Returns the cache itself.
 
         With `may_be_empty`, an outage of the cluster is no error. The cache begins empty, and reads the keys
-        as soon as it can.
+        as soon as it can. A cache with a `file` begins with the state in it instead. If that is damaged, and
+        the cache may not be empty, CacheFileUnusable is raised.
         """
         return self._client.lowlevel.run(self._start(may_be_empty))
 
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
         if self._copy is None or self._end is not None:
+            kept = None if self._file is None else (yield OffLoop(self._file.load))
             try:
                 yield from self._read()
             except (Unreachable, RequestRefused) as error:
-                if not may_be_empty or isinstance(error, KeyRefused):
+                if isinstance(error, KeyRefused) or (kept is None and not may_be_empty):
                     raise
-                self._copy, self._is_outdated = self._copy or {}, True
+                if isinstance(kept, CacheFileUnusable) and not may_be_empty:
+                    raise kept from error
+                self._is_outdated = True
+                if isinstance(kept, State) and self._fresh_at == float("-inf"):
+                    client_log().warning("event=cache_from_file prefix=%r error=%r", self._prefix, error)
+                    yield from self._replace(kept)
+                self._copy = self._copy or {}
         self._end = None
         self._following.ensure()
         return self
@@ -233,6 +252,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._stop(ClientClosed("the cache was closed"))
 
     def _stop(self, error: AssentError) -> None:
+        if self._end is None and self._file is not None and self._file.lags(self._fresh_at):
+            self._save()
         self._end = self._end or error
         if self._watch is not None:
             self._watch.cancel()
@@ -269,12 +290,32 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 break
             except Compacted:  # between two pages
                 items.clear()
-        former = self._copy or {}
-        self._copy, self._revision, self._fresh_at = items, revision, asked_at
-        self._is_outdated, self._void = False, None
+        yield from self._replace(State(items, revision, asked_at), is_read=True)
+
+    def _replace(self, state: State, *, is_read: bool = False) -> Steps[None]:
+        """Takes a state that was read from the cluster or from the file, and reports the differences."""
+        former, items = self._copy or {}, state.items
+        self._copy, self._revision, self._fresh_at = state
+        if is_read:
+            self._is_outdated, self._void = False, None
         self._bell.ring()
+        if is_read and self._file is not None:
+            yield OffLoop(self._save)
         for name in sorted(former.keys() | items.keys()):
             yield from self._tell(name, items.get(name), former.get(name))
+
+    def _save(self) -> None:
+        """Writes the file, unless the cache has nothing that came from the cluster and still holds."""
+        if self._file is not None and self._copy is not None and not self._is_outdated:
+            self._file.save(self._state)
+
+    def _state(self) -> State:
+        """The keys are read last, so that another thread can only make them newer than the state says."""
+        fresh_at, revision = self._fresh_at, self._revision
+        return State((self._copy or {}).copy(), revision, fresh_at)
+
+    def _save_at(self) -> float:
+        return float("inf") if self._file is None else self._file.due_at(self._fresh_at)
 
     def _follow(self) -> Steps[None]:
         """The background loop that follows changes. An outage does not end it."""
@@ -322,11 +363,13 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _take(self, watch: Any) -> Steps[None]:
         check_at = monotonic()
         while self._end is None:
-            batch = yield Next(watch, check_at - monotonic())
+            batch = yield Next(watch, min(check_at, self._save_at()) - monotonic())
             if batch is False:
                 return
             if batch is not None:
                 yield from self._apply(batch)
+            if monotonic() >= self._save_at():
+                yield OffLoop(self._save)
             if monotonic() >= check_at:
                 yield from self._check(watch)
                 check_at = monotonic() + CHECK_SECONDS
@@ -346,6 +389,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 del items[name]
             changes.append((name, item, former))
         self._copy, self._revision = items, max(self._revision, batch.revision)
+        if events and self._file is not None:
+            self._file.note_change()
         self._note_freshness()
         self._bell.ring()
         for change in changes:

@@ -177,7 +177,7 @@ class Job(Held[Face]):
         self.key = job.key
         self.value = job.value
         self.attempt: int = held._place.attempt  # the first attempt is number 1
-        self._queue = queue or Queue(client, held._name)
+        self._queue = queue or Queue(client, job.key.rpartition(b"/jobs/")[0])
         self._id = self._queue._places.id_of(job.key)
         self._is_over = False  # done, failed, or given back
 

@@ -155,6 +155,9 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
+    "kvstore/recipes/cache_file.py": Room(
+        ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
+    ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
     "kvstore/etcd/proto": Room(

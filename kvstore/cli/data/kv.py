@@ -17,7 +17,7 @@ from kvstore.cli import output
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound
 from kvstore.cli.moments import AT, MESSAGE, REV, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
-from kvstore.cli.params import POSITIVE
+from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.cli.progress import Progress
 from kvstore.errors import Compacted
 from kvstore.protocol import prefix_range
@@ -52,19 +52,32 @@ class PutCommand(click.Command):
 @click.argument("value")
 @click.option("--previous", is_flag=True, help="Also show the value before this change.")
 @click.option("--lease", type=POSITIVE, metavar="ID", help="Delete KEY when this lease ends.")
+@click.option(
+    "--ttl", type=Seconds(1, 1e9), help="Delete KEY after this many seconds, but no sooner than after 2."
+)
 @MESSAGE
 @click.pass_obj
 def put(
-    invocation: Invocation, key: str, value: str, previous: bool, lease: int | None, message: str
+    invocation: Invocation,
+    key: str,
+    value: str,
+    previous: bool,
+    lease: int | None,
+    ttl: float | None,
+    message: str,
 ) -> None:
     """Store VALUE under KEY, and show the revision of this change.
 
     If VALUE is -, the value is read from standard input, byte for byte. Write -- before a value that begins
     with a dash: assent put KEY -- -5
     """
+    if ttl is not None and lease:
+        raise click.UsageError("--ttl gives KEY a lease of its own: leave out --lease.")
     data = read_standard_input() if value == "-" else os.fsencode(value)
     with invocation.client() as client, Progress("waiting for an answer"):
-        result = client.put(key_bytes(key), data, previous=previous, lease=lease or 0, message=message)
+        result = client.put(
+            key_bytes(key), data, previous=previous, lease=lease or 0, ttl_seconds=ttl, message=message
+        )
     before = result.previous
     if invocation.write_out == "json":
         shown: dict[str, object] = {"revision": result.revision}

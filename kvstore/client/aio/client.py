@@ -30,6 +30,7 @@ from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
+from kvstore.client.ops.expiring import expiring_put
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.messages import noted, noted_steps, noting
 from kvstore.client.ops.paging import Pager
@@ -138,12 +139,24 @@ class AsyncClient(AsyncRequester):
         *,
         previous: bool = False,
         lease: int | AnyLease = 0,
+        ttl_seconds: float | None = None,
         ignore_value: bool = False,
         ignore_lease: bool = False,
         message: str = "",
         timeout_seconds: float | None = None,
     ) -> asyncio.Future[PutResult]:
         """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
+        if ttl_seconds is not None:
+            steps = expiring_put(
+                key,
+                value,
+                ttl_seconds,
+                previous=previous,
+                ignore_value=ignore_value,
+                names_lease=bool(lease or ignore_lease),
+                message=message,
+            )
+            return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
         call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )

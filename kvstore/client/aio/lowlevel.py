@@ -41,6 +41,12 @@ class AsyncLowLevel:
     def is_closed(self) -> bool:
         return self._client._is_closed
 
+    @property
+    def path(self) -> bytes:
+        """The path that a client from under() puts before its keys. Empty for any other client."""
+        part = getattr(self._client, "_part", None)
+        return b"" if part is None else bytes(part.path)
+
     def unchecked(self, path: str | bytes) -> bytes:
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
         return self._client._bare(path)

@@ -28,6 +28,7 @@ from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import BlockingCluster
+from kvstore.client.ops.expiring import expiring_put
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.messages import noted_steps, noting
 from kvstore.client.ops.paging import Pager
@@ -131,6 +132,7 @@ class Client(Requester):
         *,
         previous: bool = False,
         lease: int | AnyLease = 0,
+        ttl_seconds: float | None = None,
         ignore_value: bool = False,
         ignore_lease: bool = False,
         message: str = "",
@@ -141,7 +143,20 @@ class Client(Requester):
         The key is deleted when its `lease` ends. A put without a lease removes the one that the key had. With
         `ignore_value` the key keeps its value, and `value` must be empty. With `ignore_lease` it keeps its
         lease. The history shows the `message` of a write beside its author. It has 256 bytes at most.
+
+        With `ttl_seconds`, the key gets a new lease that nobody renews. That takes two requests.
         """
+        if ttl_seconds is not None:
+            steps = expiring_put(
+                key,
+                value,
+                ttl_seconds,
+                previous=previous,
+                ignore_value=ignore_value,
+                names_lease=bool(lease or ignore_lease),
+                message=message,
+            )
+            return self.lowlevel.run(steps, timeout_seconds)
         call = kv.put_call(
             key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
         )

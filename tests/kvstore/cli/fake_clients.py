@@ -134,7 +134,14 @@ class FakeClient:
         pass
 
     def put(
-        self, key: bytes, value: bytes, *, previous: bool = False, lease: int = 0, message: str = ""
+        self,
+        key: bytes,
+        value: bytes,
+        *,
+        previous: bool = False,
+        lease: int = 0,
+        ttl_seconds: None = None,
+        message: str = "",
     ) -> PutResult:
         revision, before = self._cluster.put(key, value)
         return PutResult(revision, before if previous else None)

@@ -1,0 +1,173 @@
+"""The file in which a cache keeps its last state.
+
+It begins with the line `assent-cache VERSION CHECKSUM`. The checksum is the SHA-256 of all that follows the
+line, in hexadecimal digits. In version 1, a MessagePack array follows:
+
+- the prefix of the cached keys in the whole store,
+- the revision of the state,
+- the time at which the state was known to be up to date, in seconds since 1970,
+- an array with `[name, value, create_revision, mod_revision, version, lease]` for each key.
+
+The file is replaced as a whole, so programs may share it. Only its owner can read it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+import re
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import msgpack
+
+from kvstore.client.fork import register
+from kvstore.client.logger import client_log
+from kvstore.client.results import KeyValue
+from kvstore.errors import NotApplied
+
+FORMAT_VERSION: Final = 1
+SAVE_SECONDS: Final = 1.0  # the least time between two writes, while the cache follows changes
+REFRESH_SECONDS: Final = 60.0  # how often a state that does not change is written for its time
+_FIRST_LINE: Final = re.compile(rb"assent-cache (\d{1,9}) (.*)\n")
+
+
+class CacheFileUnusable(NotApplied):
+    """The cluster does not answer, and the cache's `file` cannot stand in for it, for this `reason`."""
+
+    __slots__ = ("file", "reason")
+
+    def __init__(self, file: str, reason: str) -> None:
+        super().__init__(
+            f"the cluster does not answer, and {file} {reason}. The cache can start once the cluster answers"
+        )
+        self.file = file
+        self.reason = reason
+
+
+class State(NamedTuple):
+    """The contents of a cache. `fresh_at` is a time of this process's monotonic clock."""
+
+    items: dict[bytes, KeyValue]
+    revision: int
+    fresh_at: float
+
+
+class CacheFile:
+    """Owned by one cache. Any thread may call its methods."""
+
+    def __init__(self, file: str | os.PathLike[str], part: bytes, prefix: bytes) -> None:
+        """`part` is the path of a client from under(), which the keys of the cache lack."""
+        self.path = os.path.realpath(file)
+        if os.path.exists(self.path) and not os.path.isfile(self.path):
+            raise ValueError(f"file: {self.path} is not a regular file")
+        self._prefix, self._whole_prefix = prefix, part + prefix
+        self._writing = threading.Lock()
+        self._is_changed = False  # the cache has keys or values that the file lacks
+        self._saved_fresh_at = -math.inf
+        self._tried_at = -math.inf
+        self._is_unusable = False  # the file has something else, which must not be lost
+        self._is_failing = False
+        register(self)
+
+    def _on_fork(self) -> None:
+        self._writing = threading.Lock()
+
+    def _on_exit(self) -> None:
+        pass
+
+    def load(self) -> State | CacheFileUnusable | None:
+        """Returns the state in the file, or why it cannot be used. None: there is no file."""
+        try:
+            with open(self.path, "rb") as file:
+                return self._decode(file.readline(100), file.read())
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            reason = f"cannot be read ({error.strerror})"
+        except ValueError as error:
+            reason = str(error)
+        self._is_unusable = True
+        client_log().warning("event=cache_file_unusable file=%r reason=%r", self.path, reason)
+        return CacheFileUnusable(self.path, reason)
+
+    def _decode(self, first_line: bytes, body: bytes) -> State:
+        head = _FIRST_LINE.fullmatch(first_line)
+        if head is None:
+            raise ValueError("is damaged, or is not the file of a cache")
+        if int(head[1]) != FORMAT_VERSION:
+            raise ValueError(f"has format {int(head[1])}, which this version of Assent does not know")
+        if head[2] != _checksum(body):
+            raise ValueError("is damaged")
+        try:
+            prefix, revision, fresh_time, rows = msgpack.unpackb(body)
+            items = {name: KeyValue(self._prefix + name, *rest) for name, *rest in rows}
+            age_seconds = time.time() - fresh_time
+        except (ValueError, TypeError):
+            raise ValueError("is damaged") from None
+        if prefix != self._whole_prefix:
+            raise ValueError(f"has the keys of {prefix!r}, not those of {self._whole_prefix!r}")
+        # A clock that was set back cannot tell the age.
+        return State(items, revision, time.monotonic() - age_seconds if age_seconds >= 0 else -math.inf)
+
+    def note_change(self) -> None:
+        self._is_changed = True
+
+    def lags(self, fresh_at: float) -> bool:
+        return self._is_changed or fresh_at > self._saved_fresh_at
+
+    def due_at(self, fresh_at: float) -> float:
+        """Returns when the file should be written next, by the monotonic clock."""
+        is_outdated = self._is_changed or fresh_at - self._saved_fresh_at >= REFRESH_SECONDS
+        return self._tried_at + SAVE_SECONDS if is_outdated else math.inf
+
+    def save(self, state: Callable[[], State]) -> None:
+        """Writes the newest state. A failure is logged, because the cache works without its file."""
+        with self._writing:  # so that no older state replaces a newer one
+            self._is_changed = False
+            items, revision, fresh_at = state()
+            rows = [(name, *item[1:]) for name, item in items.items()]
+            fresh_time = time.time() - (time.monotonic() - fresh_at)
+            body = msgpack.packb((self._whole_prefix, revision, fresh_time, rows))
+            try:
+                self._replace(b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body)
+            except OSError as error:
+                if not self._is_failing:
+                    client_log().warning("event=cache_file_not_written file=%r error=%r", self.path, error)
+                self._is_changed = self._is_failing = True
+            else:
+                self._saved_fresh_at, self._is_failing = fresh_at, False
+            self._tried_at = time.monotonic()
+
+    def _replace(self, *parts: bytes) -> None:
+        folder = os.path.dirname(self.path)
+        os.makedirs(folder, 0o700, exist_ok=True)
+        descriptor, partial = tempfile.mkstemp(dir=folder, prefix=".cache-")  # of mode 0600
+        try:
+            with open(descriptor, "wb") as file:
+                file.writelines(parts)
+                file.flush()
+                os.fsync(descriptor)
+            if self._is_unusable:  # somebody may have named the wrong file
+                with suppress(FileNotFoundError):
+                    os.replace(self.path, self.path + ".unusable")
+                self._is_unusable = False
+            os.replace(partial, self.path)
+        except BaseException:
+            with suppress(OSError):
+                os.unlink(partial)
+            raise
+        directory = os.open(folder, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+
+
+def _checksum(body: bytes) -> bytes:
+    return hashlib.sha256(body).hexdigest().encode()

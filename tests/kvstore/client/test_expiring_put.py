@@ -1,0 +1,68 @@
+"""put(…, ttl_seconds=…): the key has a lease of its own, and a put that fails leaves none."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from kvstore.cli import cli
+from kvstore.client import Client
+from kvstore.errors import EmptyKey, KeyNotFound, TooLarge
+from tests.kvstore.client.fake_server import FakeCluster
+from tests.recipes.faces import FACES, Face
+
+
+@pytest.fixture
+def cluster():
+    with FakeCluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=FACES)
+def face(request, cluster):
+    face = Face(request.param, cluster.endpoints)
+    yield face
+    face.close()
+
+
+def test_the_key_ends_with_a_lease_that_nobody_renews(face):
+    client = face.client()
+    face.do(client.put, "/app/a", "old")
+    result = face.do(client.under("/app").put, "/a", "new", ttl_seconds=59.5, previous=True)
+    item = face.do(client.get, "/app/a")
+    assert (item.value, item.mod_revision, result.previous.value) == (b"new", result.revision, b"old")
+    assert face.do(client.lease_info, item.lease).ttl_seconds == 60
+    face.do(client.put, "/app/a", "", ttl_seconds=90, ignore_value=True)
+    face.do(client.revoke_lease, item.lease)
+    item = face.do(client.get, "/app/a")
+    assert item.value == b"new"
+    face.do(client.revoke_lease, item.lease)
+    assert face.do(client.get, "/app/a") is None
+
+
+def test_a_put_that_fails_leaves_no_lease(face):
+    client = face.client()
+    for error, key, options in [
+        (KeyNotFound, "/a", {"ignore_value": True}),
+        (EmptyKey, "", {}),
+        (ValueError, "/a", {"lease": 7}),
+        (ValueError, "/a", {"ignore_lease": True}),
+        (TooLarge, "/a", {"message": "x" * 999}),
+        *((ValueError, "/a", {"ttl_seconds": each}) for each in (0, -1, float("inf"), float("nan"))),
+        (TypeError, "/a", {"ttl_seconds": "5"}),
+    ]:
+        with pytest.raises(error):
+            face.do(client.put, key, "", **{"ttl_seconds": 60} | options)
+    assert not face.do(client.leases).ids and face.do(client.get, "/a") is None
+
+
+def test_the_command_line(cluster):
+    def put(*options):
+        return CliRunner().invoke(
+            cli, ["--endpoints", ",".join(cluster.endpoints), "put", "/a", "1", *options]
+        )
+
+    assert put("--ttl", "60", "--lease", "7").exit_code == put("--ttl", "0").exit_code == 2
+    assert put("--ttl", "60").exit_code == 0
+    with Client(cluster.endpoints) as client:
+        assert client.lease_info(client.get("/a").lease).ttl_seconds == 60
