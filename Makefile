@@ -24,7 +24,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab greed kubernetes pythons patroni suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab greed schedules kubernetes pythons patroni suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -36,6 +36,8 @@ help:
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
 	@echo "make greed  one user exhausts each limit of a node and of a proxy while another one works; some minutes"
+	@echo "make schedules [MINUTES=5] [SEED=N]  five workers share jobs of each second while workers and leaders"
+	@echo "              fail; then the requests of a thousand idle schedules are counted"
 	@echo "make kubernetes  the API server of Kubernetes before a cluster whose leader is killed, and whose"
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
 	@echo "make pythons [PYTHONS=3.13]  a short tour with encryption, etcd proxy and web UI on conda-forge's"
@@ -88,6 +90,10 @@ lab: $(VENV)/.test
 
 greed: $(VENV)/.test
 	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
+
+schedules: $(VENV)/.test
+	$(BIN)/python -m tests.schedules --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/recipes/test_schedule.py -k idle
 
 kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
 	$(BIN)/python -m tests.kubernetes --programs $(VENV)/kubernetes/bin

@@ -68,6 +68,7 @@ nav:
           - docs/recipes.md
           - docs/recipes/locks.md
           - docs/recipes/queues.md
+          - docs/recipes/schedules.md
           - docs/recipes/groups.md
           - docs/recipes/cache.md
           - docs/recipes/keys.md

@@ -56,6 +56,8 @@ COMMANDS = {
         "elect",
         "Run a command while leading an election, or show who leads.",
     ),
+    "cron": ("kvstore.cli.data.cron", "cron", "Run a command on a schedule, on one of several machines."),
+    "jobs": ("kvstore.cli.data.jobs", "jobs", "Show scheduled jobs, pause them, or run one now."),
     "lease": (
         "kvstore.cli.data.leases",
         "lease",

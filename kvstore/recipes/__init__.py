@@ -12,6 +12,8 @@ from kvstore.recipes.cache import Cache, Changed
 from kvstore.recipes.cache_file import CacheFileUnusable
 from kvstore.recipes.counter import Counter
 from kvstore.recipes.double_barrier import DoubleBarrier, RoundNotBegun
+from kvstore.recipes.job_run import Run
+from kvstore.recipes.jobs import Jobs, JobStatus, NoSuchJob, RunRecord
 from kvstore.recipes.partitioner import Partitioner, Share
 from kvstore.recipes.party import Party
 from kvstore.recipes.queue import Job, Queue, QueueEmpty
@@ -19,6 +21,7 @@ from kvstore.recipes.queue_keys import QueueCounts
 from kvstore.recipes.rate_limit import RateExceeded, RateLimit
 from kvstore.recipes.read_write_locks import ReadLock, WriteLock
 from kvstore.recipes.registry import Instances, Registration, Registry
+from kvstore.recipes.schedule import Schedule
 from kvstore.recipes.semaphore import Semaphore
 from kvstore.recipes.sizes import SizesDiffer
 
@@ -31,6 +34,9 @@ __all__ = [
     "DoubleBarrier",
     "Instances",
     "Job",
+    "JobStatus",
+    "Jobs",
+    "NoSuchJob",
     "Partitioner",
     "Party",
     "Queue",
@@ -42,6 +48,9 @@ __all__ = [
     "Registration",
     "Registry",
     "RoundNotBegun",
+    "Run",
+    "RunRecord",
+    "Schedule",
     "Semaphore",
     "Share",
     "SizesDiffer",

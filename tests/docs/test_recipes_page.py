@@ -12,7 +12,7 @@ import pytest
 from kvstore import recipes
 from kvstore.errors import NotApplied
 from tests.docs.markdown import ROOT, blocks
-from tests.kvstore.client.fake_server import FakeCluster
+from tests.recipes.timed_cluster import TimedCluster
 
 DOCS = ROOT / "docs"
 PAGES = [DOCS / "recipes.md", *sorted((DOCS / "recipes").glob("*.md"))]
@@ -20,12 +20,13 @@ TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 
 
 @pytest.mark.parametrize(
-    "name", ["recipes", "recipes/locks", "recipes/queues", "recipes/groups", "recipes/cache"]
+    "name",
+    ["recipes", "recipes/locks", "recipes/queues", "recipes/groups", "recipes/cache", "recipes/schedules"],
 )
 def test_its_code_runs(name):
     code = "\n".join(block.text for block in blocks(DOCS / f"{name}.md") if block.info == "python")
     assert "assert " in code
-    with FakeCluster() as cluster:
+    with TimedCluster() as cluster:
         done = subprocess.run(
             [sys.executable, "-c", code],
             capture_output=True,

@@ -108,6 +108,22 @@ def test_settings_follow_the_store_in_each_worker(client, tmp_path, monkeypatch)
         wait_until(lambda: both_have(port, {"size": "7"}), output)
 
 
+def test_a_job_runs_once_in_a_server_with_four_workers(client, tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setenv("WHEN", "@every 0.2s")
+    [port] = free_ports(1)
+    server = "-m", "gunicorn", "-w", "4", "--bind", f"127.0.0.1:{port}", "examples.scheduled_job:app"
+    with running(tmp_path, *server) as output:
+
+        def reports() -> list[tuple[str, str]]:
+            return re.findall(r"process (\d+) makes the report of (.*?\+00:00)", output.read_text())
+
+        wait_until(lambda: output.read_text().count("Booting worker") == 4, output)
+        wait_until(lambda: len(reports()) >= 10 and len(dict(reports())) >= 2, output)
+    times = [due for _, due in reports()]
+    assert len(set(times)) == len(times)
+
+
 def test_they_start_without_the_store_and_outlive_its_absence(tmp_path, monkeypatch) -> None:
     cluster = ProcessCluster(tmp_path / "node", size=1)
     monkeypatch.setenv("ASSENT_ENDPOINTS", ",".join(cluster.endpoints))

@@ -158,6 +158,14 @@ TABLE = {
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
     ),
+    # Schedules also know calendars, the machine's clocks and its name.
+    **{
+        f"kvstore/recipes/{name}.py": Room(
+            ("kvstore.errors", "kvstore.client", "kvstore.client_lease_clock", "kvstore.recipes"),
+            PURE | {"asyncio", "cronsim", "datetime", "inspect", "os", "socket", "time", "zoneinfo"},
+        )
+        for name in ("cluster_clock", "job_run", "jobs", "schedule", "timetable")
+    },
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
     "kvstore/etcd/proto": Room(

@@ -12,6 +12,7 @@ import os
 import select
 import signal
 import struct
+import subprocess
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -49,11 +50,15 @@ class Guard:
         if not self._group:
             try:
                 os.close(self._writer)
+                self._prepare(reader)
                 _stand_guard(reader)
             finally:
                 os._exit(1)
         os.close(reader)
         os.setpgid(self._group, self._group)
+
+    def _prepare(self, reader: int) -> None:
+        """Runs in the guard's process, before it stands guard."""
 
     def end(self) -> None:
         """Ends the command now, because the lock is lost. May be called from any thread."""
@@ -126,6 +131,56 @@ class Guard:
         if not (wants_terminal and _move_terminal(os.getpgrp(), self._group)):
             os.killpg(0, signal.SIGSTOP)  # so that the shell sees a stopped job; `fg` continues here
         os.killpg(self._group, signal.SIGCONT)
+
+
+class BackgroundGuard(Guard):
+    """The guard of a command that any thread runs, without the terminal and beside other commands.
+
+    It may be made while there are threads: the guard's process takes no lock, and uses only its pipe.
+    """
+
+    _is_running = False  # the command has begun, and the number of its group is not free for others yet
+
+    def _prepare(self, reader: int) -> None:
+        # The guard must not keep connections open, nor the pipes whose ends tell other guards of a death.
+        os.closerange(3, reader)
+        os.closerange(reader + 1, os.sysconf("SC_OPEN_MAX"))
+
+    def pass_on(self, number: int) -> None:
+        if self._is_running:
+            self._pass_on(number)
+
+    def carry_out(
+        self,
+        remaining: Callable[[], float],
+        command: tuple[str, ...],
+        environment: Mapping[bytes, bytes],
+        early_signal: Callable[[], int],
+    ) -> int | None:
+        """As Guard.run(), for a claim that lasts `remaining()` seconds. `early_signal()` is passed on once
+        the command has begun, unless it is 0."""
+        code = None
+        try:
+            if (seconds := remaining()) and self._tell(lease_now() + seconds):
+                process = subprocess.Popen(
+                    command, env=environment, stdin=subprocess.DEVNULL, process_group=self._group
+                )
+                self._is_running = True
+                if number := early_signal():
+                    self._pass_on(number)
+                while code is None:
+                    with suppress(subprocess.TimeoutExpired):
+                        code = process.wait(min(seconds / PARTS, LOOK_SECONDS))
+                    if code is None and not self._tell(lease_now() + remaining()):
+                        self._pass_on(signal.SIGKILL)  # the command must not run without a guard
+        except OSError as error:
+            raise CommandUnusable(command[0], error.strerror or str(error)) from None
+        finally:
+            self._is_running = False
+            self._tell(_ENDED)
+            os.close(self._writer)
+            _, was_ended = os.waitpid(self._group, 0)
+        return None if was_ended or code is None else code if code >= 0 else 128 - code
 
 
 def _handle_signals(handler: Callable[[int, FrameType | None], None]) -> None:

@@ -36,6 +36,11 @@ def read_steps(body: bytes, decode: Callable[[list[Any]], Any]) -> Steps[Any]:
     return once_upgraded(partial(read_call, body, decode))
 
 
+def stamps_call(versions: Sequence[Version]) -> Call:
+    """Nodes of version 0.2 refuse this call."""
+    return read_call(history.stamps_body(versions), partial(_decode, len(versions)))
+
+
 def stamps_steps(versions: Sequence[Version]) -> Steps[list[Stamp | None]]:
     found: list[Stamp | None] = []
     while len(found) < len(versions):
@@ -85,7 +90,7 @@ class Stamper:
         if not versions:
             return
         try:
-            stamps = yield read_call(history.stamps_body(versions), partial(_decode, len(versions)))
+            stamps = yield stamps_call(versions)
         except errors.BadRequest as error:
             if not is_from_old_node(error):
                 raise

@@ -1,0 +1,15 @@
+"""A job that runs once, not once in each web worker: gunicorn -w 4 examples.scheduled_job:app"""
+
+import os
+
+from flask import Flask
+
+from kvstore.client import Client
+from kvstore.recipes import Run, Schedule
+
+app = Flask(__name__)
+
+
+@Schedule(Client(), "report", os.environ.get("WHEN", "*/5 * * * *"))
+def report(run: Run[Client]) -> None:
+    print(f"process {os.getpid()} makes the report of {run.due}", flush=True)

@@ -1,0 +1,188 @@
+"""One run of a scheduled job: its claim, and the record of how it ended.
+
+May know: the client's locks, which renew and watch the run's key, and the keys of a job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.ops.txn import Operation, Tree, transaction_call
+from kvstore.client.steps import Ask, Sleep, Steps
+from kvstore.client_lease_clock import lease_now
+from kvstore.errors import LeaseNotFound, RequestRefused, Unreachable
+from kvstore.recipes.job_keys import STATE, Seen, look
+from kvstore.recipes.job_state import Entry, JobState
+from kvstore.recipes.lease_holding_base import Held, new_lock
+from kvstore.recipes.recipe_base import Do, Face, both_faces, pause_after
+
+if TYPE_CHECKING:
+    from kvstore.client.aio.client import AsyncClient
+    from kvstore.client.blocking.client import Client
+
+OUTAGES: Final = Unreachable, RequestRefused
+_AGAIN_SECONDS: Final = 0.2
+
+
+def moment(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
+
+
+class Run(Held[Face]):
+    """A due time that one worker has claimed: `with run`, or finish().
+
+    `due` is the due time in UTC, and `attempt` counts from 1. `is_manual` tells that somebody asked for this
+    run. The end of the block records the outcome: "ok", or "failed" after an exception. The body of an `async
+    with` is cancelled if the claim is lost.
+    """
+
+    def __init__(self, client: Face, path: bytes, held: Any) -> None:
+        super().__init__(client, path, held)
+        self._entry: Entry = held._place.entry
+        self._began_at = lease_now()
+        self._is_over = False  # finished, or given up
+        self.name = path.decode(errors="replace")
+        self.key: bytes = held.key
+        self.due = moment(self._entry.due_ms)
+        self.attempt = self._entry.attempt
+        self.is_manual = self._entry.manual
+
+    @both_faces
+    def finish(self, error: str = "") -> Steps[None]:
+        """Records the outcome "ok", or "failed" with an `error`. Raises NotHeld if the run counts as dead."""
+        try:
+            yield from self._record(error)
+        finally:
+            yield from self._release()
+
+    @both_faces
+    def give_up(self) -> Steps[None]:
+        """Ends the run as if its worker had died. The rule `died` decides whether it is repeated."""
+        yield from self._release()
+
+    def _release(self) -> Steps[None]:
+        self._is_over = True
+        with suppress(NotHeld):
+            yield Do(self._held.release)
+
+    def _record(self, error: str) -> Steps[None]:
+        """Outlasts an outage for as long as the claim does. Even a lost claim is recorded if no other worker
+        has noticed the loss, which spares a repetition."""
+        duration_ms = round((lease_now() - self._began_at) * 1000)
+        attempts, is_sent = 0, False
+        while not self._is_over:
+            attempts += 1
+            try:
+                [seen] = yield from look(self._name)
+                state = seen.state()
+                if state is None or self._entry not in state.running:
+                    if not (is_sent and self.remaining()):
+                        raise NotHeld(self.key)
+                    self._is_over = True  # only the answer was lost
+                else:
+                    state.end(self._entry, "failed" if error else "ok", duration_ms, error)
+                    is_sent = True
+                    self._is_over = yield from seen.store(state)
+            except OUTAGES:
+                if not self.remaining():
+                    raise
+                yield Sleep(_AGAIN_SECONDS)
+            if not self._is_over:
+                yield pause_after(attempts)
+
+    def _record_block(self, error: BaseException | None) -> Steps[None]:
+        """An interruption, such as Ctrl-C or a cancellation, records nothing: the run counts as dead."""
+        if error is None:
+            yield from self._record("")
+        elif isinstance(error, Exception):
+            with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
+                yield from self._record(f"{type(error).__name__}: {error}".removesuffix(": "))
+
+    def __enter__(self: Run[Client]) -> Run[Client]:
+        self._check_block(is_async=False)
+        self._held.__enter__()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+        """Raises NotHeld if the run counts as dead."""
+        try:
+            self._client.lowlevel.run(self._record_block(error))
+        finally:
+            with suppress(NotHeld):
+                self._held.__exit__(kind)
+
+    async def __aenter__(self: Run[AsyncClient]) -> Run[AsyncClient]:
+        self._check_block(is_async=True)
+        await self._held.__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, _: object
+    ) -> None:
+        try:
+            await self._client.lowlevel.run(self._record_block(error))
+        except BaseException as raised:
+            await self._held.__aexit__(type(raised))  # raises NotHeld if the lost claim has cancelled that
+            raise
+        try:
+            await self._held.__aexit__(kind)
+        except NotHeld:
+            if not self._is_over:
+                raise
+
+
+def claim(
+    client: Any, seen: Seen, state: JobState, entry: Entry, ttl_seconds: float
+) -> Steps[Run[Any] | None]:
+    """Stores the state together with a new run. Returns None if somebody else was faster."""
+    held = new_lock(
+        client,
+        seen.path + STATE,
+        partial(_Claim, seen, state, entry),
+        is_handed_on=True,
+        ttl_seconds=ttl_seconds,
+        wait_seconds=float("inf"),
+        on_lost=None,
+    )
+    try:
+        yield Do(held.acquire)
+    except (HeldByAnother, NotHeld):
+        return None
+    return Run(client, seen.path, held)
+
+
+class _Claim(Place):
+    """The key of a run. Nobody queues for it."""
+
+    def __init__(
+        self,
+        seen: Seen,
+        state: JobState,
+        entry: Entry,
+        name: bytes,
+        value: bytes,
+        lease: KeptLease,
+        timeout_seconds: float,
+    ) -> None:
+        super().__init__(name, value, lease, timeout_seconds)
+        self.entry = replace(entry, lease=self.key.rpartition(b"/")[2].decode())
+        claimed = replace(state, running=[*state.running, self.entry])
+        puts = Operation.put(name, claimed.encode()), Operation.put(self.key, b"", lease=lease.id)
+        self._tree = Tree((seen.is_unchanged(),), puts)
+
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        # It waits for the answer as long as the lease lasts, because a claim without an answer is a dead run.
+        try:
+            claimed = yield Ask(transaction_call(self._tree), self._answer_seconds(seconds_left()))
+        except LeaseNotFound:
+            raise NotHeld(self.key) from None
+        if not claimed.succeeded:
+            raise HeldByAnother(self._rivals)
+        self.token = self.revision = claimed.revision

@@ -1,0 +1,161 @@
+"""What the workers of a scheduled job share, and the rules by which they change it.
+
+May know: timetables and JSON; no client and no clock. Times are whole milliseconds since 1970. The fields of
+these classes are the fields of the JSON, which docs/recipes/keys.md describes.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container
+from dataclasses import asdict, dataclass, field, fields, replace
+from typing import Any, Final, TypeVar
+
+from kvstore.recipes.timetable import Timetable
+
+MARK: Final = "assent_schedule"  # its value is the number of the format
+MOST_RUNS: Final = 100  # of one job at a time
+MOST_CHARACTERS: Final = 200  # of an error, and of the name of a worker
+CHOICES: Final = {
+    "missed": ("latest", "all", "skip"),
+    "overlap": ("wait", "skip", "allow"),
+    "died": ("skip", "retry"),
+}
+_MOST_NUMBER: Final = 2 * 10**14  # as a time, it lies before the year 9999
+_TYPES: Final = {"int": int, "str": str, "bool": bool}
+
+Fields = TypeVar("Fields", "Plan", "Entry", "JobState")
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """When a job is due, and its rules."""
+
+    when: str
+    zone: str
+    missed: str
+    overlap: str
+    died: str
+    grace_ms: int
+
+    def __post_init__(self) -> None:
+        for name, choices in CHOICES.items():
+            if (chosen := getattr(self, name)) not in choices:
+                raise ValueError(f"{name} is one of {', '.join(map(repr, choices))}, not {chosen!r}")
+
+    def timetable(self) -> Timetable:
+        return Timetable(self.when, self.zone)
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """One attempt at one due time."""
+
+    due_ms: int
+    started_ms: int
+    attempt: int = 1
+    manual: bool = False
+    worker: str = ""
+    lease: str = ""  # the last part of the run's key
+    outcome: str = "running"  # or "ok", "failed", "died"
+    duration_ms: int = 0  # only of "ok" and "failed"
+    error: str = ""
+
+
+@dataclass(slots=True)
+class JobState:
+    """A copy of a job's key. A change counts only once it is stored, on the condition that the key is
+    unchanged."""
+
+    plan: Plan
+    next_ms: int  # the first due time that is neither claimed nor dropped; always later than claimed_ms
+    claimed_ms: int = 0  # the latest due time that was claimed; never decreases
+    paused: bool = False
+    requested: bool = False  # somebody wants a run now
+    challenged_ms: int = 0  # when a worker with another plan asked who still has this one. 0: nobody asks
+    running: list[Entry] = field(default_factory=list)
+    last: Entry | None = None  # the run that ended last
+    last_ok_ms: int = 0
+    ok: int = 0  # runs with this outcome
+    failed: int = 0
+    died: int = 0
+
+    def encode(self) -> bytes:
+        return json.dumps({MARK: 1, **asdict(self)}, separators=(",", ":")).encode()
+
+    @staticmethod
+    def decode(value: bytes) -> JobState:
+        """Raises ValueError."""
+        try:
+            found = json.loads(value)
+            if found[MARK] != 1:
+                raise ValueError(f"it has format {found[MARK]!r}, which needs a later version")
+            return _load(
+                JobState,
+                found,
+                plan=_load(Plan, found["plan"]),
+                running=[_load(Entry, entry) for entry in found.get("running", ())],
+                last=None if found.get("last") is None else _load(Entry, found["last"]),
+            )
+        except (KeyError, TypeError, RecursionError) as error:
+            raise ValueError(f"a field is missing or wrong: {error}") from None
+
+    def adopt(self, plan: Plan, now_ms: int) -> None:
+        """Replaces the plan. A run that is owed stays owed, and the new plan adds no past due times."""
+        if self.next_ms > now_ms and (plan.when, plan.zone) != (self.plan.when, self.plan.zone):
+            self.next_ms = plan.timetable().after(max(now_ms, self.claimed_ms))
+        self.plan, self.challenged_ms = plan, 0
+
+    def drop_until(self, now_ms: int) -> None:
+        """Drops the due times that have passed."""
+        if self.next_ms <= now_ms:
+            self.next_ms = self.plan.timetable().after(now_ms)
+
+    def is_busy(self) -> bool:
+        """Whether a further run has to wait for the end of another."""
+        return len(self.running) >= (MOST_RUNS if self.plan.overlap == "allow" else 1)
+
+    def take(self, alive: Container[str], now_ms: int) -> Entry | None:
+        """Returns the run that is to begin now, if there is one, and counts it as claimed. The caller adds
+        it to `running`. `alive` has the leases of the runs whose keys exist."""
+        for entry in [entry for entry in self.running if entry.lease not in alive]:
+            if self.plan.died == "skip":
+                self.end(entry, "died")
+            elif not self.paused or entry.manual or self.requested:
+                self.end(entry, "died")
+                return Entry(entry.due_ms, now_ms, entry.attempt + 1, entry.manual)
+        if self.is_busy():
+            return None
+        if not self.paused and self.next_ms <= now_ms:
+            timetable = self.plan.timetable()
+            due_ms = self.next_ms if self.plan.missed == "all" else timetable.latest(self.next_ms, now_ms)
+            self.next_ms = timetable.after(due_ms)
+            if self.plan.missed != "skip" or now_ms - due_ms <= self.plan.grace_ms:
+                self.claimed_ms = due_ms
+                return Entry(due_ms, now_ms)
+        if self.requested:
+            self.requested = False
+            return Entry(now_ms, now_ms, manual=True)
+        return None
+
+    def end(self, entry: Entry, outcome: str, duration_ms: int = 0, error: str = "") -> None:
+        """Moves a run from `running` to `last`."""
+        self.running.remove(entry)
+        self.last = replace(entry, outcome=outcome, duration_ms=duration_ms, error=error[:MOST_CHARACTERS])
+        setattr(self, outcome, getattr(self, outcome) + 1)
+        ended_ms = entry.started_ms + duration_ms
+        if outcome == "ok":
+            self.last_ok_ms = ended_ms
+        if self.plan.overlap == "skip" and self.next_ms > entry.started_ms:
+            self.drop_until(ended_ms)
+
+
+def _load(kind: type[Fields], found: Any, **parts: Any) -> Fields:
+    """Checks the plain fields of an object. Unknown fields are ignored."""
+    for each in fields(kind):
+        if each.name not in parts and each.name in found:
+            value = parts[each.name] = found[each.name]
+            is_out_of_range = type(value) is int and not 0 <= value <= _MOST_NUMBER
+            if type(value) is not _TYPES[str(each.type)] or is_out_of_range:
+                raise TypeError(each.name)
+    return kind(**parts)

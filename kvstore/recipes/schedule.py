@@ -1,0 +1,327 @@
+"""A job that is due again and again, and that one of any number of workers runs each time.
+
+May know: steps, watches, and the keys, state and runs of a job (`job_keys.py` lists the keys). Each worker
+sleeps until the next due time or until a key of the job changes, and then tries to claim a run. So an idle
+schedule sends no requests.
+
+All workers follow the stored plan, and a worker stores its own plan when it starts. A worker with another
+plan than the stored one challenges that now and then, and a worker that has the stored plan answers. Without
+an answer, the challenger stores its own. So a plan does not outlive its workers for long.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+import os
+import socket
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final, Literal, TypeVar
+
+from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
+from kvstore.client.fork import OfOneProcess, register
+from kvstore.client.logger import client_log
+from kvstore.client.steps import FaceStep, Steps
+from kvstore.client_lease_clock import lease_now
+from kvstore.errors import AssentError, ClientClosed
+from kvstore.recipes.background_steps import Background, Bell, Next
+from kvstore.recipes.cluster_clock import clock_of
+from kvstore.recipes.job_keys import CLOCK, STATE, job_path, look
+from kvstore.recipes.job_run import OUTAGES, Run, claim
+from kvstore.recipes.job_state import MOST_CHARACTERS, JobState, Plan
+from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, is_awaited, pause_after
+from kvstore.recipes.timetable import MOST_SECONDS, Timetable
+
+LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended
+AGAIN_SECONDS: Final = 0.5  # the pause after an outage
+REFUSED_SECONDS: Final = 10.0  # the pause after any other error
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+class Schedule(Recipe[Face], OfOneProcess):
+    """A job that one of all workers runs at each due time: `@Schedule(client, name, when)` before a function.
+
+    `when` is an interval in seconds or as a timedelta, or a cron expression in the time zone `zone`. A name
+    without a first slash lies below /jobs. The function may take the Run as its argument.
+
+    - `missed`: of due times that passed without a run, the "latest" is run, or "all" are. With "skip", the
+      latest is run only within `grace_seconds`.
+    - `overlap`: a due time during a run has to "wait", and then counts as missed. "skip" drops it, and
+      "allow" runs it at once.
+    - `died`: a run whose worker was silent for `ttl_seconds` is lost with "skip", and repeated with "retry".
+
+    `worker` is the name that `assent jobs` shows, by default the host and the process.
+    """
+
+    def __init__(
+        self,
+        client: Face,
+        name: str | bytes,
+        when: str | float | timedelta,
+        *,
+        zone: str = "UTC",
+        missed: Literal["latest", "all", "skip"] = "latest",
+        overlap: Literal["wait", "skip", "allow"] = "wait",
+        died: Literal["skip", "retry"] = "skip",
+        grace_seconds: float = 60.0,
+        ttl_seconds: float = 10.0,
+        worker: str = "",
+    ) -> None:
+        super().__init__(client, job_path(name))
+        for option, seconds in ("grace_seconds", grace_seconds), ("ttl_seconds", ttl_seconds):
+            check_seconds(option, seconds)
+            if not 0 < seconds <= MOST_SECONDS:
+                raise ValueError(wrong(option, seconds, f"more than 0, up to {MOST_SECONDS}"))
+        if not isinstance(worker, str):
+            raise TypeError(wrong("worker", worker, "a str"))
+        text = Timetable(when, zone).text
+        self._plan = Plan(text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
+        self._ttl_seconds = ttl_seconds
+        self._worker = worker[:MOST_CHARACTERS]
+        self._clock = clock_of(client)
+        self._has_stored_plan = False
+        self._dispute: tuple[Plan, int] | None = None  # another stored plan, and its challenge
+        self._disputed_at = math.inf  # when this worker acts, unless the dispute changes
+        self._next_ms: float = 0  # the due time that it waits for
+        self._on_fork()
+        register(self)
+
+    def _on_fork(self) -> None:
+        """The child has none of the threads, so it is no worker until it starts the schedule itself."""
+        self._working: set[Background] = set()  # the loop, and each run
+        self._is_started = False
+        self._watch: Any = None
+        self._end: AssentError | None = None  # why the loop has ended by itself
+        self._bell = Bell(self._client)
+
+    def _on_exit(self) -> None:
+        pass
+
+    # -- claiming ------------------------------------------------------------------------------------------
+
+    @both_faces
+    def claim(self) -> Steps[Run[Face] | None]:
+        """Claims a run if one is due, and never waits. It is for programs that have a loop of their own.
+
+        Call it after seconds_to_next(), and at least twice in `ttl_seconds`.
+        """
+        return (yield from self._claim())
+
+    def seconds_to_next(self) -> float:
+        """Returns how long claim() will find nothing, unless somebody changes the job. Sends no request."""
+        due_seconds = (self._next_ms - self._clock.now_ms()) / 1000
+        return max(0.0, min(due_seconds, self._disputed_at - lease_now()))
+
+    def _claim(self) -> Steps[Run[Face] | None]:
+        attempts = 0
+        while True:
+            attempts += 1
+            yield from self._clock.refresh(self._name + CLOCK)
+            [seen] = yield from look(self._name)
+            now_ms = self._clock.now_ms()
+            state = seen.state() or JobState(self._plan, self._plan.timetable().after(now_ms))
+            self._agree(state, now_ms)
+            entry, run = state.take(seen.alive, now_ms), None
+            if entry is not None:
+                worker = self._worker or f"{socket.gethostname()}, process {os.getpid()}"
+                entry = replace(entry, worker=worker)
+                run = yield from claim(self._client, seen, state, entry, self._ttl_seconds)
+                is_stored = run is not None
+            else:
+                is_stored = state == seen.state() or (yield from seen.store(state))
+            if is_stored:
+                self._has_stored_plan = True
+                is_idle = run is None and (state.paused or state.is_busy())
+                self._next_ms = math.inf if is_idle else state.next_ms
+                return run
+            yield pause_after(attempts)
+
+    def _agree(self, state: JobState, now_ms: int) -> None:
+        """Stores, defends or challenges a plan, as the top of this file describes."""
+        is_due = self._dispute == (state.plan, state.challenged_ms) and lease_now() >= self._disputed_at
+        if state.plan == self._plan or not self._has_stored_plan or (is_due and state.challenged_ms):
+            state.adopt(self._plan, now_ms)
+            self._dispute, self._disputed_at = None, math.inf
+            return
+        if is_due:
+            state.challenged_ms = now_ms
+        if self._dispute != (state.plan, state.challenged_ms):
+            if self._dispute is None:
+                client_log().warning("event=schedule_differs job=%r follows=%r", self._name, state.plan)
+            self._dispute = state.plan, state.challenged_ms
+            self._disputed_at = lease_now() + self._ttl_seconds
+
+    # -- working in the background -------------------------------------------------------------------------
+
+    def __call__(self, function: Function) -> Function:
+        """Decorates a function: starts the schedule, but does not wait for the cluster. Errors are logged."""
+        if is_awaited(self._client) and asyncio._get_running_loop() is None:
+            raise RuntimeError(
+                "with an AsyncClient, a schedule starts only while the event loop runs: "
+                "use `await schedule.start(function)` where the program starts"
+            )
+        self._begin(self._checked(function), None)
+        return function
+
+    @both_faces
+    def start(self, function: Callable[..., object]) -> Steps[None]:
+        """Calls the function for each run that this worker claims, in a thread or task, until stop().
+
+        Raises the error if the cluster refuses the job. An outage is no error: the worker keeps trying.
+        """
+        call, run = self._checked(function), None
+        try:
+            run = yield from self._claim()
+        except OUTAGES as error:
+            if isinstance(error, KeyRefused):
+                raise
+        self._begin(call, run)
+
+    @both_faces
+    def stop(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
+        """Claims no further runs, and waits for those that have begun. Returns False if they still run after
+        `wait_seconds`."""
+        deadline = Deadline(self._client, wait_seconds)
+        self._is_started = False
+        if (watch := self._watch) is not None:
+            watch.cancel()
+        self._bell.ring()
+        return (yield from self._bell.wait_until(self._has_ended, deadline.left))
+
+    @both_faces
+    def wait(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
+        """Waits until the schedule is stopped or its client is closed. Returns False after `wait_seconds`.
+
+        Raises ClusterMismatch if the cluster was restored from a backup, which needs a new client.
+        """
+        deadline = Deadline(self._client, wait_seconds)
+        has_ended = yield from self._bell.wait_until(self._has_ended, deadline.left)
+        if self._end is not None:
+            raise self._end
+        return has_ended
+
+    def _has_ended(self) -> bool:
+        return all(each.is_caller() for each in list(self._working))  # a run may stop its own schedule
+
+    def _checked(self, function: Callable[..., object]) -> Callable[[Run[Face]], object]:
+        """Returns a function that takes the run."""
+        if not callable(function):
+            raise TypeError(wrong("function", function, "a function"))
+        check_function("function", function, may_be_awaited=is_awaited(self._client))
+        if self._working:
+            raise RuntimeError("this schedule is running already: stop it, or make another one")
+        try:
+            parameters = inspect.signature(function).parameters.values()
+        except ValueError:  # some built-in functions do not tell
+            return lambda run: function()
+        needed = [p for p in parameters if p.default is p.empty and not str(p).startswith("*")]
+        if len(needed) > 1 or any(each.kind is each.KEYWORD_ONLY for each in needed):
+            raise TypeError("a scheduled function takes no argument, or only the run")
+        return function if needed else lambda run: function()
+
+    def _begin(self, function: Callable[[Run[Face]], object], run: Run[Face] | None) -> None:
+        self._is_started, self._end = True, None
+        if run is not None:
+            self._spawn(_perform(function, run))
+        self._spawn(self._work(function))
+
+    def _spawn(self, steps: Steps[None]) -> None:
+        def counted() -> Steps[None]:
+            try:
+                yield from steps
+            finally:
+                self._working.discard(background)
+                self._bell.ring()
+
+        background = Background(self._client, counted, "assent-schedule")
+        self._working.add(background)
+        try:
+            background.ensure()
+        except BaseException:
+            self._working.discard(background)
+            raise
+
+    def _work(self, function: Callable[[Run[Face]], object]) -> Steps[None]:
+        """The loop of a worker. Only stop(), a closed client and a restored cluster end it."""
+        told: type[Exception] | None = None
+        while self._is_started:
+            try:
+                self._watch = yield Do(partial(self._client.watch, self._name + STATE, prefix=True))
+                while self._is_started:
+                    run, told = (yield from self._claim()), None
+                    if run is not None:
+                        self._spawn(_perform(function, run))
+                    elif not (yield from self._sleep(self._watch)):
+                        break
+            except ClientClosed:
+                return
+            except (ClusterMismatch, RevisionWentBack) as error:
+                client_log().error("event=schedule_ended job=%r error=%r", self._name, error)
+                self._end = error
+                return
+            except (AssentError, ValueError, RuntimeError) as error:  # the last: no thread can be started
+                if told is not type(error):
+                    client_log().warning("event=schedule_interrupted job=%r error=%r", self._name, error)
+                told = type(error)
+                pause = Deadline(
+                    self._client, AGAIN_SECONDS if isinstance(error, OUTAGES) else REFUSED_SECONDS
+                )
+                yield from self._bell.wait_until(lambda: not self._is_started, pause.left)
+            finally:
+                watch, self._watch = self._watch, None
+                if watch is not None:
+                    watch.cancel()
+
+    def _sleep(self, watch: Any) -> Steps[bool]:
+        """Waits for a due time or a change of the job. Returns False if the watch was cancelled."""
+        while (seconds := self.seconds_to_next()) > 0:
+            batch = yield Next(watch, min(seconds, LOOK_SECONDS))
+            if batch is not None:
+                while batch:  # one look covers all changes that have come
+                    batch = yield Next(watch, 0)
+                return batch is None
+        return True
+
+
+def _perform(function: Callable[[Run[Any]], object], run: Run[Any]) -> Steps[None]:
+    try:
+        yield _Call(function, run)
+    except Exception:
+        client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
+
+
+class _Call(FaceStep):
+    """A step: calls the function of a job within its run."""
+
+    __slots__ = ("function", "run")
+
+    def __init__(self, function: Callable[[Run[Any]], object], run: Run[Any]) -> None:
+        self.function = function
+        self.run = run
+
+    def block(self) -> None:
+        with self.run:
+            try:
+                self.function(self.run)
+            except SystemExit as end:
+                _check_exit(end)
+
+    async def wait(self) -> None:
+        async with self.run:
+            try:
+                if isinstance(result := self.function(self.run), Awaitable):
+                    await result
+            except SystemExit as end:
+                _check_exit(end)
+
+
+def _check_exit(end: SystemExit) -> None:
+    """sys.exit() ends only the run, as it would end a script that cron has started."""
+    if end.code:
+        raise RuntimeError(f"the job called sys.exit({end.code!r})") from end
