@@ -85,6 +85,7 @@ nav:
       - docs/configuration.md
       - docs/operations.md
       - docs/membership.md
+      - docs/second-site.md
       - docs/security.md
       - docs/limits.md
       - docs/disk.md

@@ -29,6 +29,7 @@ TAKE_ITS_OWN = (
 RESTORE_AGAIN = (
     "A restore into it was interrupted: run the same `assent snapshot restore` again, and it begins anew."
 )
+RECOVER_AGAIN = "A recovery of it was interrupted: run `assent cluster recover` again, which finishes it."
 NOTHING_LEFT = "Nothing intact is left here: restore a backup, or salvage another member's directory."
 TAKE_ANOTHER_COPY = "Do not rely on anything in this file: use another copy of it."
 A_LATER_VERSION = "Start this node with the version of Assent that wrote it, or with a later one."

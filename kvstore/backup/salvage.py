@@ -35,6 +35,8 @@ class Salvaged(NamedTuple):
     revision: int
     keys: int
     damages: list[str]  # empty if a start would succeed
+    committed_revision: int = 0  # the node did not know whether later revisions were committed
+    time_ms: int | None = None  # of `revision`; None if it is not recorded
 
 
 def salvage(directory: Path, file: Path, *, overwrite: bool = False) -> Salvaged:
@@ -45,20 +47,50 @@ def salvage(directory: Path, file: Path, *, overwrite: bool = False) -> Salvaged
     intact, raises the error found in the log.
     """
     with closing(Inspection(directory, makes_do=True)) as inspection:
+        remains = Remains(inspection)
+        remains.write(file, overwrite=overwrite)
+    return remains.found
+
+
+class Remains:
+    """The store that is intact in a data directory, in memory."""
+
+    def __init__(self, inspection: Inspection) -> None:
         cluster_id, node = inspection.identity.cluster_id, inspection.identity.node_id
         mark = inspection.fence()
-        remains = find_intact_parts(
+        parts = find_intact_parts(
             inspection, lambda found: why_unusable(found.file, ReadOnlyFiles(), cluster_id)
         )
-        machine = _rebuilt(remains)
-        term, index = remains.end
-        _write(file, SnapshotMeta(index, term, remains.configuration, 0, 0), cluster_id, machine, overwrite)
-    status = machine.status()
-    revision, keys = status["revision"], status["keys"]
-    assert isinstance(revision, int) and isinstance(keys, int)
-    fenced = None if mark is None else mark.warning()
-    damages = [_place(damage) for damage in remains.damages]
-    return Salvaged(cluster_id, node, fenced, index, term, revision, keys, damages)
+        machine, committed_revision = _rebuilt(parts)
+        term, index = parts.end
+        keys, stamp = machine.status()["keys"], machine.history.stamps.of(machine.revision)
+        assert isinstance(keys, int)
+        self._machine = machine
+        self.meta = SnapshotMeta(index, term, parts.configuration, 0, 0)
+        self.found = Salvaged(
+            cluster_id,
+            node,
+            None if mark is None else mark.warning(),
+            index,
+            term,
+            machine.revision,
+            keys,
+            [_place(damage) for damage in parts.damages],
+            committed_revision,
+            None if stamp is None else stamp[1],
+        )
+
+    def write(self, file: Path, *, overwrite: bool = False) -> None:
+        """Write a backup. The state is encoded twice, because the header has the size and the checksum."""
+        meta = measured(self.meta, self._machine)
+        backup = BackupFile(file, overwrite=overwrite)
+        try:
+            backup.write(SnapshotHeader(self.found.cluster_id, CHUNK_BYTES, meta).encode())
+            for number, chunk in enumerate(_chunks(self._machine.snapshot())):
+                backup.write(encode_chunk(meta, number, chunk))
+            backup.commit()
+        finally:
+            backup.abandon()
 
 
 def _place(damage: StorageError) -> str:
@@ -71,26 +103,20 @@ def _place(damage: StorageError) -> str:
     return str(damage).removesuffix(f". {remedy}")
 
 
-def _rebuilt(remains: IntactParts) -> StoreMachine:
+def _rebuilt(parts: IntactParts) -> tuple[StoreMachine, int]:
+    """Return the store after all entries, and its revision after those that are known to be committed."""
     machine = StoreMachine(WatchPlane(1))
-    if remains.snapshot is not None:
-        restore_all(machine, remains.content())
-    for first_index, bodies in remains.commands(ENTRIES_AT_ONCE):
-        machine.apply(first_index, bodies)
-    return machine
-
-
-def _write(file: Path, meta: SnapshotMeta, cluster_id: str, machine: StoreMachine, overwrite: bool) -> None:
-    """Write the state. It is encoded twice, because the header has the size and the checksum."""
-    meta = measured(meta, machine)
-    backup = BackupFile(file, overwrite=overwrite)
-    try:
-        backup.write(SnapshotHeader(cluster_id, CHUNK_BYTES, meta).encode())
-        for number, chunk in enumerate(_chunks(machine.snapshot())):
-            backup.write(encode_chunk(meta, number, chunk))
-        backup.commit()
-    finally:
-        backup.abandon()
+    if parts.snapshot is not None:
+        restore_all(machine, parts.content())
+    commit_index, committed_revision = parts.recovered.hard_state.commit_index, machine.revision
+    for first_index, bodies in parts.commands(ENTRIES_AT_ONCE):
+        count = max(0, commit_index + 1 - first_index)
+        if count:
+            machine.apply(first_index, bodies[:count])
+            committed_revision = machine.revision
+        if count < len(bodies):
+            machine.apply(first_index + count, bodies[count:])
+    return machine, committed_revision
 
 
 def _chunks(slices: Iterator[bytes]) -> Iterator[bytes]:

@@ -75,7 +75,7 @@ COMMANDS = {
     "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
     "clients": ("kvstore.cli.admin.clients", "clients", "Show who uses the cluster, the busiest first."),
     "top": ("kvstore.cli.admin.health", "top", "Show what all nodes do, again and again."),
-    "cluster": ("kvstore.cli.admin.members", "cluster", "Form a new cluster."),
+    "cluster": ("kvstore.cli.admin.members", "cluster", "Form a new cluster, or recover a lost one."),
     "member": ("kvstore.cli.admin.members", "member", "List, add, remove and replace members."),
     "change-membership": ("kvstore.cli.admin.members", "change_membership", "Set all voters in one step."),
     "move-leader": ("kvstore.cli.admin.members", "move_leader", "Hand leadership to another node."),

@@ -346,6 +346,14 @@ def _make_replication(
     members = origin.members or {}
     founding = Configuration(members, addresses=members)
     core = Core(settings.name, founding, recovered, config)
+    if config.priority == 0 and origin.members == {} and core.configuration.electorate == {settings.name}:
+        # A recovered survivor has its old settings, and without a leader no other voter could be added.
+        core.config = replace(config, priority=1)
+        log.warning(
+            "event=priority_raised to=1 reason=%r remedy=%r",
+            "this node is the only voter of a recovered or restored cluster, and priority 0 never leads",
+            "take --priority 0 out of its settings: it counts again at a start with other voters",
+        )
     compare_endpoint(settings, core.configuration)
     withdraw_behind(fence, core)
     return StoreReplication(

@@ -248,7 +248,7 @@ class StoreReplication(ReplicationActor):
             f"{node} knows {name} with another data directory, {known_storage_id[:16]}; this one is new",
             f"start {name} on the directory that it had. If it is lost, run `assent member replace {name}`, "
             "and this node gets all data from the others. If a majority has lost its data, restore a backup, "
-            "or what `assent snapshot salvage` finds in the directory of a member that still has its own",
+            "or run `assent cluster recover` on the directory of a member that still has its own",
         )
         self._kept.clear()
         if not self._waits:

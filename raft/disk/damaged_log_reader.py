@@ -37,7 +37,7 @@ Judgement = Callable[[SnapshotFile], StorageError | None]
 class IntactParts(NamedTuple):
     """The newest usable snapshot, and the longest run of entries that joins it."""
 
-    recovered: Recovered  # snapshot and entries; ignore its hard state
+    recovered: Recovered  # snapshot and entries; of its hard state, only the commit index is of use
     snapshot: SnapshotFile | None
     damages: list[StorageError]  # everything that a start may refuse: identity, snapshots, then the log
 

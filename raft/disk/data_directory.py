@@ -20,6 +20,7 @@ from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles
 from raft.disk.segment import MAX_ID_BYTES, Identity
 from raft.disk.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 from raft.storage import (
+    RECOVER_AGAIN,
     REPLACE_THE_MEMBER,
     RESTORE_AGAIN,
     DamagedIdentity,
@@ -35,6 +36,7 @@ IDENTITY_NAME = "identity"
 DRAFT_NAME = "identity.tmp"
 LOG_NAME = "wal"
 RESTORING_NAME = "restoring"  # without an identity: a restore of a snapshot is unfinished
+RECOVERING_NAME = "recovering"  # the old state is being exchanged for that of a new cluster
 # Files that an interrupted start may leave, and one that file systems make.
 OWN_NAMES = frozenset({LOCK_NAME, DRAFT_NAME, LOG_NAME, "lost+found"})
 LONGEST_PID_DIGITS = 10
@@ -61,6 +63,7 @@ def read_founding(path: Path, files: Files | None = None) -> Founding | None:
         names = used.list_directory(path)
     except FileNotFoundError:
         return None
+    _refuse_half_recovered(path, names)
     if IDENTITY_NAME not in names:
         return None
     return _read(path, disk).founding
@@ -154,6 +157,7 @@ class DataDirectory:
 
     def _check(self, names: Collection[str]) -> None:
         """Refuse the directory of another node or program, and change nothing."""
+        _refuse_half_recovered(self.path, names)
         if IDENTITY_NAME in names:
             self._compare()
             return
@@ -192,6 +196,13 @@ class DataDirectory:
         if self.founding.members is not None:
             content["members"] = dict(self.founding.members)
         write_fields(disk, self.path, IDENTITY_NAME, content)
+
+
+def _refuse_half_recovered(path: Path, names: Collection[str]) -> None:
+    if RECOVERING_NAME in names:
+        raise WrongDirectory(
+            path, "content", expected="a finished recovery", found=RECOVERING_NAME, remedy=RECOVER_AGAIN
+        )
 
 
 def _why_without_identity(path: Path, names: Collection[str]) -> WrongDirectory:

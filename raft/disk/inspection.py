@@ -145,10 +145,11 @@ class Report:
 class Inspection:
     """Locks the directory of a stopped node until close(), so that the node cannot start meanwhile."""
 
-    def __init__(self, path: Path, *, makes_do: bool = False) -> None:
+    def __init__(self, path: Path, *, makes_do: bool = False, is_locked: bool = False) -> None:
         """`path` is a data directory, the log in it, or a copy of a log.
 
-        With `makes_do`, the ids come from the log if the identity cannot be read.
+        With `makes_do`, the ids come from the log if the identity cannot be read. With `is_locked`, the
+        caller holds the directory's lock.
         """
         self.identity_damage: StorageError | None = None  # set if the ids came from the log
         self._files = ReadOnlyFiles()
@@ -166,7 +167,7 @@ class Inspection:
         else:
             found = sorted(names)[:3]
             raise WrongDirectory(path, "content", expected="a node's data or its log", found=found)
-        if is_at_home:
+        if is_at_home and not is_locked:
             self._take_lock()
         try:
             self.identity = self._identity_at_home() if is_at_home else self._own_identity()

@@ -118,7 +118,7 @@ TABLE = {
             "raft.disk",
             *RAFT_INTERFACES,
         ),
-        PURE | {"os", "pathlib", "secrets"},
+        PURE | {"gc", "os", "pathlib", "secrets", "shutil"},
     ),
     "kvstore/client": Room((*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"msgpack"}),
     "kvstore/client/ops": Room(

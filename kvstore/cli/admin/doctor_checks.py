@@ -35,7 +35,7 @@ SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 _IF_LOST: Final = (
     ' If their data is lost for good, follow "A lost majority" in docs/operations.md: stop a node that is '
-    "left, and save its data with `assent snapshot salvage`."
+    "left, and make it a new cluster with `assent cluster recover`."
 )
 # Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
 _LOST_FRAMES: Final = {

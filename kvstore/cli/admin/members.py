@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvstore.cli import Group, output
+from kvstore.cli.admin.recover import recover
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, BadRequest, ChangeRefused, OutcomeUnknown, Unreachable
@@ -42,7 +43,10 @@ class InitRefused(AssentError):
 
 @click.group("cluster", cls=Group)
 def cluster() -> None:
-    """Form a new cluster."""
+    """Form a new cluster, from waiting nodes or from a survivor."""
+
+
+cluster.add_command(recover)
 
 
 @click.group("member", cls=Group)

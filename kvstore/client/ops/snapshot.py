@@ -63,7 +63,8 @@ JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without 
 # A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
 WITHOUT_MAJORITY: Final = (
     "A backup needs a majority of the nodes. If that is lost for good, stop a node that is left, and run "
-    "`assent snapshot salvage DIR FILE` on its data directory"
+    "`assent snapshot salvage DIR FILE` on its data directory. `assent cluster recover DIR` makes that node "
+    "a new cluster"
 )
 _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Open: decode_opened,

@@ -286,8 +286,8 @@ def test_without_a_majority_the_way_to_the_data_is_named() -> None:
         found = findings(*nodes, read_error=errors.NoLeader("no leader is known at the moment"))
         return next(each.remedy for each in found if each.check == "quorum")
 
-    assert "Start n2, n3." in remedy(seen(1)) and "assent snapshot salvage" in remedy(seen(1))
-    assert "salvage" not in remedy(seen(1), seen(2))
+    assert "Start n2, n3." in remedy(seen(1)) and "assent cluster recover" in remedy(seen(1))
+    assert "recover" not in remedy(seen(1), seen(2))
 
 
 @pytest.mark.parametrize(("has_keys", "remedy"), [(False, "assent keys new"), (True, "--etcd-tls-cert")])
