@@ -24,7 +24,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab greed schedules kubernetes pythons patroni suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -42,6 +42,8 @@ help:
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
 	@echo "make pythons [PYTHONS=3.13]  a short tour with encryption, etcd proxy and web UI on conda-forge's"
 	@echo "              Python 3.12, 3.13 and 3.14; needs micromamba"
+	@echo "make celery  three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;"
+	@echo "              needs micromamba"
 	@echo "make suites  the tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose"
 	@echo "              leaders are killed; three minutes"
 	@echo "make patroni  PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;"
@@ -97,6 +99,14 @@ schedules: $(VENV)/.test
 
 kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
 	$(BIN)/python -m tests.kubernetes --programs $(VENV)/kubernetes/bin
+
+celery: $(VENV)/.test $(VENV)/redis/.made
+	$(BIN)/python -m tests.celery_beats --redis $(VENV)/redis/bin/redis-server
+
+$(VENV)/redis/.made: | $(VENV)/.test
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'celery[redis]'
+	touch $@
 
 suites: $(VENV)/.test $(VENV)/suites/.made
 	$(BIN)/python -m tests.etcd.suites --python $(VENV)/suites/bin/python

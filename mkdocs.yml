@@ -69,6 +69,7 @@ nav:
           - docs/recipes/locks.md
           - docs/recipes/queues.md
           - docs/recipes/schedules.md
+          - docs/recipes/celery.md
           - docs/recipes/groups.md
           - docs/recipes/cache.md
           - docs/recipes/keys.md

@@ -35,7 +35,7 @@ groups:
           runbook: docs/operations.md#quorum_at_risk
 
       - alert: AssentMemberDown
-        expr: up{job="assent"} == 0 or assent_up == 0
+        expr: up{job=~"assent|assent-jobs"} == 0 or assent_up == 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -141,6 +141,15 @@ groups:
         annotations:
           summary: "The store has {{ $value | humanizePercentage }} of its quota"
           runbook: docs/operations.md#quota_exceeded
+
+      - alert: AssentJobOverdue
+        # On an encrypted cluster this needs one more target: see the runbook.
+        expr: max by (job) (assent_jobs_overdue) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the scheduled jobs are overdue; assent jobs names them"
+          runbook: docs/operations.md#a-job-is-overdue
 
       - alert: AssentClientsRefused
         expr: increase(assent_lost_frames_total{reason="connection_refused"}[5m]) > 0

@@ -1,16 +1,17 @@
 """All paths of `assent http`, and what they answer. Nothing here changes a node or a key.
 
 /metrics, /livez, /readyz and /healthz are about the node at the first endpoint. The page at / is about all
-nodes.
+nodes, and /metrics/jobs about the scheduled jobs of the cluster.
 """
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from starlette.applications import Starlette
 from starlette.requests import Request
@@ -22,6 +23,7 @@ from kvstore.client import AssentError, AsyncClient, BadFrame
 from kvstore.http import prometheus
 from kvstore.http.changes_as_json import changes_routes
 from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, report
+from kvstore.http.jobs import JobLister, jobs_routes, metrics_of
 from kvstore.http.observer import Observer
 from kvstore.http.overview_data import overview
 from kvstore.http.store_as_json import closed_store_routes, store_routes
@@ -50,6 +52,8 @@ class App:
         self._endpoint = endpoints[0]
         self._is_beside = is_beside
         self._closed_because = closed_because
+        self._has_keys = bool(user)
+        self._jobs = JobLister(client)
         self.observer = Observer(client, endpoints)
         self._store = (
             closed_store_routes(closed_because)
@@ -57,6 +61,7 @@ class App:
             else [
                 *store_routes(client, self.observer, user=user),
                 *changes_routes(client, user=user),
+                *jobs_routes(client),
                 *usage_routes(client, self.observer),
             ]
         )
@@ -65,6 +70,7 @@ class App:
         return Starlette(
             routes=[
                 Route("/metrics", self._metrics),
+                Route("/metrics/jobs", self._only_jobs),
                 Route("/livez", self._live),
                 Route("/readyz", self._ready),
                 Route("/healthz", self._ready),
@@ -75,6 +81,25 @@ class App:
         )
 
     async def _metrics(self, _: Request) -> Response:
+        of_node, of_jobs = await asyncio.gather(self._of_node(), self._of_jobs_if_open())
+        return _series(prometheus.text_of(of_node) + prometheus.text_of_jobs(of_jobs))
+
+    async def _only_jobs(self, _: Request) -> Response:
+        try:
+            return _series(prometheus.text_of_jobs(await self._of_jobs()))
+        except AssentError as error:
+            return PlainTextResponse(f"the jobs cannot be read: {error}\n", 503)
+
+    async def _of_jobs(self) -> dict[str, Any]:
+        return metrics_of((await self._jobs.listing()).jobs, with_names=not self._closed_because)
+
+    async def _of_jobs_if_open(self) -> dict[str, Any]:
+        """A node's own key may read nothing, and each attempt would be a line in the audit log."""
+        with suppress(AssentError):
+            return {} if self._has_keys else await self._of_jobs()
+        return {}
+
+    async def _of_node(self) -> dict[str, Any] | None:
         metrics = None
         with suppress(AssentError):
             try:
@@ -82,7 +107,7 @@ class App:
             except BadFrame:  # the node runs an earlier version
                 status = await self._client.status(self._endpoint, timeout_seconds=SCRAPE_SECONDS)
                 metrics = prometheus.metrics_of(status)
-        return Response(prometheus.text_of(metrics), headers={"content-type": prometheus.CONTENT_TYPE})
+        return metrics
 
     async def _live(self, request: Request) -> Response:
         return _told(request, await liveness(self.observer, self._endpoint, is_beside=self._is_beside))
@@ -106,6 +131,10 @@ class App:
                 store_hint=self._closed_because,
             )
         )
+
+
+def _series(text: bytes) -> Response:
+    return Response(text, headers={"content-type": prometheus.CONTENT_TYPE})
 
 
 def _told(request: Request, checks: Sequence[Check]) -> Response:

@@ -10,7 +10,7 @@ from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from kvstore.protocol.metric_names import BOUNDS_SECONDS, SERIES, Series
+from kvstore.protocol.metric_names import BOUNDS_SECONDS, JOB_SERIES, SERIES, Series
 
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
@@ -24,6 +24,10 @@ _UP: Final = Series("up", "gauge", "1 if the node has answered")  # without it, 
 def text_of(metrics: Mapping[str, Any] | None) -> bytes:
     """`metrics` is the answer to METRICS, or None if there was none."""
     return generate_latest(_Answer({**(metrics or {}), _UP.name: int(metrics is not None)}))
+
+
+def text_of_jobs(metrics: Mapping[str, Any]) -> bytes:
+    return generate_latest(_Answer(metrics))
 
 
 def metrics_of(status: NodeStatus) -> dict[str, Any]:
@@ -52,7 +56,7 @@ class _Answer(Collector):
         self._metrics = metrics
 
     def collect(self) -> Iterator[Metric]:
-        for series in (_UP, *SERIES):
+        for series in (_UP, *SERIES, *JOB_SERIES):
             if series.name in self._metrics:
                 yield _family(series, self._metrics[series.name])
 

@@ -116,7 +116,7 @@ def closed_store_routes(reason: str) -> list[Route]:
     async def refuse(_: Request) -> Response:
         return _json({"error": reason}, 403)
 
-    parts = ("keys", "changes", "leases", "locks", "watches", "clients", "space")
+    parts = ("keys", "changes", "leases", "locks", "jobs", "watches", "clients", "space")
     return [Route(f"/api/{part}{{rest:path}}", refuse) for part in parts]
 
 

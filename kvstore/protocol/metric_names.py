@@ -101,3 +101,13 @@ SERIES: Final = (
     Series("process_max_fds", "gauge", "How many file descriptors may be open"),
     Series("process_start_time_seconds", "gauge", "Unix time at which the process started"),
 )
+
+# Nodes know nothing of jobs: `assent http` reads these from the keys below /jobs.
+JOB_SERIES: Final = (
+    Series("jobs", "gauge", "Scheduled jobs below /jobs"),
+    Series("jobs_overdue", "gauge", "Jobs whose due time no worker has claimed within their grace"),
+    Series("jobs_failed", "gauge", "Jobs whose last run failed or died"),
+    Series(
+        "job_overdue_seconds", "gauge", "Time since the due time of an overdue job; otherwise 0", ("name",)
+    ),
+)

@@ -32,7 +32,7 @@ from kvstore.client.results import Event, KeyValue, WatchBatch
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
 from kvstore.recipes.background_steps import Background, Bell, CallBack, Next, OffLoop
-from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, State
+from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State
 from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, is_awaited
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
@@ -41,8 +41,6 @@ AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an 
 _VOIDING: Final = ClusterMismatch, RevisionWentBack, AmbiguousPath  # the copy is of the wrong keys
 
 if TYPE_CHECKING:
-    from os import PathLike
-
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
@@ -81,7 +79,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         *,
         prefix: bool = False,
         on_change: Callable[[Changed], object] | None = None,
-        file: str | PathLike[str] | None = None,
+        file: FileName | None = None,
     ) -> None:
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client

@@ -22,7 +22,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import msgpack
 
@@ -35,6 +35,8 @@ FORMAT_VERSION: Final = 1
 SAVE_SECONDS: Final = 1.0  # the least time between two writes, while the cache follows changes
 REFRESH_SECONDS: Final = 60.0  # how often a state that does not change is written for its time
 _FIRST_LINE: Final = re.compile(rb"assent-cache (\d{1,9}) (.*)\n")
+
+FileName: TypeAlias = str | os.PathLike[str]
 
 
 class CacheFileUnusable(NotApplied):
@@ -61,7 +63,7 @@ class State(NamedTuple):
 class CacheFile:
     """Owned by one cache. Any thread may call its methods."""
 
-    def __init__(self, file: str | os.PathLike[str], part: bytes, prefix: bytes) -> None:
+    def __init__(self, file: FileName, part: bytes, prefix: bytes) -> None:
         """`part` is the path of a client from under(), which the keys of the cache lack."""
         self.path = os.path.realpath(file)
         if os.path.exists(self.path) and not os.path.isfile(self.path):

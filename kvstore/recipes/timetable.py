@@ -65,7 +65,12 @@ class Timetable:
 
         start = datetime.fromtimestamp(time_ms // 1000, self._zone)
         try:
-            for moment in CronSim(_NICKNAMES.get(self.text, self.text), start):
+            others, plus, weekdays = _NICKNAMES.get(self.text, self.text).partition(" +")
+            if " " in weekdays:
+                raise CronSimError("only the weekday may begin with +")
+            moments = CronSim(f"{others} {weekdays}".rstrip(), start)
+            moments.day_and |= bool(plus)  # the day and the weekday must both match
+            for moment in moments:
                 # In the repeated hour of autumn, the library begins with times of the hour's first pass.
                 if (due_ms := int(moment.timestamp()) * 1000) > time_ms:
                     return due_ms

@@ -241,6 +241,22 @@ tests:
               summary: The store has 96% of its quota
               runbook: docs/operations.md#quota_exceeded
 
+  - name: the workers of two jobs are gone for some minutes
+    interval: 1m
+    input_series:
+      - {series: 'assent_jobs_overdue{job="assent", instance="n1"}', values: 0x4 2x4 0x4}
+      - {series: 'assent_jobs_overdue{job="assent", instance="n2"}', values: 0x4 2x4 0x4}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AssentJobOverdue}
+      - eval_time: 8m
+        alertname: AssentJobOverdue
+        exp_alerts:
+          - exp_labels: {job: assent, severity: warning}
+            exp_annotations:
+              summary: 2 of the scheduled jobs are overdue; assent jobs names them
+              runbook: docs/operations.md#a-job-is-overdue
+      - {eval_time: 12m, alertname: AssentJobOverdue}
+
   - name: no backup succeeds after the first hour
     interval: 15m
     input_series:

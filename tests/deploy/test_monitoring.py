@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from kvstore.gateway.alarm_list import ALARMS
-from kvstore.protocol.metric_names import SERIES
+from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from tests.deploy.programs import program
 from tests.project.tree import ROOT
 
@@ -54,7 +54,7 @@ def labels_by_series() -> dict[str, set[str]]:
     """As Prometheus has them."""
     of_no_node = ("up", "assent_up", "assent_snapshot_last_good_timestamp_seconds")
     known = {name: set(OF_PROMETHEUS) for name in of_no_node}
-    for series in SERIES:
+    for series in (*SERIES, *JOB_SERIES):
         name = series.name if series.name.startswith("process_") else f"assent_{series.name}"
         parts = [f"{name}_{part}" for part in ("bucket", "sum", "count")]
         for each in parts if series.kind == "histogram" else [name]:

@@ -166,6 +166,10 @@ TABLE = {
         )
         for name in ("cluster_clock", "job_run", "jobs", "schedule", "timetable")
     },
+    "kvstore/recipes/celery_beat.py": Room(
+        ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
+        PURE | {"celery", "datetime", "logging", "time"},
+    ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
     "kvstore/etcd/proto": Room(
@@ -183,6 +187,7 @@ TABLE = {
             "kvstore.client",
             "kvstore.health",
             "kvstore.http",
+            "kvstore.recipes",
         ),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
     ),

@@ -14,6 +14,7 @@ const PARTS = {
   changes: () => import("./changes.js"),
   leases: () => import("./leases.js"),
   locks: () => import("./locks.js"),
+  jobs: () => import("./jobs.js"),
   watches: () => import("./watches.js"),
   clients: () => import("./clients.js"),
   space: () => import("./space.js"),

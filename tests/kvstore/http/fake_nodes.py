@@ -24,6 +24,8 @@ def status_of(number: int, leader: int | None = 1, term: int = 4) -> NodeStatus:
 class FakeNodes:
     """Stands for an AsyncClient. An endpoint that is missing in `statuses` does not answer."""
 
+    lowlevel = None  # a recipe takes only a client that has it
+
     def __init__(self) -> None:
         self.now = 0.0
         self.statuses = {endpoint: status_of(number) for number, endpoint in enumerate(ENDPOINTS, 1)}

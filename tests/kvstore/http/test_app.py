@@ -44,7 +44,7 @@ def asked(nodes: FakeNodes, target: str, host: str = "127.0.0.1:7301", method: s
 
     async def ask() -> None:
         client: Any = nodes
-        application = App(client, ENDPOINTS[:1], closed_because="It is closed.")
+        application = App(client, ENDPOINTS[:1], user="assent http", closed_because="It is closed.")
         app: Any = Protection(application.routes(), ["page.example.org"])
         await app(scope, receive, send)
 

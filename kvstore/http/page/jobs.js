@@ -1,0 +1,82 @@
+/* The part "Jobs": the last and the next run of each schedule below /jobs. #jobs/PATH looks below another path. */
+
+import { make, table, update } from "./elements.js";
+import { count, dated, duration, latency } from "./format.js";
+import { when } from "./moments.js";
+import { refusal } from "./notices.js";
+import { askEach } from "./server.js";
+import { keyText, nameText, parseAddress, query } from "./text.js";
+
+const PERIOD_MS = 2000;
+const OLD_SECONDS = 10;
+const COLUMNS = [
+  ["Name", "keys"], ["Next run"], ["Schedule"], ["Last run"], ["Outcome", "keys"], ["Took", "number"], ["Worker"],
+];
+let asking;
+
+export function show(element, argument) {
+  asking?.stop();
+  const { key: path } = parseAddress(argument);
+  asking = askEach(PERIOD_MS, () => `api/jobs${query({ path })}`,
+    (answer) => update(element, make("h2", {}, "Jobs below ", keyText(answer.path)), jobs(answer)),
+    (error) => update(element, make("h2", {}, "Jobs"), refusal(error)));
+}
+
+export function hide() {
+  asking.stop();
+}
+
+const code = (text) => make("code", {}, text);
+const unixTime = (text) => Date.parse(text) / 1000;
+
+function jobs({ jobs: shown, count: total, age_seconds }) {
+  if (!total) {
+    return make("p", {},
+      "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them. ",
+      "An address that ends like ", code("#jobs/app/jobs"), " shows the jobs below another path.");
+  }
+  return [
+    table("Jobs", COLUMNS, shown.map(row)),
+    make("p", { class: "quiet" },
+      total > shown.length && `These are ${count(shown.length)} of ${count(total)} jobs, overdue and failed ones first. `,
+      age_seconds > OLD_SECONDS && `They were read ${duration(age_seconds)} ago. `,
+      "Times are in your browser’s zone. The command ", code("assent jobs"), " pauses a job, runs it now, or removes it."),
+  ];
+}
+
+function row(job) {
+  const run = job.running.at(-1) ?? job.last;
+  return {
+    key: job.name,
+    cells: [
+      keyText(job.name),
+      [next(job), job.is_requested && note("an extra run is asked for")],
+      [nameText(job.when), job.zone !== "UTC" && note(nameText(job.zone))],
+      run ? when([unixTime(run.started), true]) : "never",
+      outcome(job),
+      run?.duration_seconds == null ? "–" : took(run.duration_seconds),
+      run ? nameText(run.worker) : "–",
+    ],
+  };
+}
+
+const note = (...text) => make("span", { class: "message" }, text);
+const took = (seconds) => (seconds < 60 ? latency(seconds) : duration(seconds));
+
+function next({ next_due, overdue_seconds }) {
+  if (!next_due) return "paused";
+  if (overdue_seconds) return make("strong", {}, `overdue by ${duration(overdue_seconds)}`);
+  return make("time", { datetime: next_due }, dated(unixTime(next_due)));
+}
+
+/** A run that was lost or has failed stays in the counts, though later ones succeed. */
+function outcome({ running, last, counts }) {
+  const now = running.length ? "running" : (last?.outcome ?? "–");
+  const isWrong = !running.length && last && last.outcome !== "ok";
+  return [
+    isWrong ? make("strong", {}, now) : now,
+    isWrong && last.error && note(make("bdi", {}, nameText(last.error))),
+    counts.failed + counts.died > 0 &&
+      note(`${count(counts.ok)}\u00a0ok, ${count(counts.failed)}\u00a0failed, ${count(counts.died)}\u00a0died`),
+  ];
+}
