@@ -89,7 +89,8 @@ def jobs_routes(client: AsyncClient) -> list[Route]:
                 "the jobs cannot be read now: no leader answers, or the reading takes long"
             )
         path = asked.key("path") or JOBS_PATH.encode()
-        lister = listers[path] = listers.pop(path, None) or JobLister(client, path)
+        lister = listers.pop(path) if path in listers else JobLister(client, path)
+        listers[path] = lister  # the latest is last
         if len(listers) > MOST_PATHS:
             del listers[next(iter(listers))]
         jobs, read_at = await lister.listing()
