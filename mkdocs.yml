@@ -81,6 +81,7 @@ nav:
   - Operation:
       - docs/three-machines.md
       - docs/cli.md
+      - docs/web-ui.md
       - docs/history.md
       - docs/deployment.md
       - docs/configuration.md
