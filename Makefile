@@ -20,11 +20,11 @@ ROUNDS ?= 3
 PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
   snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
-  distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns
+  distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns archive
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab disasters s3 greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -35,6 +35,8 @@ help:
 	@echo "              a second for each seed"
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
+	@echo "make disasters [DISASTERS=50]  destroy a cluster under load and restore it from its archive; 20 s each"
+	@echo "make s3 [DISASTERS=9]  the same with a real S3 server that is killed and slowed; needs micromamba"
 	@echo "make greed  one user exhausts each limit of a node and of a proxy while another one works; some minutes"
 	@echo "make schedules [MINUTES=5] [SEED=N]  five workers share jobs of each second while workers and leaders"
 	@echo "              fail; then the requests of a thousand idle schedules are counted"
@@ -89,6 +91,16 @@ faults: $(VENV)/.test
 
 lab: $(VENV)/.test
 	$(BIN)/python -m tests.lab --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+
+disasters: $(VENV)/.test
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50)
+
+s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed
+
+$(VENV)/seaweed/bin/weed:
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/seaweed --override-channels --channel conda-forge \
+	  'seaweedfs>=4.18'
 
 greed: $(VENV)/.test
 	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
@@ -172,7 +184,7 @@ garbage: $(VENV)/.test
 fuzz: $(VENV)/.test
 	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
-	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py
+	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py tests/kvstore/archive/test_formats.py
 
 kills: $(VENV)/.test
 	ASSENT_KILLS=100 $(BIN)/python -m pytest tests/cluster/test_compaction.py -k killed_many_times

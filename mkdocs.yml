@@ -83,6 +83,7 @@ nav:
       - docs/cli.md
       - docs/web-ui.md
       - docs/history.md
+      - docs/backup.md
       - docs/deployment.md
       - docs/configuration.md
       - docs/operations.md
@@ -117,4 +118,5 @@ nav:
           - docs/decisions/0020-new-rules-when-first-needed.md
           - docs/decisions/0021-save-work-never-wait.md
           - docs/decisions/0022-stamps-in-runs.md
+          - docs/decisions/0023-the-archive-is-the-log.md
       - CHANGELOG.md

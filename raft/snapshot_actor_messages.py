@@ -171,6 +171,27 @@ class SnapshotGone:
     is_for_want_of_room: bool = False  # the disk has no room for the snapshot; another node's may have
 
 
+@dataclass(slots=True)
+class ReadEntries:
+    """gateway to replication: read committed entries. EntriesData or Refused answers."""
+
+    ticket: int
+    reader: bytes  # the client's name for its copy of the log
+    first_index: int
+    last_index: int  # less than first_index: the client only tells how far it is
+    saved_index: int  # it needs no entry up to here any more
+    age_ms: int  # its copy has all that was committed this long ago. 0: it does not know
+
+
+@dataclass(slots=True)
+class EntriesData:
+    """replication to gateway: the answer to ReadEntries."""
+
+    ticket: int
+    log_first_index: int  # earlier entries are compacted
+    data: bytes  # an encoded batch with the first of the wanted entries; empty if this node has none
+
+
 SNAPSHOT_MESSAGES: tuple[type, ...] = (
     TakeSnapshot,
     NextSlice,
@@ -189,4 +210,6 @@ SNAPSHOT_MESSAGES: tuple[type, ...] = (
     CloseSnapshot,
     SnapshotClosed,
     SnapshotGone,
+    ReadEntries,
+    EntriesData,
 )

@@ -159,6 +159,18 @@ groups:
           summary: "{{ $labels.instance }} takes no more clients"
           runbook: docs/operations.md#clients-that-are-turned-away
 
+      - alert: AssentArchiveBehind
+        # For `assent snapshot schedule --continuous`. A node that restarts forgets that there was one.
+        expr: >-
+          min by (job) (assent_archive_lag_milliseconds > 0) > 60000
+          or (max by (job) (max_over_time(assent_archive_lag_milliseconds[1d])) > 0
+          unless on (job) assent_archive_lag_milliseconds > 0)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup has saved nothing for minutes"
+          runbook: docs/operations.md#the-archive-is-behind
+
       - alert: AssentBackupTooOld
         # For `assent snapshot schedule --every 1h`, whose file last-good.prom node_exporter reads.
         expr: time() - assent_snapshot_last_good_timestamp_seconds > 7200

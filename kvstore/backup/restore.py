@@ -10,7 +10,7 @@ serves. All members write the same bytes.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -18,6 +18,7 @@ from typing import NamedTuple
 from kvstore.backup.backup_file import USE_ANOTHER, reading
 from kvstore.backup.restorable_check import measured, restored_in_memory
 from kvstore.protocol.snapshot_requests import SLICE_BYTES
+from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.snapshot_files import SnapshotHeader, SnapshotReader
@@ -54,19 +55,35 @@ def restore_node(
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
     DirectoryInUse, StorageFailed.
     """
-    assert name in members, f"{name} is not among {sorted(members)}"
     with reading(file) as reader:
         machine = restored_in_memory(reader, file, remedy=USE_ANOTHER)
         header, content = reader.header, _slices(reader)
         if not keep_revisions:
             machine.await_raise()
             header, content = header._replace(meta=measured(header.meta, machine)), machine.snapshot()
-        # From the new content, so that members with and without the mark cannot be in one cluster.
-        cluster_id = derive_restored_id(header, members, token)
-        configuration = Configuration(members, addresses=members).encode()
-        meta = header.meta._replace(configuration=configuration)
-        storage_id = f"{secrets.randbits(63) or 1:016x}"
-        restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)
+        return write_node(
+            machine, header, content, name=name, data_dir=data_dir, members=members, token=token
+        )
+
+
+def write_node(
+    machine: StoreMachine,
+    header: SnapshotHeader,
+    content: Iterable[bytes],
+    *,
+    name: str,
+    data_dir: Path,
+    members: Mapping[str, str],
+    token: str,
+) -> RestoredNode:
+    """Make `data_dir` from `content`, which is a snapshot of `machine` that `header` describes."""
+    assert name in members, f"{name} is not among {sorted(members)}"
+    # From the new content, so that members with and without the mark cannot be in one cluster.
+    cluster_id = derive_restored_id(header, members, token)
+    configuration = Configuration(members, addresses=members).encode()
+    meta = header.meta._replace(configuration=configuration)
+    storage_id = f"{secrets.randbits(63) or 1:016x}"
+    restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)
     keys = machine.status()["keys"]
     assert isinstance(keys, int)
     return RestoredNode(

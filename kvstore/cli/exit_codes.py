@@ -43,6 +43,7 @@ _CODES = {
     "kvstore.cli.exit_codes.KeyNotFound": KEY_NOT_FOUND,
     "kvstore.cli.exit_codes.BadKey": BAD_KEY,
     "kvstore.cli.exit_codes.AnswerCut": REFUSED,
+    "kvstore.cli.exit_codes.NameTaken": REFUSED,
     "kvstore.cli.data.child.CommandUnusable": COMMAND_UNUSABLE,
     "kvstore.cli.data.locks.HeldBy": HELD_BY_ANOTHER,
     "kvstore.cli.data.locks.LockLost": LOCK_LOST,
@@ -65,6 +66,10 @@ _CODES = {
     "kvstore.errors.RequestFailed": REFUSED,
     "kvstore.errors.RequestRefused": REFUSED,
     "kvstore.errors.AssentError": GENERAL,
+    "kvstore.archive.errors.DamagedArchive": CORRUPT,
+    "kvstore.archive.errors.NoSuchMoment": COMPACTED,
+    "kvstore.archive.errors.PlaceFailed": DISK_FAILED,
+    "kvstore.archive.errors.WrongArchive": DATA_DIRECTORY,
     "kvstore.backup.backup_file.BackupRefused": REFUSED,
     "kvstore.client.errors.HeldByAnother": HELD_BY_ANOTHER,
     "kvstore.client.errors.NotHeld": LOCK_LOST,
@@ -111,6 +116,12 @@ class AnswerCut(AssentError):
         super().__init__(
             f"only the first {count} keys in this order fit into one answer: set --limit or select fewer"
         )
+
+
+class NameTaken(AssentError):
+    """Object storage has a backup of this name."""
+
+    __slots__ = ()
 
 
 class BadKey(AssentError):

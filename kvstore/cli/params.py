@@ -5,6 +5,7 @@ May know click and the bounds of the protocol.
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -72,6 +73,23 @@ class Duration(click.types.IntParamType):
         if not (number.isascii() and number.isdecimal() and len(number) < 9 and int(number) and unit_seconds):
             self.fail(f"{value!r} is no time: expected a number with s, m, h or d, such as 30m.", param, ctx)
         return int(number) * unit_seconds
+
+
+class Address(click.Path):
+    """A Path, or as a text an address in object storage."""
+
+    def __init__(self, **path_options: Any) -> None:
+        super().__init__(path_type=Path, **path_options)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        scheme, separator, rest = value.partition("://") if isinstance(value, str) else ("", "", "")
+        if not (separator and scheme.isalnum()):
+            return super().convert(value, param, ctx)
+        if scheme != "s3" or "" in rest.removesuffix("/").split("/") or not {*"?#*[@"}.isdisjoint(rest):
+            self.fail(
+                "expected a path on this machine, or s3://BUCKET/PATH without any of ? # * [ @.", param, ctx
+            )
+        return value
 
 
 class Seconds(click.types.FloatParamType):

@@ -204,6 +204,8 @@ class NodeStatus(NamedTuple):
     rules: int = 0  # 3 once the rules of version 0.3 are in force, and 2 until then. 0: it is older than 0.3
     lists_clients: bool = False  # it tells who uses it, as all versions from 0.3 on
     history_time_ms: int = 0  # the latest time that a leader has told, since 1970. 0: no times are recorded
+    archive_lag_ms: int = 0  # the age of the best continuous backup. 0: none has told since the node started
+    origin: int = 0  # differs between clusters that were begun with the same id. 0: not known
 
 
 class State(Enum):

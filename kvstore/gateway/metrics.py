@@ -20,6 +20,7 @@ _FIELDS: Final = {
     "raft_commit_index": "commit_index",
     "raft_applied_index": "applied_index",
     "wal_bytes": "log_bytes",
+    "archive_lag_milliseconds": "archive_lag_ms",
     "disk_free_bytes": "space_free_bytes",
     "disk_wanted_bytes": "space_wanted_bytes",
     "store_keys": "keys",

@@ -14,6 +14,8 @@ from kvstore.protocol import SNAPSHOT_GONE
 from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.snapshot_requests import (
     Close,
+    Entries,
+    Follow,
     Open,
     Opened,
     Purge,
@@ -25,9 +27,12 @@ from kvstore.protocol.snapshot_requests import (
     encode_pending,
     encode_slice,
 )
+from kvstore.protocol_codes import NEW_RULES
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
+    EntriesData,
     OpenSnapshot,
+    ReadEntries,
     ReadSnapshot,
     SnapshotClosed,
     SnapshotData,
@@ -59,6 +64,7 @@ class SnapshotRequests:
             SnapshotOpened: self._on_opened,
             SnapshotPending: self._on_pending,
             SnapshotData: self._on_data,
+            EntriesData: self._on_entries,
             SnapshotClosed: self._on_closed,
             SnapshotGone: self._on_gone,
         }
@@ -74,6 +80,8 @@ class SnapshotRequests:
                 self._send(ReadSnapshot(ticket, nonce, offset))
             case Close(nonce):
                 self._send(CloseSnapshot(ticket, nonce))
+            case Follow():
+                self._send(ReadEntries(ticket, *request))
 
     def _on_opened(self, message: SnapshotOpened) -> None:
         opened = Opened(
@@ -92,6 +100,10 @@ class SnapshotRequests:
 
     def _on_data(self, message: SnapshotData) -> None:
         answer = Slice(message.offset, crc32(message.data), message.data)
+        self._answer(message.ticket, encode_slice(answer))
+
+    def _on_entries(self, message: EntriesData) -> None:
+        answer = Entries(NEW_RULES, message.log_first_index, crc32(message.data), message.data)
         self._answer(message.ticket, encode_slice(answer))
 
     def _on_closed(self, message: SnapshotClosed) -> None:

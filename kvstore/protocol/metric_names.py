@@ -57,6 +57,7 @@ SERIES: Final = (
     Series("wal_written_bytes_total", "counter", "Bytes of entries written to the log"),
     Series("wal_bytes", "gauge", "Bytes of committed entries since the last snapshot"),
     Series("snapshot_seconds", "histogram", "Time that writing a snapshot took"),
+    Series("archive_lag_milliseconds", "gauge", "Age of the continuous backup; 0: none has asked this node"),
     Series("disk_free_bytes", "gauge", "Free space of the data directory's disk"),
     Series("disk_wanted_bytes", "gauge", "With less free space, writes that grow the store are refused"),
     Series("store_keys", "gauge", "Keys in the store"),

@@ -46,8 +46,18 @@ class Purge(NamedTuple):
     nonce: bytes
 
 
-SnapshotRequest = Open | Read | Close | Purge
-_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = {1: Open, 2: Read, 3: Close, 4: Purge}
+class Follow(NamedTuple):
+    """Asks for committed entries, and tells how far an archive is. The nonce names the archive. Since 0.3."""
+
+    nonce: bytes
+    first_index: int
+    last_index: int  # less than first_index: none is wanted
+    saved_index: int  # the node need not keep the entries up to here
+    age_ms: int  # the archive has all that was committed this long ago. 0: not known
+
+
+SnapshotRequest = Open | Read | Close | Purge | Follow
+_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = {1: Open, 2: Read, 3: Close, 4: Purge, 5: Follow}
 _NUMBERS: Final = {kind: number for number, kind in _OPERATIONS.items()}
 
 
@@ -73,7 +83,7 @@ def decode_snapshot_request(body: bytes) -> SnapshotRequest:
     if type(items[1]) is not bytes or len(items[1]) != NONCE_BYTES:
         raise MalformedFrame(f"a nonce is {NONCE_BYTES} bytes")
     if not all(map(is_integer, items[2:])):
-        raise MalformedFrame("an offset is an integer in range")
+        raise MalformedFrame("an argument is an integer in range")
     return kind(*items[1:])
 
 
@@ -104,6 +114,13 @@ class Slice(NamedTuple):
     data: bytes
 
 
+class Entries(NamedTuple):
+    rules: int  # the newest that the node knows. A program that knows only older ones may misread commands
+    log_first_index: int  # the node has no earlier entry
+    checksum: int  # CRC-32 of the data
+    data: bytes  # an encoded batch that begins with the first wanted entry, or nothing
+
+
 def encode_opened(opened: Opened) -> bytes:
     packed: bytes = msgpack.packb((protocol_codes.OK, True, *opened))
     return packed
@@ -114,7 +131,7 @@ def encode_pending(written_bytes: int) -> bytes:
     return packed
 
 
-def encode_slice(answer: Slice) -> bytes:
+def encode_slice(answer: Slice | Entries) -> bytes:
     packed: bytes = msgpack.packb((protocol_codes.OK, *answer))
     return packed
 
@@ -149,6 +166,13 @@ def decode_slice(result: list[Any]) -> Slice:
     if type(result[3]) is not bytes or len(result[3]) > SLICE_BYTES:
         raise MalformedFrame("a slice has offset, checksum and data")
     return Slice(*result[1:])
+
+
+def decode_entries(result: list[Any]) -> Entries:
+    """Decodes a result of FOLLOW whose code is OK. Raises MalformedFrame."""
+    if len(result) != 5 or not all(map(is_integer, result[1:4])) or type(result[4]) is not bytes:
+        raise MalformedFrame("entries come with rules, an index and a checksum")
+    return Entries(*result[1:])
 
 
 def decode_closed(result: list[Any]) -> None:

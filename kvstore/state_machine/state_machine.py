@@ -675,6 +675,8 @@ class StoreMachine(BaseStateMachine):
             "store_bytes": self._store.data_bytes,
             "rules": self.rules,
             "history_time_ms": self.history.stamps.time_ms,
+            # The same settings found a cluster with the same id again, but not at the same time.
+            "origin": (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset,
             "nearly_full": self.nearly_full(),
             **self.watch_plane.status(),
         }

@@ -7,7 +7,7 @@ and then reports back.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from raft.core.entries import Index, NodeId, SnapshotMeta
@@ -181,13 +181,18 @@ class Snapshots:
 
     # -- compaction ------------------------------------------------------------------------------------
 
-    def compaction_index(self, progress: Mapping[NodeId, Progress]) -> Index:
+    def compaction_index(
+        self, progress: Mapping[NodeId, Progress], readers: Iterable[tuple[Index, bool]] = ()
+    ) -> Index:
         """Up to which index the log may be compacted. `progress` is a leader's, and empty in other roles.
 
         A few entries before the newest snapshot stay, for peers that are only a little behind. Entries that
         live peers need stay, too, but none from before the second newest snapshot. While a peer catches up
         with the help of a snapshot, up to max_log_bytes stay. Otherwise it might need another snapshot at
-        once."""
+        once.
+
+        As much stays for `readers`, each of which needs the log behind an index. Nothing stays for one that
+        needs more than that, and only one that keeps up delays a purge."""
         wanted = self.index if self.is_short_of_room else self._tail_index()
         wanted = max(wanted, min(self.purge_index, self.index))
         previous = self._older[-1][0] if self._older else 0
@@ -198,6 +203,10 @@ class Snapshots:
             is_catching_up = peer.match_index < peer.catch_up_index
             oldest = min(previous, self._oldest_affordable()) if is_catching_up else previous
             wanted = min(wanted, max(held, oldest))
+        for held, keeps_up in () if self.is_short_of_room else readers:
+            oldest = max(self._core.log.snapshot_index, min(previous, self._oldest_affordable()))
+            if held >= oldest and (keeps_up or held >= self.purge_index):
+                wanted = min(wanted, held)
         return max(wanted, self._core.log.snapshot_index)
 
     def _tail_index(self) -> Index:

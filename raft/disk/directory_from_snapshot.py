@@ -6,7 +6,9 @@ starts in it, and the restore can be repeated. docs/operations.md tells when to 
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from raft.core.entries import HardState, SnapshotMeta
@@ -43,6 +45,21 @@ def restore_directory(
     _NewDirectory(path, cluster_id, node_id, storage_id, meta, content, files).close()
 
 
+def check_free(path: Path) -> None:
+    """Raise WrongDirectory if restore_directory() would refuse the content of `path`."""
+    with suppress(OSError):  # the restore meets that error, too, or makes the directory
+        _check_names(path, os.listdir(path))
+
+
+def _check_names(path: Path, names: Collection[str]) -> None:
+    leftovers = {LOG_NAME, DRAFT_NAME, RESTORING_NAME} if _is_unfinished(names) else set()
+    strangers = sorted(set(names) - leftovers - {LOCK_NAME, "lost+found"})
+    if strangers:
+        raise WrongDirectory(
+            path, "content", expected="an empty directory", found=strangers[0], remedy=NAME_ANOTHER
+        )
+
+
 class _NewDirectory(DataDirectory):
     """A data directory that is made from a snapshot. It must be new, or left by an interrupted restore."""
 
@@ -62,12 +79,7 @@ class _NewDirectory(DataDirectory):
         super().__init__(path, cluster_id, node_id, files, storage_id=storage_id, members={})
 
     def _check(self, names: Collection[str]) -> None:
-        leftovers = {LOG_NAME, DRAFT_NAME, RESTORING_NAME} if _is_unfinished(names) else set()
-        strangers = sorted(set(names) - leftovers - {LOCK_NAME, "lost+found"})
-        if strangers:
-            raise WrongDirectory(
-                self.path, "content", expected="an empty directory", found=strangers[0], remedy=NAME_ANOTHER
-            )
+        _check_names(self.path, names)
 
     def _claim(self, names: Collection[str]) -> None:
         path, disk, files = self.path, self._disk, self._files

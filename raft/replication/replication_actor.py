@@ -53,6 +53,7 @@ from raft.snapshot_actor_messages import (
     CloseSnapshot,
     InstalledSliceWanted,
     OpenSnapshot,
+    ReadEntries,
     ReadSnapshot,
     SnapshotRestored,
     SnapshotSlice,
@@ -99,6 +100,7 @@ class ReplicationActor(Actor):
             Read: self._reads.add,
             OpenSnapshot: self._open_snapshot,
             ReadSnapshot: lambda message: self._snapshot_manager.exports.read(message, self.now()),
+            ReadEntries: lambda message: self._snapshot_manager.exports.queue(message, self.now()),
             CloseSnapshot: self._snapshot_manager.exports.close,
             QueryStatus: self._report,
             Campaign: self._campaign,
@@ -228,6 +230,7 @@ class ReplicationActor(Actor):
             snapshot_index=0 if snapshot is None else snapshot.index,
             snapshot_term=0 if snapshot is None else snapshot.term,
             priority=core.config.priority,
+            archive_lag_ms=self._snapshot_manager.exports.entries.lag_ms(self.now()),
             **self._space.fields(),
         )
         if message.metrics is not None:

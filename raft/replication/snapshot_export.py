@@ -20,9 +20,11 @@ from typing import NamedTuple
 from raft.actor_messages import Reason, Refused
 from raft.core import Core
 from raft.core.entries import Index, SnapshotMeta
+from raft.replication.log_export import LogExports
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     OpenSnapshot,
+    ReadEntries,
     ReadSnapshot,
     SnapshotClosed,
     SnapshotData,
@@ -88,6 +90,7 @@ class SnapshotExports:
         "_send_local",
         "_storage",
         "_streams",
+        "entries",
     )
 
     def __init__(
@@ -104,7 +107,8 @@ class SnapshotExports:
         self._draft = draft
         self._begin_compaction = begin_compaction  # called when a stream ends whose snapshot is outdated
         self._streams: dict[bytes, _Stream] = {}  # by the name that the client gave it
-        self._reads: deque[ReadSnapshot] = deque()
+        self._reads: deque[ReadSnapshot | ReadEntries] = deque()
+        self.entries = LogExports(core)
         # Streams that were closed for want of room, and whose clients hear that when they ask again.
         self._refused: deque[bytes] = deque(maxlen=MAX_STREAMS)
         self._next_read_at = 0.0
@@ -141,10 +145,15 @@ class SnapshotExports:
         stream = self._streams.get(message.stream)
         if stream is None or not (stream.meta or stream.may_read(self._draft())):
             self._send_local("gateway", SnapshotGone(message.ticket))
-        elif len(self._reads) >= MAX_WAITING_READS:
-            self._refuse(message.ticket)
         else:
             stream.heard_at = now
+            self.queue(message, now)
+
+    def queue(self, message: ReadSnapshot | ReadEntries, now: float) -> None:
+        """Reads of the log take their turns among those of snapshots."""
+        if len(self._reads) >= MAX_WAITING_READS:
+            self._refuse(message.ticket)
+        else:
             self._reads.append(message)
             self._read_next(now)
 
@@ -282,6 +291,10 @@ class SnapshotExports:
         self._index_at_last_read = self._core.last_index
         for _ in range(min(count, len(self._reads))):
             message = self._reads.popleft()
+            if isinstance(message, ReadEntries):
+                self._next_read_at = now + SLICE_PAUSE_SECONDS
+                self._send_local("gateway", self.entries.read(message, now))
+                return  # it may be as large as four slices
             data = self._slice_for(message)
             if data is None:
                 self._send_local("gateway", SnapshotGone(message.ticket))

@@ -229,7 +229,7 @@ class SnapshotManager:
     def _compact_step(self, now: float) -> None:
         """Free some entries in memory. Once none is left, remove whole segments from the disk."""
         core = self._core
-        goal = core.snapshots.compaction_index(core.progress)
+        goal = core.snapshots.compaction_index(core.progress, self.exports.entries.holds(now))
         core.compact(min(goal, core.log.snapshot_index + COMPACTION_STEP_ENTRIES))
         if core.log.give_up(COMPACTION_STEP_ENTRIES) or core.log.snapshot_index < goal:
             self._wake(now)

@@ -270,3 +270,22 @@ tests:
             exp_annotations:
               summary: The last good backup is 3h 0m 0s old
               runbook: docs/operations.md#backups-by-schedule
+
+  - name: the archiver ends, and in another cluster all nodes restart without it
+    interval: 1m
+    input_series:
+      - {series: 'assent_archive_lag_milliseconds{job="a", instance="n1"}', values: 2000x10 60000+60000x20}
+      - {series: 'assent_archive_lag_milliseconds{job="a", instance="n2"}', values: 0+60000x31}
+      - {series: 'assent_archive_lag_milliseconds{job="none", instance="n1"}', values: 0x31}
+      - {series: 'assent_archive_lag_milliseconds{job="b", instance="n1"}', values: 2000x10 0x20}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: AssentArchiveBehind}
+      - eval_time: 20m
+        alertname: AssentArchiveBehind
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations: &archive
+              summary: The continuous backup has saved nothing for minutes
+              runbook: docs/operations.md#the-archive-is-behind
+          - exp_labels: {job: b, severity: warning}
+            exp_annotations: *archive

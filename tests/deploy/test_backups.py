@@ -57,3 +57,27 @@ def test_the_pod_of_kubernetes(key: Path, tmp_path: Path) -> None:
     places = {"/keys/root.key": str(key), "/backup": str(tmp_path)}
     environment = {each["name"]: places[each["value"]] for each in container["env"]}
     saves_a_backup([places.get(word, word) for word in container["args"]], environment, tmp_path)
+
+
+def saves_an_archive(words, environment, directory):
+    usual = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
+    subprocess.run(
+        [*ASSENT, *words, "--once"], env=usual | environment, cwd=ROOT, check=True, timeout=WAIT_SECONDS
+    )
+    assert list(directory.glob("base-*"))
+
+
+def test_the_archiver_of_systemd(key, tmp_path):
+    unit = (ROOT / "deploy/systemd/assent-archive.service").read_text(encoding="utf-8")
+    assert "\nARCHIVE=" in (ROOT / "deploy/systemd/archive.env").read_text(encoding="utf-8")
+    [command] = re.findall(r"^ExecStart=\S+ (.+)$", unit, re.MULTILINE)
+    command = command.replace("${CREDENTIALS_DIRECTORY}", str(key.parent))
+    saves_an_archive(shlex.split(command.replace("${ARCHIVE}", str(tmp_path))), {}, tmp_path)
+
+
+def test_the_archiver_of_kubernetes(key, tmp_path):
+    deployment = yaml.safe_load((ROOT / "deploy/kubernetes/archive.yaml").read_text(encoding="utf-8"))
+    [container] = deployment["spec"]["template"]["spec"]["containers"]
+    places = {"/keys/root.key": str(key), "/scratch": str(tmp_path), "$(ARCHIVE)": str(tmp_path)}
+    environment = {each["name"]: places[each["value"]] for each in container["env"]}
+    saves_an_archive([places.get(word, word) for word in container["args"]], environment, tmp_path)

@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from kvstore.cli import exit_codes
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.settings import load_settings
@@ -35,8 +37,9 @@ def complaints(unit: Path) -> list[str]:
     return [line for line in shown.stderr.splitlines() if unit.name in line]
 
 
-def test_systemd_takes_the_unit_for_backups(tmp_path: Path) -> None:
-    unit = tmp_path / "assent-backup.service"
+@pytest.mark.parametrize("name", ["assent-backup.service", "assent-archive.service"])
+def test_systemd_takes_the_units_for_backups(tmp_path: Path, name: str) -> None:
+    unit = tmp_path / name
     unit.write_text((FILES / unit.name).read_text().replace(PROGRAM, sys.executable))
     assert complaints(unit) == []
 

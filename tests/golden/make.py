@@ -14,6 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvstore import protocol, protocol_codes
+from kvstore.archive.piece import FORMAT_VERSION as ARCHIVE_VERSION
+from kvstore.archive.place import Directory
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
 from kvstore.protocol import history, leases
@@ -37,6 +39,7 @@ from raft.fence_mark import FenceMark
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
 from tests.golden import commands
+from tests.kvstore.archive.world import World, records
 from tests.kvstore.state_machine.machine_log import Log
 
 HERE = Path(__file__).parent
@@ -317,7 +320,27 @@ def make_durable_end(target: Path) -> dict[str, object]:
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
 NODE_FILES, BACKUP_FILE = "node-5", "backup-5.bin"
+
+
+def make_archive(target: Path) -> dict[str, object]:
+    """Two spans, with a gap between them."""
+    target.mkdir()
+    world = World(Directory(target))
+    for step in range(6):
+        world.work()
+        world.first_index = len(world.log) if step == 3 else 1
+        world.save()
+    spans = [[span.start.revision, span.end.revision] for span in world.catalog.spans]
+    values = {
+        revision: {item.key.decode(): item.value.hex() for item in records(world.machine, revision)}
+        for first, last in spans
+        for revision in range(first, last + 1)
+    }
+    return {"owner": world.archiver.owner, "spans": spans, "values": values}
+
+
 MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {
+    f"archive-{ARCHIVE_VERSION}": make_archive,
     f"log-{LOG_VERSION}": make_log,
     f"installed-{LOG_VERSION}": make_installed,
     f"state-{STATE_VERSION}.bin": make_state,

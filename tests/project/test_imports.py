@@ -120,6 +120,19 @@ TABLE = {
         ),
         PURE | {"gc", "os", "pathlib", "secrets", "shutil"},
     ),
+    "kvstore/archive": Room(
+        (
+            *SERVICE,
+            "kvstore.archive",
+            "kvstore.backup",
+            "kvstore.client",
+            "kvstore.state_machine",
+            "raft.core",
+            "raft.disk",
+            "raft.storage",
+        ),
+        ANYTHING | {"s3fs"},
+    ),
     "kvstore/client": Room((*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"msgpack"}),
     "kvstore/client/ops": Room(
         (*SERVICE, *MACHINE, "kvstore.client"), PURE | {"msgpack", "os", "pathlib", "random", "time"}

@@ -30,6 +30,7 @@ MOST_SYNC_SECONDS: Final = 0.1
 ROUND_TRIPS_IN_ELECTION: Final = 3
 FULL_SHARE: Final = 0.8  # of the open files, or of a kept path's bound
 MOST_AHEAD_SECONDS: Final = 60  # of the history's time
+MOST_ARCHIVE_LAG_SECONDS: Final = 60
 SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 
@@ -115,6 +116,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _open_files(cluster)
     yield from _frames(cluster)
     yield from _history(cluster)
+    yield from _archive(cluster)
     yield from _alarms(cluster, absent)
 
 
@@ -377,6 +379,21 @@ def _history(cluster: SeenCluster) -> Iterator[CheckResult]:
             warnings.append(CheckResult(WARNING, "history", found, remedy))
     found = f"times and authors are recorded; kept paths: {len(cluster.kept)}"
     yield from warnings or [CheckResult(OK, "history", found)]
+
+
+def _archive(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """A node knows of an archive only if its archiver has spoken since the node started."""
+    lags = [status.archive_lag_ms / 1000 for status in cluster.statuses if status.archive_lag_ms]
+    if not lags:
+        if any(status.rules for status in cluster.statuses):
+            yield CheckResult(OK, "archive", "no continuous backup has asked these nodes since they started")
+    elif min(lags) > MOST_ARCHIVE_LAG_SECONDS:
+        remedy = "Start `assent snapshot schedule --continuous`. If it runs, read what it reports."
+        yield CheckResult(
+            WARNING, "archive", f"the continuous backup is {_roughly(min(lags))} behind", remedy
+        )
+    else:
+        yield CheckResult(OK, "archive", f"the continuous backup is {min(lags):.1f} s behind")
 
 
 def _roughly(seconds: float) -> str:

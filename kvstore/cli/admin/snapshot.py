@@ -8,24 +8,30 @@ from __future__ import annotations
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvstore.cli import Group, exit_codes, output
+from kvstore.cli.admin import archive
 from kvstore.cli.admin.wal import BACKUP, inspect
+from kvstore.cli.moments import Moment, Period
 from kvstore.cli.options import Invocation
-from kvstore.cli.params import NOT_NEGATIVE, POSITIVE, Duration
+from kvstore.cli.params import NOT_NEGATIVE, POSITIVE, Address, Duration
 from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
+    from kvstore.archive.place import Place
     from kvstore.backup.restore import RestoredNode
     from kvstore.backup.salvage import Salvaged
     from kvstore.client.ops.snapshot import SavedSnapshot
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
+KEEP_CHANGES_SECONDS = 7 * 86_400
 FIRST_RETRY_SECONDS = 60  # after a failure. The pause doubles with each failure, up to --every
 
 
@@ -35,26 +41,49 @@ def snapshot() -> None:
 
 
 snapshot.add_command(inspect)
+snapshot.add_command(archive.list_moments)
+snapshot.add_command(archive.verify)
 
 
 @snapshot.command("save")
-@click.argument("file", type=_FILE)
+@click.argument("file", type=Address(dir_okay=False))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.pass_context
-def save(ctx: click.Context, file: Path, force: bool) -> None:
+def save(ctx: click.Context, file: Path | str, force: bool) -> None:
     """Save all keys to FILE.
 
     The file has the keys as of one moment after the command began. Others can write meanwhile. FILE appears
-    only when it is complete and verified. If FILE is -, the backup then goes to standard output.
+    only when it is complete and verified. If FILE is -, the backup then goes to standard output. FILE may
+    also be s3://BUCKET/PATH.
 
     If a node sends nothing for --timeout seconds, the next one of --endpoints is asked. A node serves two
     backups at a time.
     """
     invocation: Invocation = ctx.obj
-    if str(file) == "-":
+    if isinstance(file, str):
+        _show_saved(invocation, file, _save_to_bucket(invocation, file, overwrite=force))
+    elif str(file) == "-":
         _save_to_stdout(invocation)
-        return
-    _show_saved(invocation, file, _save(invocation, file, overwrite=force))
+    else:
+        _show_saved(invocation, file, _save(invocation, file, overwrite=force))
+
+
+def _save_to_bucket(invocation: Invocation, address: str, *, overwrite: bool) -> SavedSnapshot:
+    from tempfile import TemporaryDirectory
+
+    from kvstore.archive.bucket import Bucket
+
+    folder, _, name = address.rpartition("/")
+    if not name or folder == "s3:/":
+        raise click.BadParameter("expected s3://BUCKET/NAME, with the name of the backup", param_hint="FILE")
+    bucket = Bucket(folder)
+    if bucket.has(name) and not overwrite:
+        raise exit_codes.NameTaken(f"{address} is there already: give another name, or --force to replace it")
+    with TemporaryDirectory(prefix="assent-backup-") as scratch:
+        saved = _save(invocation, file := Path(scratch) / "backup")
+        with Progress("uploading"):
+            bucket.upload(name, file)
+    return saved
 
 
 def _save_to_stdout(invocation: Invocation) -> None:
@@ -72,7 +101,8 @@ def _save_to_stdout(invocation: Invocation) -> None:
 
 
 @snapshot.command("schedule")
-@click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, writable=True, path_type=Path))
+@click.argument("directory", metavar="DIR", type=Address(file_okay=False, writable=True))
+@click.option("--continuous", is_flag=True, help="Also save every change, within seconds.")
 @click.option("--every", type=Duration(), default="1h", show_default=True, help="The time between snapshots.")
 @click.option("--keep", type=POSITIVE, default=24, show_default=True, metavar="N", help="Keep the newest N.")
 @click.option(
@@ -91,10 +121,22 @@ def _save_to_stdout(invocation: Invocation) -> None:
     metavar="N",
     help="Also keep the last snapshot of each of N weeks.",
 )
+@click.option(
+    "--keep-changes",
+    type=Period(),
+    help="With --continuous: keep each moment of this time restorable.  [default: 7d]",
+)
 @click.option("--once", is_flag=True, help="Save one snapshot and end, as for cron.")
 @click.pass_context
 def schedule(
-    ctx: click.Context, directory: Path, every: int, keep: int, keep_daily: int, keep_weekly: int, once: bool
+    ctx: click.Context,
+    /,
+    directory: Path | str,
+    continuous: bool,
+    every: int,
+    keep_changes: int | None,
+    once: bool,
+    **counts: int,
 ) -> None:
     """Save all keys regularly to files in DIR, and delete old files.
 
@@ -105,16 +147,32 @@ def schedule(
     Of several commands for one DIR, only the first runs. After a failure the next try comes sooner. The
     command runs until Ctrl-C or SIGTERM, and then ends with the exit code of the last try. DIR/last-good.prom
     tells monitors when the last good snapshot was taken.
+
+    With --continuous, DIR becomes an archive, from which each moment can be restored. It belongs to one
+    cluster, and several commands may write it. DIR may also be s3://BUCKET/PATH.
     """
     from datetime import UTC, datetime
 
-    from kvstore.cli.admin.snapshot_folder import Rotation, SnapshotFolder
+    from kvstore.archive.keeper import Policy
+    from kvstore.archive.place import place_at
+    from kvstore.archive.rotation import Rotation
+    from kvstore.cli.admin.snapshot_folder import SnapshotBucket, SnapshotFolder
 
-    if not directory.exists():
+    if keep_changes and not continuous:
+        raise click.UsageError("--keep-changes needs --continuous")
+    if isinstance(directory, Path) and not directory.exists():
         why = "It is not made here, because it may be on a disk that is not mounted"
         raise click.BadParameter(f"{directory} does not exist: make it first. {why}", param_hint="DIR")
     invocation: Invocation = ctx.obj
-    with SnapshotFolder(directory, Rotation(keep, keep_daily, keep_weekly)) as folder:
+    rotation = Rotation(counts["keep"], counts["keep_daily"], counts["keep_weekly"])
+    if continuous:
+        policy = Policy(every, rotation, keep_changes or KEEP_CHANGES_SECONDS)
+        ctx.exit(archive.follow(invocation, directory, policy, once=once))
+    with (
+        SnapshotFolder(directory, rotation)
+        if isinstance(directory, Path)
+        else SnapshotBucket(place_at(directory), rotation)
+    ) as folder:
 
         def take() -> None:
             file, saved = folder.take(
@@ -178,9 +236,21 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
     help="Keep the history of FILE, and count on from its revision. Only to look at a backup: revisions, "
     "lock tokens and lease ids of the lost cluster come again.",
 )
+@click.option("--rev", "revision", type=POSITIVE, help="Of an archive: restore revision N.")
+@click.option(
+    "--at",
+    type=Moment(may_be_revision=False),
+    help="Of an archive: restore this time, such as 14:05 or '2h ago'.",
+)
 @click.pass_context
 def restore(
-    ctx: click.Context, file: Path, name: str, data_dir: Path, cluster: str, token: str, keep_revisions: bool
+    ctx: click.Context,
+    /,
+    file: Path | str,
+    cluster: str,
+    revision: int | None,
+    at: datetime | None,
+    **node: Any,
 ) -> None:
     """Make the data directory of one node of a new cluster, with the keys in FILE.
 
@@ -190,7 +260,9 @@ def restore(
     Before it serves, the new cluster raises its revision above all that the lost one gave out. It takes the
     time in microseconds for that, so the clocks of the nodes must be right.
 
-    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input.
+    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input. FILE may
+    also be an s3:// address, or an archive. Of an archive, the newest moment is restored, or that of --at or
+    --rev. Several members need the same --rev, which `assent snapshot list` shows.
     """
     from kvstore.node.settings import parse_cluster
 
@@ -199,17 +271,64 @@ def restore(
     except ValueError as error:
         expected = "expected n1=tcp://HOST:PORT,n2=…"
         raise click.BadParameter(f"{error}; {expected}", param_hint="--cluster") from None
-    if name not in members:
+    if node["name"] not in members:
         among = ", ".join(sorted(members))
-        raise click.BadParameter(f"{name!r} is not among the members {among}", param_hint="--name")
+        raise click.BadParameter(f"{node['name']!r} is not among the members {among}", param_hint="--name")
+    if revision and at:
+        raise click.UsageError("use either --rev or --at, not both")
+    if (place := archive.archive_at(file)) is not None:
+        _restore_moment(ctx.obj, place, revision or at, members, node)
+        return
+    if revision or at:
+        raise click.UsageError(f"--rev and --at need an archive, and {file} is a backup of one moment")
     from kvstore.backup.restore import restore_node
     from kvstore.cli.admin.unpack import unpacked
 
     with Progress("restoring the keys"), unpacked(file) as plain:
-        restored = restore_node(
-            plain, name=name, data_dir=data_dir, members=members, token=token, keep_revisions=keep_revisions
+        restored = restore_node(plain, members=members, **node)
+    _show_restored(ctx.obj, restored, node, {})
+    if restored.users:
+        output.say(
+            "assent: users, keys and passwords are as in the backup: repeat all removals and changes since "
+            "then. The nodes' logs list them as event=user_changed"
         )
-    _show_restored(ctx.obj, data_dir, restored, keep_revisions=keep_revisions)
+
+
+def _restore_moment(
+    invocation: Invocation,
+    place: Place,
+    when: int | datetime | None,
+    members: dict[str, str],
+    node: dict[str, Any],
+) -> None:
+    from kvstore.archive.catalog import time_of
+    from kvstore.archive.restore import moment_of, restore_moment, store_at
+    from raft.disk.directory_from_snapshot import check_free
+
+    check_free(node["data_dir"])  # before the long part
+    with archive.replaying(place) as (replay, progress):
+        if len(members) > 1 and not isinstance(when, int):
+            # "The newest" and "2h ago" are other moments on the next machine.
+            revision = store_at(replay, when).mark.revision
+            which = "that time" if when else "the newest moment"
+            raise click.UsageError(
+                f"all members need the same moment. For {which}, give each --rev {revision}"
+            )
+        moment = moment_of(replay, when)
+        progress.doing = "writing the data directory"
+        restored = restore_moment(moment.rebuilt, members=members, **node)
+    time = time_of(moment.mark.time_ms).isoformat() if moment.mark.time_ms else None
+    more = {"time": time, "removed": moment.removed, "changed_later": moment.changed}
+    _show_restored(invocation, restored, node, more, str(moment.mark))
+    for warning in moment.warnings:
+        output.say(f"assent: {warning}")
+    if moment.removed:
+        output.say(
+            f"assent: users and keys that were removed later stay removed: {', '.join(moment.removed)}"
+        )
+    if moment.changed:
+        names = ", ".join(moment.changed)
+        output.say(f"assent: these users got other rights or passwords later, so repeat that: {names}")
 
 
 @snapshot.command("salvage")
@@ -249,7 +368,7 @@ def _mebibytes(size_bytes: int) -> str:
     return f"{size_bytes / (1 << 20):.1f} MiB"
 
 
-def _show_saved(invocation: Invocation, file: Path, saved: SavedSnapshot) -> None:
+def _show_saved(invocation: Invocation, file: Path | str, saved: SavedSnapshot) -> None:
     facts = {
         "file": str(file),
         "cluster_id": saved.cluster_id,
@@ -286,8 +405,13 @@ def _show_salvaged(invocation: Invocation, file: Path, found: Salvaged) -> None:
 
 
 def _show_restored(
-    invocation: Invocation, data_dir: Path, restored: RestoredNode, *, keep_revisions: bool
+    invocation: Invocation,
+    restored: RestoredNode,
+    node: dict[str, Any],
+    more: Mapping[str, object],
+    at: str = "",
 ) -> None:
+    data_dir = node["data_dir"]
     facts = {
         "data_dir": str(data_dir),
         "node": restored.node,
@@ -298,21 +422,16 @@ def _show_restored(
         "term": restored.term,
         "revision": restored.revision,
         "keys": restored.keys,
-        "raises_revision": not keep_revisions,
+        "raises_revision": not node["keep_revisions"],
+        **more,
     }
     text = (
         f"{data_dir} is the directory of {restored.node} in the new cluster {restored.cluster_id}, "
-        f"with {output.counted(restored.keys, 'key')} at revision {restored.revision}"
+        f"with {output.counted(restored.keys, 'key')} at {at or f'revision {restored.revision}'}"
     )
     if len(restored.members) > 1:
         text += "; restore every member before you start any"
     _show(invocation, facts, text)
-    if restored.users:
-        click.echo(
-            "assent: users, keys and passwords are as in the backup: repeat all removals and changes since "
-            "then. The nodes' logs list them as event=user_changed",
-            err=True,
-        )
 
 
 def _show(invocation: Invocation, facts: dict[str, object], text: str) -> None:
@@ -327,4 +446,4 @@ def _show(invocation: Invocation, facts: dict[str, object], text: str) -> None:
 def _cell(value: object) -> str:
     if isinstance(value, dict):
         return ",".join(f"{name}={where}" for name, where in value.items())
-    return str(value)
+    return ",".join(value) if isinstance(value, list) else str(value)

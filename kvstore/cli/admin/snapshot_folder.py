@@ -1,4 +1,4 @@
-"""A folder in which `assent snapshot schedule` keeps snapshots.
+"""A folder, or a path in object storage, in which `assent snapshot schedule` keeps snapshots.
 
 Knows files and backups, and nothing of the cluster. A snapshot gets its name only after a trial restore, and
 older ones are deleted only after that.
@@ -13,8 +13,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
+from kvstore.archive.place import Place
+from kvstore.archive.rotation import Rotation
 from kvstore.backup.backup_file import BackupRefused
 from kvstore.backup.restore import restore_node
 from raft.disk.file_system import OsFiles, failure_of
@@ -30,24 +32,6 @@ assent_snapshot_last_good_timestamp_seconds %d
 _TRIAL_MEMBERS: Final = {"trial": "tcp://127.0.0.1:1"}  # of a node that is never started
 
 Saved = TypeVar("Saved")
-
-
-class Rotation(NamedTuple):
-    """How many snapshots are kept: the newest, and the last one of each of the latest days and weeks."""
-
-    newest: int
-    days: int
-    weeks: int
-
-    def kept(self, times: Collection[datetime]) -> set[datetime]:
-        newest_first = sorted(times, reverse=True)
-        last_of_day = {time.date(): time for time in reversed(newest_first)}
-        last_of_week = {time.isocalendar()[:2]: time for time in reversed(newest_first)}
-        return {
-            *newest_first[: self.newest],
-            *sorted(last_of_day.values(), reverse=True)[: self.days],
-            *sorted(last_of_week.values(), reverse=True)[: self.weeks],
-        }
 
 
 class SnapshotFolder:
@@ -82,26 +66,58 @@ class SnapshotFolder:
         untried, file = self._path / UNTRIED_NAME, self._path / now.strftime(_NAME)
         try:
             saved = save(untried)
-            with TemporaryDirectory(prefix="assent-trial-") as trial:
-                restore_node(untried, name="trial", data_dir=Path(trial) / "node", members=_TRIAL_MEMBERS)
+            _restore_on_trial(untried)
             untried.rename(file)
             OsFiles().fsync_directory(self._path)
-            self._delete_others(now)
+            for name in _surplus(os.listdir(self._path), self._rotation, now):
+                (self._path / name).unlink()
             self._note_good(now)
         except OSError as error:
             raise failure_of(error, "keeping snapshots", self._path) from error
         return file, saved
 
-    def _delete_others(self, now: datetime) -> None:
-        """Deletes surplus snapshots, but none that seems newer than `now`: the clock may have been wrong."""
-        found = {time: name for name in os.listdir(self._path) if (time := _time_of(name)) and time <= now}
-        for time in found.keys() - self._rotation.kept(found):
-            (self._path / found[time]).unlink()
-
     def _note_good(self, now: datetime) -> None:
         draft = self._path / f"{LAST_GOOD_NAME}.tmp"
         draft.write_text(_LAST_GOOD % now.timestamp())
         draft.rename(self._path / LAST_GOOD_NAME)
+
+
+class SnapshotBucket:
+    """The same in object storage. Several commands may share it, since each object appears whole."""
+
+    def __init__(self, place: Place, rotation: Rotation) -> None:
+        self._place = place
+        self._rotation = rotation
+
+    def __enter__(self) -> SnapshotBucket:
+        """Raises PlaceFailed, so that a wrong address or missing credentials show at once."""
+        self._place.sizes()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+    def take(self, save: Callable[[Path], Saved], now: datetime) -> tuple[str, Saved]:
+        now, place = now.replace(microsecond=0), self._place
+        with TemporaryDirectory(prefix="assent-backup-") as folder:
+            saved = save(untried := Path(folder) / UNTRIED_NAME)
+            _restore_on_trial(untried)
+            place.upload(now.strftime(_NAME), untried)
+        for name in _surplus(place.sizes(), self._rotation, now):
+            place.delete(name)
+        place.write(LAST_GOOD_NAME, (_LAST_GOOD % now.timestamp()).encode())
+        return f"{place.address}/{now.strftime(_NAME)}", saved
+
+
+def _restore_on_trial(file: Path) -> None:
+    with TemporaryDirectory(prefix="assent-trial-") as trial:
+        restore_node(file, name="trial", data_dir=Path(trial) / "node", members=_TRIAL_MEMBERS)
+
+
+def _surplus(names: Collection[str], rotation: Rotation, now: datetime) -> list[str]:
+    """Leaves out each snapshot that seems newer than `now`: the clock may have been wrong."""
+    found = {time: name for name in names if (time := _time_of(name)) and time <= now}
+    return [found[time] for time in found.keys() - rotation.kept(found)]
 
 
 def _time_of(name: str) -> datetime | None:

@@ -50,15 +50,20 @@ class NotABackup(CorruptSnapshot):
 
 
 @contextmanager
-def unpacked(file: Path) -> Iterator[Path]:
-    """Yields a plain file with the backup in `file`, where `-` is standard input.
+def unpacked(source: Path | str) -> Iterator[Path]:
+    """Yields a plain file with the backup in `source`. `-` is standard input, and a text an s3:// address.
 
-    A copy lies below TMPDIR, readable by this user alone. Errors about it name `file`. Raises NotABackup and
-    BackupRefused.
+    A copy lies below TMPDIR, readable by this user alone. Errors about it name `source`. Raises NotABackup
+    and BackupRefused.
     """
-    name = Path("standard input") if file == STANDARD_INPUT else file
+    name = Path("standard input") if source == STANDARD_INPUT else Path(source)
     with ExitStack() as stack:
-        plain = file
+        if isinstance(source, str):
+            from kvstore.archive.bucket import Bucket
+
+            folder, _, last = source.rpartition("/")
+            name, source = Path(last), stack.enter_context(Bucket(folder).fetched(last))
+        plain = file = source
         if file == STANDARD_INPUT or not file.is_file():
             plain = _copy(stack, name, _stream(stack, file))
         if _head(plain).startswith((_GZIP, _BZIP2, _XZ)):

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import Group, output
-from kvstore.cli.params import POSITIVE
+from kvstore.cli.params import POSITIVE, Address
 from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ _COUNTED = ("revision", "compact_revision", "keys", "sessions")  # from the stat
 _DIRECTORY = click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
-BACKUP = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
+BACKUP = Address(exists=True, allow_dash=True)  # a backup file, or an archive
 
 # How far the end of a log can be trusted. docs/disk.md explains the limit.
 CLEAN = "clean: a last record vouches for what was written before it"
@@ -137,16 +137,20 @@ def dump(
 @click.command("inspect")
 @click.argument("file", metavar="FILE", type=BACKUP)
 @click.pass_context
-def inspect(ctx: click.Context, file: Path) -> None:
+def inspect(ctx: click.Context, file: Path | str) -> None:
     """Check a snapshot and show what is in it.
 
     FILE is from `assent snapshot save`, or from a node's data directory. Every byte is checked, and the
     content is restored into memory. If this succeeds, FILE can be restored. Nothing is changed.
 
-    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input.
+    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input. It may also
+    be an s3:// address. For an archive, this command is `assent snapshot verify`.
     """
+    from kvstore.cli.admin.archive import archive_at, verify
     from kvstore.cli.admin.unpack import unpacked
 
+    if archive_at(file) is not None:
+        ctx.invoke(verify, address=file)
     with Progress("checking the snapshot"), unpacked(file) as plain:
         facts = {"file": str(file), **_snapshot_facts(plain)}
     if ctx.obj.write_out == "json":

@@ -106,8 +106,8 @@ def purge(ctx: click.Context, key: str) -> None:
     if code:
         output.say("assent: the nodes named above still have the values on their disks: purge again later")
     output.say(
-        "A purge does not reach backups, free blocks of the disks, or clients that have read or were "
-        "answered with the value: change the secret, too"
+        "A purge does not reach backups and their archives, free blocks of the disks, or clients that have "
+        "read or were answered with the value: change the secret, too"
     )
     ctx.exit(code)
 

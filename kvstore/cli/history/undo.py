@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from kvstore.cli import escapes, exit_codes, output
+from kvstore.cli.admin.archive import archive_at, replaying
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.history import show
 from kvstore.cli.history.look import PREFIX, explained, keys_of
@@ -27,7 +28,9 @@ from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
 if TYPE_CHECKING:
+    from kvstore.archive.place import Place
     from kvstore.client import Applied, Client, KeyChange, KeyValue, Plan
+    from kvstore.state_machine.state_machine import StoreMachine
 
 
 class Consent(NamedTuple):
@@ -67,7 +70,13 @@ def undo(ctx: click.Context, /, revision: int, force: bool, **consent: Any) -> N
 @click.command("revert")
 @click.argument("path")
 @click.option("--to", "when", type=Moment(), help="A revision, or a time such as 14:05 or '2h ago'.")
-@click.option("--from", "backup", type=BACKUP, metavar="FILE", help="A backup from `assent snapshot save`.")
+@click.option(
+    "--from",
+    "backup",
+    type=BACKUP,
+    metavar="FILE",
+    help="A backup, or an archive. With --to, a moment in that archive.",
+)
 @PREFIX
 @_consent
 @click.pass_context
@@ -76,7 +85,7 @@ def revert(
     /,
     path: str,
     when: int | datetime | None,
-    backup: Path | None,
+    backup: Path | str | None,
     prefix: bool,
     **consent: Any,
 ) -> None:
@@ -87,16 +96,19 @@ def revert(
 
     Example: assent revert /app --to 14:00
     """
-    if (when is None) == (backup is None):
+    place = None if backup is None else archive_at(backup)
+    if place is None and (when is None) == (backup is None):
         raise click.UsageError("give either --to WHEN or --from FILE")
     if not path:  # an unset variable in a script would revert the whole store
         raise exit_codes.BadKey("bad key: the path is empty. For the root, write /")
     with ctx.obj.client() as client:
-        with Progress("making a plan"), explained():
+        with explained():
             root, match = keys_of(client, path, prefix)
+        if backup is not None:
+            machine, goal = _backup_in(backup) if place is None else _moment_in(place, when)
+        with Progress("making a plan"), explained():
             if backup is not None:
-                plan = client.history.plan_restore(root, _records_in(backup, root, prefix), match=match)
-                goal = f"the backup {backup}"
+                plan = client.history.plan_restore(root, _records_in(machine, root, prefix), match=match)
             else:
                 assert when is not None
                 plan = client.history.plan_revert(root, when, match=match)
@@ -105,14 +117,28 @@ def revert(
         _carry_out(ctx, client, plan, f"revert {os.fsdecode(root)} to {goal}", Consent(**consent))
 
 
-def _records_in(backup: Path, root: bytes, is_prefix: bool) -> list[KeyValue]:
+def _moment_in(place: Place, when: int | datetime | None) -> tuple[StoreMachine, str]:
+    from kvstore.archive.restore import store_at
+
+    with replaying(place) as (replay, _):
+        rebuilt = store_at(replay, when)
+    for damage in replay.damages.values():
+        output.say(f"assent: {damage}")
+    return rebuilt.machine, f"{rebuilt.mark} in the archive {place.address}"
+
+
+def _backup_in(backup: Path | str) -> tuple[StoreMachine, str]:
     from kvstore.backup.backup_file import USE_ANOTHER, reading
     from kvstore.backup.restorable_check import restored_in_memory
     from kvstore.cli.admin.unpack import unpacked
+
+    with Progress("reading the backup"), unpacked(backup) as plain, reading(plain) as reader:
+        return restored_in_memory(reader, plain, remedy=USE_ANOTHER), f"the backup {backup}"
+
+
+def _records_in(machine: StoreMachine, root: bytes, is_prefix: bool) -> list[KeyValue]:
     from kvstore.client.results import decode_range
 
-    with unpacked(backup) as plain, reading(plain) as reader:
-        machine = restored_in_memory(reader, plain, remedy=USE_ANOTHER)
     records: list[KeyValue] = []
     start, end = prefix_range(root)
     while True:

@@ -33,6 +33,7 @@ from kvstore.protocol import NONCE_BYTES, SNAPSHOT
 from kvstore.protocol.snapshot_requests import (
     SLICE_BYTES,
     Close,
+    Follow,
     Open,
     Opened,
     Pending,
@@ -41,6 +42,7 @@ from kvstore.protocol.snapshot_requests import (
     Slice,
     SnapshotRequest,
     decode_closed,
+    decode_entries,
     decode_opened,
     decode_slice,
     encode_snapshot_request,
@@ -71,6 +73,7 @@ _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Purge: decode_opened,
     Read: decode_slice,
     Close: decode_closed,
+    Follow: decode_entries,
 }
 
 Sink = Callable[[bytes], object]

@@ -11,10 +11,11 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
+from kvstore.archive.rotation import Rotation
 from kvstore.backup.backup_file import BackupRefused, reading
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import snapshot
-from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, Rotation, SnapshotFolder
+from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, SnapshotFolder
 from kvstore.errors import Unreachable
 from raft.storage import StorageError, StorageFailed
 from tests.kvstore.cli.test_snapshot import Source

@@ -16,7 +16,7 @@ from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol.admin import MoveLeader, RemoveMember
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.metric_names import BOUNDS_SECONDS, SERIES
-from kvstore.protocol.snapshot_requests import Open, encode_snapshot_request
+from kvstore.protocol.snapshot_requests import Follow, Open, encode_snapshot_request
 from kvstore.protocol.watch import stream_topic
 from raft.storage import Space
 from tests.harness.memory_cluster import MemoryCluster
@@ -127,6 +127,11 @@ def take_snapshot(cluster: MemoryCluster, leader: str) -> None:
     cluster.run(0.5)
 
 
+def tell_of_archive(cluster: MemoryCluster, leader: str) -> None:
+    request = Follow(bytes(16), 1, 0, 0, 5000)
+    cluster.client(leader).call(protocol.SNAPSHOT, [encode_snapshot_request(request)])
+
+
 def fill_disk(cluster: MemoryCluster, leader: str) -> None:
     space = Space(free_bytes=LARGE, wanted_bytes=LARGE, gave_up=False)
     cluster.disks[leader].check_space = lambda: space  # type: ignore[method-assign]
@@ -193,6 +198,7 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     hand_over: {"raft_leader_changes_total": 1, "raft_term": 1, "raft_is_leader": -1},
     remove_member: {"raft_members": -1},
     take_snapshot: {"snapshot_seconds": 1},
+    tell_of_archive: {"archive_lag_milliseconds": 4999},
     fill_disk: {"disk_free_bytes": -LARGE, "disk_wanted_bytes": LARGE},
     start_with_quota: {"store_quota_bytes": QUOTA_MIB << 20},
     ask_without_a_key: {"auth_refused_total": 1},

@@ -1,0 +1,5 @@
+"""A continuous backup: base backups, and every log entry between them. Begin with `catalog.py`.
+
+`archiver.py` and `keeper.py` write an archive, and `replay.py` reads it. May know backup files, the state
+machine and the blocking client; nothing of nodes or of the command line.
+"""

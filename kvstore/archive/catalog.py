@@ -1,0 +1,173 @@
+"""What an archive has, as the names of its files tell. Pure: it is given the names, and reads no file.
+
+    base-INDEX-rREVISION-TIME           a backup file with the state after the log entry INDEX
+    changes-FIRST-LAST-rREVISION-TIME   a *piece*: the log entries from FIRST to LAST (`piece.py`)
+    gap-FIRST-LAST                      empty; no node had these entries any more when the archiver asked
+
+Pieces may overlap, because two archivers may run, and small pieces are merged. Committed entries never
+change, so any piece that has an entry is as good as another. A *span* is a base and all that follows it
+without a hole: each revision in it can be restored.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Final, NamedTuple
+
+PREFIXES: Final = ("base-", "changes-", "gap-")
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_LATEST_MS: Final = 253_370_764_800_000  # the year 9999: a wrong clock must not make a name unreadable
+_NUMBER: Final = "([0-9]{1,19})"
+_MARK: Final = rf"r{_NUMBER}-([0-9]{{8}}T[0-9]{{6}}\.[0-9]{{3}}Z)"
+_BASE: Final = re.compile(f"base-{_NUMBER}-{_MARK}")
+_PIECE: Final = re.compile(f"changes-{_NUMBER}-{_NUMBER}-{_MARK}")
+_GAP: Final = re.compile(f"gap-{_NUMBER}-{_NUMBER}")
+
+
+def time_of(time_ms: int) -> datetime:
+    return _EPOCH + timedelta(milliseconds=min(time_ms, _LATEST_MS))
+
+
+def ms_of(time: datetime) -> int:
+    return (time - _EPOCH) // timedelta(milliseconds=1)
+
+
+class Mark(NamedTuple):
+    """A revision and a time that the store had reached."""
+
+    revision: int = 0
+    time_ms: int = 0  # 0: the cluster recorded no times
+
+    @property
+    def name(self) -> str:
+        time = time_of(self.time_ms)
+        return f"r{self.revision}-{time:%Y%m%dT%H%M%S}.{time.microsecond // 1000:03d}Z"
+
+    @property
+    def rounded_up(self) -> Mark:
+        """For the start of a span: times are shown in whole seconds, and each shown one must be in it."""
+        return self._replace(time_ms=-(-self.time_ms // 1000) * 1000)
+
+    def __str__(self) -> str:
+        time = f"{time_of(self.time_ms).astimezone():%Y-%m-%d %H:%M:%S %z}"
+        return f"revision {self.revision}" + (f" of {time}" if self.time_ms else "")
+
+
+class Base(NamedTuple):
+    log_index: int
+    mark: Mark  # its revision, and when it was taken; no change in it is later
+
+    @property
+    def name(self) -> str:
+        return f"base-{self.log_index:012d}-{self.mark.name}"
+
+
+class Piece(NamedTuple):
+    first_index: int
+    last_index: int
+    mark: Mark  # after its last entry. While an archiver catches up, it knows only an earlier one
+
+    @property
+    def name(self) -> str:
+        return f"changes-{self.first_index:012d}-{self.last_index:012d}-{self.mark.name}"
+
+
+class Gap(NamedTuple):
+    first_index: int
+    last_index: int
+
+    @property
+    def name(self) -> str:
+        return f"gap-{self.first_index:012d}-{self.last_index:012d}"
+
+
+class Span(NamedTuple):
+    bases: list[Base]  # the oldest first
+    last_index: int
+    end: Mark
+
+    @property
+    def start(self) -> Mark:
+        return self.bases[0].mark
+
+
+def parse_name(name: str) -> Base | Piece | Gap | None:
+    """Returns None for a file that is not the archive's."""
+    found: Base | Piece | Gap | None = None
+    try:
+        if match := _BASE.fullmatch(name):
+            found = Base(int(match[1]), _mark(match[2], match[3]))
+        elif match := _PIECE.fullmatch(name):
+            found = Piece(int(match[1]), int(match[2]), _mark(match[3], match[4]))
+        elif match := _GAP.fullmatch(name):
+            found = Gap(int(match[1]), int(match[2]))
+    except ValueError:
+        return None
+    if isinstance(found, Piece | Gap) and not 0 < found.first_index <= found.last_index:
+        return None
+    return found if found is not None and found.name == name else None
+
+
+def _mark(revision: str, time: str) -> Mark:
+    return Mark(int(revision), ms_of(datetime.fromisoformat(time)))
+
+
+class Catalog:
+    """The files of an archive at one moment. Never changes."""
+
+    def __init__(self, sizes: Mapping[str, int]) -> None:
+        self.sizes = sizes
+        found = list(map(parse_name, sizes))
+        self.bases = sorted(each for each in found if isinstance(each, Base))
+        self.gaps = sorted(each for each in found if isinstance(each, Gap))
+        pieces = [each for each in found if isinstance(each, Piece)]
+        self.pieces: list[Piece] = []  # each begins and ends later than the one before
+        self.spare: list[Piece] = []  # those whose entries are all in one of the others
+        for piece in sorted(
+            pieces, key=lambda each: (each.first_index, -each.last_index, -each.mark.revision)
+        ):
+            is_spare = self.pieces and piece.last_index <= self.pieces[-1].last_index
+            (self.spare if is_spare else self.pieces).append(piece)
+        ends = [base.log_index for base in self.bases] + [piece.last_index for piece in pieces]
+        self.last_index = max(ends, default=0)
+        self.spans = list(self._spans())
+
+    @property
+    def restorable_index(self) -> int:
+        """The last entry that can be restored; 0 if there is none. It is `last_index` unless one is
+        missing."""
+        return self.spans[-1].last_index if self.spans else 0
+
+    def chain(self, index: int) -> list[Piece]:
+        """Returns the pieces that have the entries behind `index`, up to the first that is missing."""
+        found = []
+        for piece in self.pieces:
+            if piece.first_index > index + 1:
+                break
+            if piece.last_index > index:
+                found.append(piece)
+                index = piece.last_index
+        return found
+
+    def _spans(self) -> Iterator[Span]:
+        place = 0
+        while place < len(self.bases):
+            chain = self.chain(self.bases[place].log_index)
+            last_index = chain[-1].last_index if chain else self.bases[place].log_index
+            bases = [base for base in self.bases[place:] if base.log_index <= last_index]
+            marks = [each.mark for each in bases] + [each.mark for each in chain]
+            yield Span(bases, last_index, Mark(*map(max, zip(*marks))))
+            place += len(bases)
+
+    def lost(self) -> list[Gap]:
+        """Returns the entries that were in the archive, as the pieces before and behind them show."""
+        known: list[Piece | Gap] = [*self.pieces, *self.gaps]
+        known.sort(key=lambda each: each.first_index)
+        found, index = [], 0
+        for each in known:
+            if 0 < index < each.first_index - 1:
+                found.append(Gap(index + 1, each.first_index - 1))
+            index = max(index, each.last_index)
+        return found

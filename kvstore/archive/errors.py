@@ -1,0 +1,35 @@
+"""What can be wrong with an archive. Each message says what to do."""
+
+from __future__ import annotations
+
+from kvstore.errors import AssentError
+
+
+class PlaceFailed(AssentError):
+    """The directory or the object storage cannot be reached, read or written."""
+
+    __slots__ = ()
+
+
+class FileMissing(PlaceFailed):
+    """The directory or bucket is there, and has no file of this name."""
+
+    __slots__ = ()
+
+
+class WrongArchive(AssentError):
+    """This is no archive, that of another cluster, or that of a later version."""
+
+    __slots__ = ()
+
+
+class DamagedArchive(AssentError):
+    """A file that is needed is damaged or missing."""
+
+    __slots__ = ()
+
+
+class NoSuchMoment(AssentError):
+    """The archive does not reach to this revision or time."""
+
+    __slots__ = ()

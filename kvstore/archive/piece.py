@@ -1,0 +1,90 @@
+"""The bytes of a piece: log entries in a file of an archive. Pure. The decoder trusts nobody.
+
+    bytes  field
+        8  "ASSENT", 0x1A, "C"
+        4  format version, 1
+        4  the newest rules that the node knew which gave the entries
+       16  cluster id, in hexadecimal digits
+     8, 8  first and last index
+           blocks: length (4), and a batch of entries (`raft/core/entries.py`) that zlib has compressed
+        4  CRC-32 of everything before
+
+Blocks may overlap, but leave no entry out. So pieces are merged without unpacking a block.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from kvstore.archive.catalog import Piece
+from kvstore.archive.errors import DamagedArchive, WrongArchive
+from raft.core.entries import CorruptEntries, EntryBatch
+
+FORMAT_VERSION: Final = 1
+MAX_BATCH_BYTES: Final = 16 << 20  # far more than a node sends
+LATER_VERSION: Final = "was written for a later version of Assent: use that version"
+_MAGIC: Final = b"ASSENT\x1aC"
+_HEADER: Final = struct.Struct("<8sII16sQQ")
+_NUMBER: Final = struct.Struct("<I")
+
+
+class Content(NamedTuple):
+    cluster_id: str
+    rules: int
+    blocks: list[bytes]
+
+
+def block_of(batch: bytes) -> bytes:
+    return zlib.compress(batch, 1)
+
+
+def encode_piece(piece: Piece, content: Content) -> bytes:
+    about = FORMAT_VERSION, content.rules, content.cluster_id.encode(), piece.first_index, piece.last_index
+    blocks = (_NUMBER.pack(len(block)) + block for block in content.blocks)
+    data = b"".join([_HEADER.pack(_MAGIC, *about), *blocks])
+    return data + _NUMBER.pack(zlib.crc32(data))
+
+
+def decode_piece(piece: Piece, data: bytes) -> Content:
+    """Raises DamagedArchive, and WrongArchive for a later format."""
+    end = len(data) - _NUMBER.size
+    if end < _HEADER.size or not data.startswith(_MAGIC):
+        raise damaged(piece, "it does not begin as a file of changes does")
+    if zlib.crc32(memoryview(data)[:end]) != _NUMBER.unpack_from(data, end)[0]:
+        raise damaged(piece, "its checksum is wrong")
+    _, version, rules, cluster_id, first_index, last_index = _HEADER.unpack_from(data)
+    if version != FORMAT_VERSION:
+        raise WrongArchive(f"{piece.name} {LATER_VERSION}")
+    if (first_index, last_index) != (piece.first_index, piece.last_index):
+        raise damaged(piece, f"it has the entries {first_index} to {last_index}")
+    blocks, offset = [], _HEADER.size
+    while offset < end:
+        start = offset + _NUMBER.size
+        offset = start + _NUMBER.unpack_from(data, offset)[0]
+        if offset > end:
+            raise damaged(piece, "a block reaches beyond its end")
+        blocks.append(data[start:offset])
+    return Content(cluster_id.decode(errors="replace"), rules, blocks)
+
+
+def batches_of(piece: Piece, content: Content) -> Iterator[EntryBatch]:
+    """Yields the entries in order, some of them more than once. Raises DamagedArchive."""
+    index = piece.first_index - 1
+    for block in content.blocks:
+        try:
+            batch = EntryBatch.decode(zlib.decompressobj().decompress(block, MAX_BATCH_BYTES))
+        except (zlib.error, CorruptEntries) as error:
+            raise damaged(piece, str(error)) from None
+        if batch.first_index > index + 1:
+            break
+        index = max(index, batch.last_index)
+        yield batch
+    if index != piece.last_index:
+        raise damaged(piece, f"its entries end at {index}")
+
+
+def damaged(piece: Piece, reason: str) -> DamagedArchive:
+    return DamagedArchive(f"{piece.name} is damaged: {reason}")

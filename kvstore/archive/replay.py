@@ -1,0 +1,226 @@
+"""Rebuilds the store of a moment from an archive: restores a base, and applies the entries behind it.
+
+A damaged or missing file is gone around if other files have the same entries. It is named in any case.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from kvstore.archive.catalog import Base, Catalog, Mark, Piece, Span, time_of
+from kvstore.archive.errors import DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
+from kvstore.archive.piece import LATER_VERSION, batches_of, damaged, decode_piece
+from kvstore.archive.place import Place, read_catalog
+from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Stop
+from kvstore.backup.backup_file import reading
+from kvstore.backup.restorable_check import restored_in_memory
+from kvstore.protocol_codes import NEW_RULES
+from kvstore.state_machine.state_machine import StoreMachine
+from raft.core.entries import EntryKind
+from raft.storage import CorruptSnapshot, UnknownFormat
+
+READ_AHEAD: Final = 8  # pieces; object storage takes long for each
+_COMMAND: Final = int(EntryKind.COMMAND)
+_LIST: Final = "`assent snapshot list` shows what can be restored"
+
+
+@dataclass(slots=True)
+class Rebuilt:
+    machine: StoreMachine
+    cluster_id: str
+    term: int  # not lower than that of the last applied entry
+
+    @property
+    def mark(self) -> Mark:
+        return Mark(self.machine.revision, self.machine.history.stamps.time_ms)
+
+
+class Replay:
+    """Reads one archive, and changes nothing in it. Methods raise the errors of `errors.py`."""
+
+    def __init__(self, place: Place, tell: Callable[[str], None] = lambda _: None) -> None:
+        """`tell` gets a few words about the progress."""
+        self._place, self._tell = place, tell
+        self.catalog = read_catalog(place)
+        if not self.catalog.bases:
+            remedy = "Name a backup file, or the place of `assent snapshot schedule --continuous`"
+            raise WrongArchive(f"{place.address} has no base backup of an archive. {remedy}")
+        self._usable = self.catalog  # listed again when a file is gone, and without the damaged ones
+        self._goal = self.catalog.spans[-1].end.revision  # for the progress
+        self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
+
+    def newest(self) -> tuple[Rebuilt, str]:
+        """Returns the last moment that can be restored, and why the archive's later ones cannot."""
+        rebuilt = self._run(self.catalog.bases, Stop())
+        return rebuilt, self._why_short(rebuilt, self.catalog.last_index)
+
+    def at_revision(self, revision: int) -> Rebuilt:
+        bases = [base for base in self.catalog.bases if base.mark.revision <= revision]
+        self._check_start(bases, f"revision {revision}")
+        for one_by_one in (False, True):
+            rebuilt = self._run(bases, AtRevision(revision, one_by_one=one_by_one))
+            if rebuilt.machine.revision == revision:
+                return rebuilt
+            if rebuilt.machine.revision < revision:
+                raise self._not_reached(rebuilt, self._span_of(bases[-1]), f"revision {revision}")
+            after = rebuilt.machine.revision
+            del rebuilt
+        raise NoSuchMoment(f"the store never had revision {revision}: it was raised beyond it, to {after}")
+
+    def at_time(self, time_ms: int) -> Rebuilt:
+        wanted = f"{time_of(time_ms).astimezone():%Y-%m-%d %H:%M:%S %z}"
+        bases = [base for base in self.catalog.bases if base.mark.time_ms <= time_ms]
+        self._check_start(bases, wanted)
+        rebuilt = self._run(bases, stop := AtTime(time_ms))
+        if not rebuilt.machine.history.is_recorded:
+            raise NoSuchMoment(f"the cluster recorded no times at {wanted}: name a revision. {_LIST}")
+        span = self._span_of(bases[-1])
+        was_quiet = rebuilt.machine.applied_index >= span.last_index and time_ms <= span.end.time_ms
+        if not (stop.is_reached or was_quiet):
+            raise self._not_reached(rebuilt, span, wanted)
+        return rebuilt
+
+    def verify(self) -> list[str]:
+        """Restores each base, and applies the changes up to the next one. Returns what is wrong."""
+        problems = [
+            f"the files with the log entries {gap.first_index} to {gap.last_index} are missing"
+            for gap in self.catalog.lost()
+        ]
+        for span in self.catalog.spans:
+            reached: tuple[int, int] | None = None  # index and fingerprint, from the base before
+            for base, later in zip(span.bases, [*span.bases[1:], None]):
+                if (rebuilt := self._restore(base)) is None:
+                    continue
+                machine, end = rebuilt.machine, later.log_index if later else span.last_index
+                if reached and reached[0] == base.log_index and reached[1] != machine.fingerprint():
+                    problems.append(f"the changes before {base.name} do not lead to what is in it")
+                self._apply(rebuilt, AtIndex(end))
+                if why := self._why_short(rebuilt, end):
+                    problems.append(
+                        f"nothing after {rebuilt.mark} can be restored, up to the next base: {why}"
+                    )
+                reached = machine.applied_index, machine.fingerprint()
+                del rebuilt, machine
+        if self.catalog.restorable_index < self.catalog.last_index:
+            problems.append(f"the newest changes have no base, after {self.catalog.spans[-1].end}")
+        return problems + [text for text in self.damages.values() if text not in " ".join(problems)]
+
+    # -- why a moment cannot be had --------------------------------------------------------------------
+
+    def _check_start(self, bases: Sequence[Base], wanted: str) -> None:
+        if not bases:
+            raise NoSuchMoment(
+                f"the archive begins at {self.catalog.bases[0].mark.rounded_up}, after {wanted}. {_LIST}"
+            )
+
+    def _why_short(self, rebuilt: Rebuilt, wanted_index: int) -> str:
+        """Returns nothing if the store has all entries up to `wanted_index`."""
+        index = rebuilt.machine.applied_index
+        if index >= wanted_index:
+            return ""
+        catalog = self.catalog
+        names = [each.name for each in (*catalog.pieces, *catalog.spare) if each[0] <= index + 1 <= each[1]]
+        names += [base.name for base in catalog.bases if index < base.log_index <= wanted_index]
+        if found := [self.damages[name] for name in names if name in self.damages]:
+            return "; ".join(found)
+        last = next(
+            (piece.first_index - 1 for piece in catalog.pieces if piece.first_index > index), index + 1
+        )
+        return f"the file with the log entries {index + 1} to {last} is missing"
+
+    def _span_of(self, base: Base) -> Span:
+        return next(span for span in self.catalog.spans if base in span.bases)
+
+    def _not_reached(self, rebuilt: Rebuilt, span: Span, wanted: str) -> DamagedArchive | NoSuchMoment:
+        is_last = span is self.catalog.spans[-1]
+        last = f"The last moment before it is {rebuilt.mark}"
+        if why := self._why_short(rebuilt, self.catalog.last_index if is_last else span.last_index):
+            return DamagedArchive(f"{wanted} cannot be restored: {why}. {last}")
+        if is_last:
+            return NoSuchMoment(f"the archive ends at {rebuilt.mark}, before {wanted}. {_LIST}")
+        following = self.catalog.spans[self.catalog.spans.index(span) + 1].start.rounded_up
+        return NoSuchMoment(f"the archive lacks {wanted}. {last}, and the first after it is {following}")
+
+    # -- replaying -------------------------------------------------------------------------------------
+
+    def _run(self, bases: Sequence[Base], stop: Stop) -> Rebuilt:
+        """Begins with the last of `bases` that is intact, and goes as far as the stop and the pieces
+        allow."""
+        for base in reversed(bases):
+            if (rebuilt := self._restore(base)) is not None:
+                self._apply(rebuilt, stop)
+                return rebuilt
+        why = "; ".join(self.damages[base.name] for base in bases[-3:])
+        raise DamagedArchive(f"no base backup up to then can be restored: {why}. {_LIST}")
+
+    def _restore(self, base: Base) -> Rebuilt | None:
+        if base.name in self.damages:
+            return None
+        gc.collect()  # the store of an earlier try has cycles
+        self._tell(f"reading the base backup of revision {base.mark.revision}")
+        try:
+            with self._place.fetched(base.name) as file, reading(file) as reader:
+                if reader.meta.index != base.log_index:
+                    raise CorruptSnapshot(file, f"it is the backup at log index {reader.meta.index}")
+                return Rebuilt(restored_in_memory(reader, file), reader.header.cluster_id, reader.meta.term)
+        except CorruptSnapshot as error:
+            self.damages[base.name] = f"{base.name} is damaged: {error.reason}"
+        except FileMissing:
+            self.damages[base.name] = f"{base.name} is missing"
+        except UnknownFormat as error:
+            error.path = Path(base.name)
+            raise
+        return None
+
+    def _apply(self, rebuilt: Rebuilt, stop: Stop) -> None:
+        gone: set[str] = set()
+        while True:
+            name = ""
+            try:
+                with closing(self._read_ahead(self._usable.chain(rebuilt.machine.applied_index))) as pieces:
+                    for piece, data in pieces:
+                        name = piece.name
+                        self._apply_piece(rebuilt, piece, data.result(), stop)
+                        if stop.is_reached:
+                            break
+                return
+            except DamagedArchive as error:
+                self.damages[name] = str(error)
+            except FileMissing:
+                gone.add(name)  # it has been merged into another one, or deleted
+            left_out, sizes = gone | self.damages.keys(), self._place.sizes()
+            self._usable = Catalog({name: size for name, size in sizes.items() if name not in left_out})
+
+    def _apply_piece(self, rebuilt: Rebuilt, piece: Piece, data: bytes, stop: Stop) -> None:
+        machine, content = rebuilt.machine, decode_piece(piece, data)
+        if content.rules > NEW_RULES:
+            raise WrongArchive(f"{piece.name} {LATER_VERSION}")
+        if content.cluster_id != rebuilt.cluster_id:
+            raise damaged(piece, f"it is of another cluster, {content.cluster_id}")
+        for batch in batches_of(piece, content):
+            if batch.last_index > machine.applied_index:
+                entries = batch.from_index(machine.applied_index + 1).entries
+                stop.apply(machine, [body if kind == _COMMAND else None for _, kind, body in entries])
+                rebuilt.term = max(rebuilt.term, batch.last_term)
+                self._tell(f"applying changes, at revision {machine.revision} of {self._goal}")
+                if stop.is_reached:
+                    return
+
+    def _read_ahead(self, chain: list[Piece]) -> Generator[tuple[Piece, Future[bytes]], None, None]:
+        threads = ThreadPoolExecutor(READ_AHEAD)
+        try:
+            asked = ((piece, threads.submit(self._place.read, piece.name)) for piece in chain)
+            waiting = deque(islice(asked, READ_AHEAD))
+            while waiting:
+                yield waiting.popleft()
+                waiting.extend(islice(asked, 1))
+        finally:
+            threads.shutdown(wait=False, cancel_futures=True)

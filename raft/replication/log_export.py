@@ -1,0 +1,66 @@
+"""Committed entries that clients read, such as for a continuous backup.
+
+A *reader* says up to which index it has saved the log, and how old that copy is. The node then keeps the
+later entries, within the bounds that hold for a peer that catches up. Nothing here is replicated or durable:
+readers repeat themselves. May know the core and the messages; time is passed in.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final, NamedTuple
+
+from raft.core import Core
+from raft.core.entries import Index
+from raft.snapshot_actor_messages import EntriesData, ReadEntries
+
+MAX_READERS: Final = 4  # a further one replaces the one that has been silent longest
+ANSWER_ENTRIES: Final = 8192
+ANSWER_BYTES: Final = 1 << 20
+LIVE_SECONDS: Final = 10.0  # a reader whose copy is older does not delay a purge
+
+
+class _Reader(NamedTuple):
+    saved_index: Index
+    complete_at: float  # its copy has everything that was committed then
+
+
+class LogExports:
+    """Owned by the snapshot exports of one node, which pace the reads."""
+
+    __slots__ = ("_complete_at", "_core", "_readers")
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._readers: dict[bytes, _Reader] = {}  # the one that was heard last is last
+        self._complete_at = -inf  # of the best copy; it outlives that copy's place among the readers
+
+    def read(self, message: ReadEntries, now: float) -> EntriesData:
+        self._note(message, now)
+        log = self._core.log
+        first_index = message.first_index
+        last_index = min(message.last_index, self._core.delivered_index, first_index + ANSWER_ENTRIES - 1)
+        data = b""
+        if log.first_index <= first_index <= last_index:
+            data = log.batch(first_index, last_index, ANSWER_BYTES)[0].encode()
+        return EntriesData(message.ticket, log.first_index, data)
+
+    def _note(self, message: ReadEntries, now: float) -> None:
+        known = self._readers.pop(message.reader, None)
+        complete_at = -inf if known is None else known.complete_at
+        if message.age_ms:
+            complete_at = max(complete_at, now - message.age_ms / 1000)
+        self._readers[message.reader] = _Reader(message.saved_index, complete_at)
+        if len(self._readers) > MAX_READERS:
+            del self._readers[next(iter(self._readers))]
+        self._complete_at = max(self._complete_at, complete_at)
+        if self._complete_at == -inf:
+            self._complete_at = now  # a reader that never completes a copy is to look late, too
+
+    def holds(self, now: float) -> list[tuple[Index, bool]]:
+        """For each reader: the index behind which it needs the log, and whether it keeps up."""
+        return [(each.saved_index, now - each.complete_at < LIVE_SECONDS) for each in self._readers.values()]
+
+    def lag_ms(self, now: float) -> int:
+        """How old the best copy is, at least 1. 0: there was no reader since this node started."""
+        return max(1, int(1000 * (now - self._complete_at))) if self._readers else 0

@@ -1,0 +1,92 @@
+"""Destroys clusters and restores them from their archives: `python -m tests.archive --disasters 50`.
+
+With `--weed PROGRAM` the archives lie in SeaweedFS, which is killed and slowed meanwhile.
+"""
+
+import argparse
+import os
+import random
+import shutil
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+
+from tests.archive.commands import Commands
+from tests.archive.disaster import disaster
+from tests.archive.small_s3 import BUCKET
+from tests.harness.encrypted_cluster import KeyedCluster
+
+OUTAGE_SECONDS = 2  # the server is gone this long, and the archiver then lives this long
+MOST_LOST_SECONDS = {"directory": 2, "S3": 5}
+
+
+def try_large_and_many(directory, server):
+    """A backup that is uploaded in parts, and a listing of more than one page."""
+    os.environ.update(server.variables)
+    from kvstore.archive.bucket import PART_BYTES, Bucket
+    from kvstore.client import Client
+
+    bucket = Bucket(f"s3://{BUCKET}/many")
+    for number in range(1100):
+        bucket.write(f"{number}", b"x")
+    assert len(bucket.sizes()) == 1100
+    with KeyedCluster(directory, size=1) as cluster, Commands(cluster, server.variables) as assent:
+        with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=60) as client:
+            for number in range(count := 3 * PART_BYTES >> 20):
+                client.put(f"/large/{number}", os.urandom(1 << 20))
+        assent.run("snapshot", "save", f"s3://{BUCKET}/large")
+        assert assent.json("snapshot", "inspect", f"s3://{BUCKET}/large")["keys"] == count
+        said = assent.run("snapshot", "list", f"s3://{BUCKET}/many", expect=13, AWS_SECRET_ACCESS_KEY="wrong")
+        assert "credentials" in said.stderr
+    print(f"ok: a listing of 1100 objects, a backup of {count} MiB in parts, and a wrong secret", flush=True)
+
+
+def with_server(server, number):
+    """Every third disaster has a slow server, and every third one that is killed under the archiver."""
+
+    def restart():
+        server.kill()
+        time.sleep(OUTAGE_SECONDS)
+        server.start()
+        time.sleep(OUTAGE_SECONDS)
+
+    server.is_slow.set() if number % 3 == 1 else server.is_slow.clear()
+    harass = restart if number % 3 == 2 else None
+    options = {"archive": f"s3://{BUCKET}/archive-{number}", "variables": server.variables, "calm_seconds": 6}
+    return options | ({"harass": harass, "kills": 1} if harass else {})
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--disasters", type=int, default=50)
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
+    parser.add_argument("--weed", type=Path, help="the program of SeaweedFS")
+    arguments = parser.parse_args()
+    directory, outcomes = Path(tempfile.mkdtemp(prefix="assent-disasters-")), []
+    print(f"seed {arguments.seed}; after a failure, the logs stay in {directory}", flush=True)
+    with ExitStack() as stack:
+        server = None
+        if arguments.weed:
+            from tests.archive.seaweed import Seaweed
+
+            server = stack.enter_context(Seaweed(arguments.weed.resolve(), directory / "seaweed"))
+            try_large_and_many(directory / "large", server)
+        for number in range(arguments.disasters):
+            draw = random.Random(arguments.seed + number)
+            options = {"kills": draw.randrange(3)} | (with_server(server, number) if server else {})
+            outcomes.append(disaster(directory / str(number), draw, **options))
+            print(f"{number + 1:3}: {outcomes[-1]}", flush=True)
+            shutil.rmtree(directory / str(number))
+    shutil.rmtree(directory)
+    lost, kind = [outcome.lost_seconds for outcome in outcomes], "S3" if server else "directory"
+    print(
+        f"all restores are right. Writes lost, {kind}: median {median(lost):.2f} s, at most {max(lost):.2f} s"
+    )
+    return int(max(lost) > MOST_LOST_SECONDS[kind])
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,82 @@
+"""Names and pieces: what is written is read, and any other input gets an error. ASSENT_FUZZ_SECONDS runs
+longer."""
+
+import os
+import random
+import time
+from contextlib import suppress
+from zlib import crc32
+
+import pytest
+
+from kvstore.archive.catalog import Base, Catalog, Gap, Mark, Piece, parse_name
+from kvstore.archive.errors import DamagedArchive, WrongArchive
+from kvstore.archive.owner import OWNER_NAME, read_owner
+from kvstore.archive.piece import Content, batches_of, block_of, decode_piece, encode_piece
+from raft.core.entries import EntryBatch
+from tests.kvstore.archive.world import CLUSTER_ID, MemoryPlace
+
+
+def draws(count):
+    first, seconds = (
+        int(os.environ.get("ASSENT_FUZZ_SEED", "0")),
+        float(os.environ.get("ASSENT_FUZZ_SECONDS", "0")),
+    )
+    seed, ends_at = first, time.monotonic() + seconds / 3
+    while seed < first + count or time.monotonic() < ends_at:
+        yield random.Random(seed)
+        seed += 1
+
+
+def harmed(draw, data):
+    place = draw.randrange(len(data))
+    return data[:place] + draw.randbytes(draw.randrange(3)) + data[place + draw.randrange(3) :]
+
+
+def test_a_name_is_read_as_written_and_a_harmed_one_as_itself_or_not_at_all():
+    for draw in draws(500):
+        first, mark = (
+            draw.randrange(1, 1 << draw.randrange(1, 62)),
+            Mark(draw.getrandbits(53), draw.getrandbits(47)),
+        )
+        for each in (Base(first, mark), Piece(first, 2 * first, mark), Gap(first, first)):
+            assert parse_name(each.name) == each
+            name = harmed(draw, each.name.encode()).decode("latin-1")
+            assert (found := parse_name(name)) is None or found.name == name
+
+
+def test_a_piece_is_read_as_written_and_a_harmed_one_is_refused():
+    for draw in draws(300):
+        entries = [(1, 1, draw.randbytes(draw.randrange(9))) for _ in range(draw.randrange(2, 9))]
+        batches = [EntryBatch(5, entries[:1]), EntryBatch(5, entries[:2]), EntryBatch(6, entries[1:])]
+        piece = Piece(5, 4 + len(entries), Mark())
+        data = encode_piece(piece, Content(CLUSTER_ID, 3, [block_of(batch.encode()) for batch in batches]))
+        assert list(batches_of(piece, decode_piece(piece, data))) == batches
+        if (wrong := harmed(draw, data)) != data:
+            with pytest.raises(DamagedArchive):
+                decode_piece(piece, wrong)
+        sealed = wrong[:-4] + crc32(wrong[:-4]).to_bytes(4, "little")
+        with suppress(DamagedArchive, WrongArchive):
+            assert list(batches_of(piece, decode_piece(piece, sealed))) == batches
+
+
+def test_the_spans_are_all_that_can_be_reached_from_a_base():
+    for draw in draws(300):
+        bases = {Base(draw.randrange(1, 30), Mark()) for _ in range(3)}
+        pieces = {Piece(first := draw.randrange(1, 30), first + draw.randrange(6), Mark()) for _ in range(8)}
+        there = {index for piece in pieces for index in range(piece.first_index, piece.last_index + 1)}
+        reached = {base.log_index for base in bases}
+        for index in range(40):
+            reached |= {index} if index in there and index - 1 in reached else set()
+        spans = Catalog({each.name: 1 for each in bases | pieces}).spans
+        assert {at for span in spans for at in range(span.bases[0].log_index, span.last_index + 1)} == reached
+
+
+@pytest.mark.parametrize(
+    "text", [b"", b"\xff", b"[" * 100_000, b"[]", b'{"format": 1}', b'{"format": 2}'], ids=len
+)
+def test_a_strange_file_of_the_owner_is_refused(text):
+    place = MemoryPlace()
+    place.files[OWNER_NAME] = text
+    with pytest.raises(WrongArchive):
+        read_owner(place)

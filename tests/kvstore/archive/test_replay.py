@@ -1,0 +1,172 @@
+"""Each moment of an archive comes back as it was, and whatever cannot is named."""
+
+import pytest
+
+from kvstore import protocol
+from kvstore.archive import stops
+from kvstore.archive.errors import DamagedArchive, NoSuchMoment, WrongArchive
+from kvstore.archive.piece import block_of, decode_piece, encode_piece
+from kvstore.archive.replay import Replay
+from kvstore.archive.restore import moment_of, store_at
+from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
+from raft.core.entries import EntryBatch
+from tests.kvstore.archive.world import HOUR, World, records
+
+
+def busy_world(seed=0):
+    """Its archive has three bases, each with pieces behind it."""
+    world = World(seed=seed)
+    world.save()
+    for step in range(14):
+        world.work(HOUR if step % 5 == 4 else 1)
+        world.save()
+    assert len(world.catalog.bases) == 3
+    return world
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("near", [1, stops.NEAR_REVISIONS])
+def test_every_revision_and_time_is_the_store_as_it_was(seed, near, monkeypatch):
+    monkeypatch.setattr(stops, "NEAR_REVISIONS", near)  # with 1, long steps pass the revision
+    world = busy_world(seed)
+    replay = Replay(world.place)
+    for revision in range(1, world.machine.revision + 1):
+        machine = replay.at_revision(revision).machine
+        assert (machine.revision, records(machine)) == (revision, records(world.machine, revision))
+    for time_ms, revision in world.revision_at.items():
+        assert replay.at_time(time_ms).machine.revision == revision
+        if time_ms < world.now_ms:
+            assert replay.at_time(time_ms + 999).machine.revision == revision
+
+
+def test_moments_outside_the_archive_are_refused():
+    world = World()
+    world.work()
+    world.save()
+    world.work()
+    world.save()
+    replay, [span] = Replay(world.place), world.catalog.spans
+    for restore, wanted, said in [
+        (replay.at_revision, span.start.revision - 1, "begins at"),
+        (replay.at_time, span.start.time_ms - 1, "begins at"),
+        (replay.at_revision, span.end.revision + 1, "ends at"),
+        (replay.at_time, span.end.time_ms + 1, "ends at"),
+    ]:
+        with pytest.raises(NoSuchMoment, match=said):
+            restore(wanted)
+
+
+def test_a_revision_that_a_raise_passed_over_is_refused():
+    world = World()
+    world.save()
+    world.write(protocol.raise_revision_body(0, 0, 0, 100_000))
+    for _ in range(5):
+        world.work()
+    world.save()
+    assert Replay(world.place).at_revision(100_001).machine.revision == 100_001
+    with pytest.raises(NoSuchMoment, match="never had"):
+        Replay(world.place).at_revision(50_000)
+
+
+@pytest.mark.parametrize("harm", ["delete", "cut", "flip", "swap"])
+def test_a_harmed_piece_is_named_with_the_last_moment_before_it(harm):
+    world = busy_world()
+    other, before, piece, _ = world.catalog.pieces[-4:]
+    files, data = world.place.files, world.place.files[piece.name]
+    files[piece.name] = {"cut": data[:-9], "flip": data[:50] + b"?" + data[51:]}.get(harm, files[other.name])
+    named = piece.name
+    if harm == "delete":
+        del files[piece.name]
+        named = f"{piece.first_index} to {piece.last_index}"
+    for when in (None, piece.mark.revision):
+        with pytest.raises(DamagedArchive, match=f"{named}.* is revision {before.mark.revision} "):
+            moment_of(Replay(world.place), when)
+    moment = moment_of(Replay(world.place), before.mark.revision)
+    assert records(moment.rebuilt.machine) == records(world.machine, before.mark.revision)
+    assert named in moment.warnings[-1]
+    assert named in " ".join(Replay(world.place).verify())
+
+
+def test_a_piece_that_is_lost_between_two_bases_fails_the_trial_but_not_the_newest_moment():
+    world = busy_world()
+    del world.place.files[world.catalog.pieces[2].name]
+    assert len(Replay(world.place).verify()) == 1
+    assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
+
+
+def test_a_damaged_base_is_named_and_an_older_one_used():
+    world = busy_world()
+    name = world.catalog.bases[-1].name
+    world.place.files[name] = world.place.files[name][:-1]
+    moment = moment_of(Replay(world.place), None)
+    assert moment.rebuilt.machine.digest() == world.machine.digest()
+    assert name in moment.warnings[0] and name in Replay(world.place).verify()[0]
+
+
+def test_the_trial_sees_intact_pieces_that_do_not_lead_to_the_next_base():
+    world = busy_world()
+    wrong = [(term, kind, body.replace(b"/time", b"/tame")) for term, kind, body in world.log]
+    piece = world.catalog.pieces[0]
+    content = decode_piece(piece, world.place.files[piece.name])
+    batch = EntryBatch(piece.first_index, wrong[piece.first_index - 1 : piece.last_index])
+    world.place.files[piece.name] = encode_piece(piece, content._replace(blocks=[block_of(batch.encode())]))
+    [problem] = Replay(world.place).verify()
+    assert world.catalog.bases[1].name in problem
+
+
+def test_pieces_that_are_merged_after_the_listing_are_found():
+    world = World()
+    world.save()
+    for _ in range(20):
+        world.work()
+        world.archiver.catch_up()
+    replay = Replay(world.place)
+    world.keep(), world.keep(), world.keep()
+    assert len(world.catalog.pieces + world.catalog.spare) == 1
+    assert store_at(replay, None).machine.digest() == world.machine.digest() and not replay.damages
+
+
+def test_commands_of_a_later_version_are_not_passed_over():
+    world = busy_world()
+    piece = world.catalog.pieces[-1]
+    content = decode_piece(piece, world.place.files[piece.name])
+    world.place.files[piece.name] = encode_piece(piece, content._replace(rules=content.rules + 1))
+    with pytest.raises(WrongArchive, match="later version"):
+        store_at(Replay(world.place), None)
+
+
+def change(action, name, *arguments):
+    return user_body(0, 0, 0, action, name, *arguments)
+
+
+def test_later_removals_hold_also_from_within_a_gap_and_refused_ones_do_not():
+    world = World()
+    world.write(*(change(ADD_USER, name) for name in ("gone", "again", "web", "safe", "weak")))
+    world.write(change(ADD_KEY, "web", b"old", b"1" * 32), change(ADD_KEY, "web", b"new", b"2" * 32))
+    world.work()
+    world.save()
+    revision = world.machine.revision
+    world.work()
+    world.write(change(REMOVE_USER, "again"), change(ADD_USER, "again"), change(SET_PASSWORD, "weak", b"x"))
+    world.write(mark_of(world.machine.users.named("web")[0].number) + change(REMOVE_USER, "safe"))
+    world.save()
+    world.write(change(REMOVE_USER, "gone"), change(REMOVE_KEY, "web", b"old"))
+    world.first_index = len(world.log)
+    world.save()
+
+    moment = moment_of(Replay(world.place), revision)
+    assert (moment.removed, moment.changed) == (["gone", "again", "web/old"], ["weak"])
+    users = moment.rebuilt.machine.users
+    assert [user.name for user in users.frozen()] == ["web", "safe", "weak"]
+    assert list(users.public_keys()) == [b"2" * 32]
+
+
+def test_the_newest_revision_has_what_came_after_it_without_a_revision():
+    world = World()
+    world.save()
+    world.work()
+    world.write(protocol.delete_body(0, 0, 0, b"/nothing"), change(ADD_USER, "late"))
+    world.save()
+    assert moment_of(Replay(world.place), world.machine.revision).rebuilt.machine.users.named("late")

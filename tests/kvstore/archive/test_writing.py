@@ -1,0 +1,180 @@
+"""The archiver and the keeper: interruptions, gaps, rivals, other clusters, merging and rotation."""
+
+import os
+import time
+
+import pytest
+
+from kvstore.archive.errors import NoSuchMoment, PlaceFailed, WrongArchive
+from kvstore.archive.place import ABANDONED_SECONDS, Directory, read_catalog
+from kvstore.archive.replay import Replay
+from kvstore.archive.restore import store_at
+from kvstore.errors import NoLeader
+from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
+
+
+def check_all_that_is_listed(world):
+    replay = Replay(world.place)
+    assert replay.verify() == []
+    for span in replay.catalog.spans:
+        revisions = range(span.start.revision, span.end.revision + 1)
+        for revision in {revisions[0], revisions[-1], *world.random.choices(revisions, k=10)}:
+            assert records(replay.at_revision(revision).machine) == records(world.machine, revision)
+    assert store_at(replay, None).machine.digest() == world.machine.digest()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_two_archivers_that_are_killed_at_any_write_leave_one_unbroken_span(seed):
+    world = World(seed=seed, span_seconds=3 * HOUR)
+    rivals = [world.start(), world.start()]
+    for _ in range(150):
+        world.work(world.random.choice([1, 1, 1, 600]))
+        which = world.random.randrange(2)
+        world.archiver, world.keeper = rivals[which]
+        world.place.changes_left = world.random.randrange(30)
+        try:
+            world.archiver.catch_up()
+            if world.random.random() < 0.3:
+                world.keep()
+        except PlaceFailed:
+            rivals[which] = world.start()
+    world.place.changes_left = None
+    world.save()
+    check_all_that_is_listed(world)
+    assert world.catalog.spans[-1].start.time_ms <= world.now_ms - 3 * HOUR * 1000
+    assert world.warnings == []
+
+
+def test_an_archiver_that_fell_behind_names_what_is_missing_and_takes_a_new_base():
+    world = World()
+    world.save()
+    world.work()
+    world.save()
+    last = world.machine.revision
+    world.work(), world.work()
+    world.first_index = len(world.log)
+    world.archiver.catch_up()
+    [warning] = world.warnings
+    assert f"revision {last} " in warning and f"revision {world.machine.revision} " in warning
+    world.work()
+    world.archiver.catch_up()
+    world.archiver.tell()
+    assert world.told[-1].age_ms == 0, "without a base, the nodes must not be told that all is saved"
+
+    world.start()  # killed before the base
+    world.save()
+    world.archiver.tell()
+    assert world.told[-1].age_ms
+    assert [span.end.revision for span in world.catalog.spans] == [last, world.machine.revision]
+    check_all_that_is_listed(world)
+    with pytest.raises(NoSuchMoment, match=f"before it is revision {last} "):
+        Replay(world.place).at_revision(last + 1)
+
+
+def test_without_a_majority_the_last_committed_entries_are_still_saved():
+    world = World()
+    world.save()
+    world.work()
+    world.has_majority = False
+    with pytest.raises(NoLeader):
+        world.archiver.catch_up()
+    check_all_that_is_listed(world)
+
+
+@pytest.mark.parametrize("has_overtaken", [False, True])
+def test_a_cluster_that_began_anew_with_the_same_id_cannot_write_to_the_archive(has_overtaken):
+    world = World()
+    world.work()
+    world.save()
+    files = dict(world.place.files)
+    other = World(world.place, began_ms=BEGAN_MS + 1)
+    for _ in range(20 * has_overtaken):
+        other.work()
+    with pytest.raises(WrongArchive, match="begun anew"):
+        other.save()
+    assert world.place.files == files
+
+
+@pytest.mark.slow
+def test_small_pieces_are_merged_and_no_entry_is_written_often():
+    world = World()
+    world.save()
+    for second in range(1, 1500):
+        world.work()
+        world.archiver.catch_up()
+        if second % 30 == 0:
+            world.keep()
+    world.keep(), world.keep(), world.keep()
+    assert len(world.place.files) < 50
+    assert world.place.written_bytes < 10 * sum(world.place.sizes().values())
+    check_all_that_is_listed(world)
+
+
+def test_a_piece_that_is_found_damaged_makes_a_base_due():
+    world = World()
+    world.save()
+    for _ in range(20):
+        world.work()
+        world.archiver.catch_up()
+    name = world.catalog.pieces[5].name
+    world.place.files[name] = world.place.files[name][:-1]
+    world.keep(), world.keep()
+    assert name in world.warnings[0]
+    assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
+
+
+def test_rotation_keeps_the_span_and_little_more():
+    world = World(span_seconds=5 * HOUR)
+    for _ in range(40):
+        world.work(HOUR // 2)
+        world.save()
+    [span] = world.catalog.spans
+    assert 5 * HOUR <= (world.now_ms - span.start.time_ms) / 1000 <= 7 * HOUR
+    wanted = world.now_ms - 5 * HOUR * 1000
+    assert Replay(world.place).at_time(wanted).machine.revision == world.revision_at[wanted]
+
+
+def test_a_clock_that_jumps_ahead_deletes_no_change():
+    world = World(span_seconds=5 * HOUR)
+    for _ in range(6):
+        world.work(HOUR // 2)
+        world.save()
+    [before] = world.catalog.spans
+    world.now_ms += 10_000 * HOUR * 1000
+    world.keep()
+    assert world.catalog.spans[0].start == before.start and len(world.catalog.spans) == 1
+
+
+def test_an_idle_cluster_gets_no_further_base():
+    world = World()
+    world.save()
+    world.now_ms += 10 * HOUR * 1000
+    files = dict(world.place.files)
+    world.save()
+    assert world.place.files == files
+
+
+def test_a_listing_that_misses_a_new_piece_shows_no_hole(monkeypatch):
+    world = World()
+    for _ in range(4):
+        world.work()
+        world.save()
+    whole = world.place.sizes()
+    listings = iter([{name: 1 for name in whole if name != world.catalog.pieces[1].name}, whole])
+    monkeypatch.setattr(world.place, "sizes", lambda: next(listings))
+    assert read_catalog(world.place).restorable_index == len(world.log)
+
+
+def test_a_directory_has_private_files_and_loses_only_its_own_leftovers(tmp_path):
+    world = World(Directory(tmp_path))
+    for name in ("changes-old.partial", "changes-new.partial", "mine.partial", "base-of-mine"):
+        (tmp_path / name).touch(0o600)
+        if "new" not in name:
+            os.utime(tmp_path / name, (0, time.time() - 2 * ABANDONED_SECONDS))
+    for _ in range(2):
+        world.work()
+        world.save()
+    assert {file.name for file in tmp_path.glob("*.partial")} == {"changes-new.partial", "mine.partial"}
+    assert {file.stat().st_mode & 0o777 for file in tmp_path.iterdir()} == {0o600}
+    check_all_that_is_listed(world)
