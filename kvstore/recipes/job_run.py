@@ -105,8 +105,14 @@ class Run(Held[Face]):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
                 yield from self._record(f"{type(error).__name__}: {error}".removesuffix(": "))
 
+    def _check_entry(self, *, is_async: bool) -> None:
+        """Raises NotHeld if the run is over, because its lock would try to claim it again."""
+        self._check_block(is_async=is_async)
+        if not self.remaining():
+            raise NotHeld(self.key)
+
     def __enter__(self: Run[Client]) -> Run[Client]:
-        self._check_block(is_async=False)
+        self._check_entry(is_async=False)
         self._held.__enter__()
         return self
 
@@ -119,7 +125,7 @@ class Run(Held[Face]):
                 self._held.__exit__(kind)
 
     async def __aenter__(self: Run[AsyncClient]) -> Run[AsyncClient]:
-        self._check_block(is_async=True)
+        self._check_entry(is_async=True)
         await self._held.__aenter__()
         return self
 

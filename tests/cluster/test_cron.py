@@ -63,7 +63,8 @@ def test_a_failing_command_is_shown_and_an_operator_controls_its_job(endpoints, 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGSTOP, signal.SIGKILL])
 def test_the_command_of_a_lost_worker_has_ended_when_its_run_is_repeated(endpoints, jobs, number):
-    options = ("--died", "retry", "--ttl", "2", "--", "sh", "-c", "echo $$; exec sleep 60")
+    script = """sh -c 'trap "" TERM; echo $$; exec sleep 60' & wait"""  # a child that does not end when asked
+    options = ("--died", "retry", "--ttl", "2", "--", "sh", "-c", script)
     with started(endpoints, "cron", "job", "@every 0.2s", *options) as cron, Client(endpoints) as client:
         command, seen = int(line_of(cron)), []
         schedule = Schedule(client, "job", 0.2, died="retry")

@@ -124,6 +124,15 @@ def test_a_lost_run_that_ends_before_anybody_notices_is_not_repeated(worker, con
     assert schedule.claim() is None
 
 
+def test_a_run_that_is_over_cannot_begin(worker, clock):
+    schedule = worker()
+    clock.now += 10
+    run = schedule.claim()
+    run.give_up()
+    with pytest.raises(NotHeld), run:
+        pytest.fail("the block has begun")
+
+
 def test_a_failure_is_shown_and_not_repeated(worker, connect, clock):
     schedule = worker(died="retry")
     clock.now += 10

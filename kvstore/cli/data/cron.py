@@ -168,9 +168,9 @@ class _Runner:
         except CommandUnusable as error:
             run.finish(str(error))
             return f"has failed: {error}"
-        if code is None or (code and self.signal):
+        if code is None:
             run.give_up()
-            return "was ended, and counts as dead" + (": its claim was lost" if code is None else "")
+            return "was ended, and counts as dead" + ("" if self.signal else ": its claim was lost")
         run.finish(f"exit code {code}" if code else "")
         return f"has failed with exit code {code}" if code else "has succeeded"
 

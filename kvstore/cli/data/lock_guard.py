@@ -155,10 +155,12 @@ class BackgroundGuard(Guard):
         remaining: Callable[[], float],
         command: tuple[str, ...],
         environment: Mapping[bytes, bytes],
-        early_signal: Callable[[], int],
+        ending_signal: Callable[[], int],
     ) -> int | None:
-        """As Guard.run(), for a claim that lasts `remaining()` seconds. `early_signal()` is passed on once
-        the command has begun, unless it is 0."""
+        """As Guard.run(), for a claim that lasts `remaining()` seconds.
+
+        `ending_signal()` is the signal that ends this process, or 0. If the command fails after that signal,
+        its children are ended, too, and the result is None."""
         code = None
         try:
             if (seconds := remaining()) and self._tell(lease_now() + seconds):
@@ -166,7 +168,7 @@ class BackgroundGuard(Guard):
                     command, env=environment, stdin=subprocess.DEVNULL, process_group=self._group
                 )
                 self._is_running = True
-                if number := early_signal():
+                if number := ending_signal():
                     self._pass_on(number)
                 while code is None:
                     with suppress(subprocess.TimeoutExpired):
@@ -177,7 +179,7 @@ class BackgroundGuard(Guard):
             raise CommandUnusable(command[0], error.strerror or str(error)) from None
         finally:
             self._is_running = False
-            self._tell(_ENDED)
+            self._tell(0.0 if code and ending_signal() else _ENDED)
             os.close(self._writer)
             _, was_ended = os.waitpid(self._group, 0)
         return None if was_ended or code is None else code if code >= 0 else 128 - code
