@@ -17,9 +17,9 @@ import math
 import os
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from dataclasses import replace
 from datetime import timedelta
-from functools import partial
 from typing import Any, Final, Literal, TypeVar
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
@@ -29,12 +29,13 @@ from kvstore.client.logger import client_log
 from kvstore.client.steps import FaceStep, Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, ClientClosed
-from kvstore.recipes.background_steps import Background, Bell, Next
+from kvstore.recipes.background_steps import Background, Bell
 from kvstore.recipes.cluster_clock import clock_of
-from kvstore.recipes.job_keys import CLOCK, STATE, job_path, look
+from kvstore.recipes.job_keys import CLOCK, job_path, look
 from kvstore.recipes.job_run import OUTAGES, Run, claim
 from kvstore.recipes.job_state import MOST_CHARACTERS, JobState, Plan
-from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, is_awaited, pause_after
+from kvstore.recipes.job_watches import Listener
+from kvstore.recipes.recipe_base import Deadline, Face, Recipe, both_faces, is_awaited, pause_after
 from kvstore.recipes.timetable import MOST_SECONDS, Timetable
 
 LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended
@@ -96,7 +97,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         """The child has none of the threads, so it is no worker until it starts the schedule itself."""
         self._working: set[Background] = set()  # the loop, and each run
         self._is_started = False
-        self._watch: Any = None
+        self._logged: type[Exception] | None = None  # the last error, until the cluster answers again
         self._end: AssentError | None = None  # why the loop has ended by itself
         self._bell = Bell(self._client)
 
@@ -189,8 +190,6 @@ class Schedule(Recipe[Face], OfOneProcess):
         `wait_seconds`."""
         deadline = Deadline(self._client, wait_seconds)
         self._is_started = False
-        if (watch := self._watch) is not None:
-            watch.cancel()
         self._bell.ring()
         return (yield from self._bell.wait_until(self._has_ended, deadline.left))
 
@@ -249,16 +248,10 @@ class Schedule(Recipe[Face], OfOneProcess):
 
     def _work(self, function: Callable[[Run[Face]], object]) -> Steps[None]:
         """The loop of a worker. Only stop(), a closed client and a restored cluster end it."""
-        told: type[Exception] | None = None
         while self._is_started:
             try:
-                self._watch = yield Do(partial(self._client.watch, self._name + STATE, prefix=True))
-                while self._is_started:
-                    run, told = (yield from self._claim()), None
-                    if run is not None:
-                        self._spawn(_perform(function, run))
-                    elif not (yield from self._sleep(self._watch)):
-                        break
+                with closing(Listener(self._client, self._name, self._bell.ring)) as listener:
+                    yield from self._follow(function, listener)
             except ClientClosed:
                 return
             except (ClusterMismatch, RevisionWentBack) as error:
@@ -266,27 +259,29 @@ class Schedule(Recipe[Face], OfOneProcess):
                 self._end = error
                 return
             except (AssentError, ValueError, RuntimeError) as error:  # the last: no thread can be started
-                if told is not type(error):
+                if self._logged is not type(error):
                     client_log().warning("event=schedule_interrupted job=%r error=%r", self._name, error)
-                told = type(error)
-                pause = Deadline(
-                    self._client, AGAIN_SECONDS if isinstance(error, OUTAGES) else REFUSED_SECONDS
+                self._logged = type(error)
+                seconds = AGAIN_SECONDS if isinstance(error, OUTAGES) else REFUSED_SECONDS
+                yield from self._bell.wait_until(
+                    lambda: not self._is_started, Deadline(self._client, seconds).left
                 )
-                yield from self._bell.wait_until(lambda: not self._is_started, pause.left)
-            finally:
-                watch, self._watch = self._watch, None
-                if watch is not None:
-                    watch.cancel()
 
-    def _sleep(self, watch: Any) -> Steps[bool]:
-        """Waits for a due time or a change of the job. Returns False if the watch was cancelled."""
-        while (seconds := self.seconds_to_next()) > 0:
-            batch = yield Next(watch, min(seconds, LOOK_SECONDS))
-            if batch is not None:
-                while batch:  # one look covers all changes that have come
-                    batch = yield Next(watch, 0)
-                return batch is None
-        return True
+    def _follow(self, function: Callable[[Run[Face]], object], listener: Listener) -> Steps[None]:
+        """Looks at the job after each change and at each due time, for as long as its watch lasts."""
+
+        def is_woken() -> bool:
+            return listener.has_news or listener.has_ended or not self._is_started
+
+        yield from self._bell.wait_until(is_woken, lambda: math.inf)
+        while self._is_started and not listener.has_ended:
+            listener.has_news = False
+            run, self._logged = (yield from self._claim()), None
+            if run is not None:
+                self._spawn(_perform(function, run))
+            yield from self._bell.wait_until(is_woken, lambda: min(self.seconds_to_next(), LOOK_SECONDS))
+        if listener.error is not None:
+            raise listener.error.with_traceback(None)  # other schedules raise it, too
 
 
 def _perform(function: Callable[[Run[Any]], object], run: Run[Any]) -> Steps[None]:

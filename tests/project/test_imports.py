@@ -171,6 +171,9 @@ TABLE = {
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
     ),
+    "kvstore/recipes/job_watches.py": Room(
+        ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "threading"}
+    ),
     # Schedules also know calendars, the machine's clocks and its name.
     **{
         f"kvstore/recipes/{name}.py": Room(

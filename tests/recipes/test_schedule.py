@@ -167,9 +167,11 @@ def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monk
         await asyncio.sleep(IDLE_SECONDS)
         print(f"{len(schedules)} schedules: {before} requests to start, {requests() - before} while idle")
         assert requests() == before
+        assert [len(client.lowlevel.watches.active()) for client in clients] == [5] * 10
         await Jobs(clients[0]).run_now("j777")
         assert await asyncio.wait_for(ran.get(), WAIT_SECONDS) == "/jobs/j777"
         await asyncio.gather(*(schedule.stop() for schedule in schedules))
+        assert not any(client.lowlevel.watches.active() for client in clients)
         await asyncio.gather(*(client.close() for client in clients))
 
     asyncio.run(main())
