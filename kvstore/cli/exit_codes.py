@@ -80,7 +80,7 @@ _CODES = {
     "kvstore.loadgen.generator.LoadRefused": USAGE,
     "kvstore.loadgen.generator.LoadFailed": UNREACHABLE,
     "kvstore.process.listen.AddressUnusable": ADDRESS_UNUSABLE,
-    "kvstore.etcd.server.tls.CertificateUnusable": USAGE,
+    "kvstore.process.tls.CertificateUnusable": USAGE,
     "kvstore.key_files.KeyFileUnusable": USAGE,
     "kvstore.node.await_own_names.OwnNameUnknown": GENERAL,
     "kvstore.node.settings.SettingsError": USAGE,

@@ -15,17 +15,17 @@ from kvstore.client.ops.call import Call
 from kvstore.etcd.alarms import Alarms
 from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.counters import CallCounters
-from kvstore.etcd.errors import NO_LEADER, Refusal
+from kvstore.etcd.errors import NO_LEADER, TOO_MANY_REQUESTS, Refusal
 from kvstore.etcd.feeds import Taps
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
-from kvstore.etcd.passwords import PasswordThreads
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
 from kvstore.etcd.turns import Turns
 from kvstore.etcd.unread import LOOK_SECONDS, MAX_ANSWER_BYTES, Unread
 from kvstore.etcd.watch_counts import WatchCounts
+from kvstore.process.passwords import PasswordThreads
 from kvstore.protocol_codes import MAX_INTEGER, READ
 
 # Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
@@ -93,7 +93,7 @@ class Front:
         self.unread = Unread()
         self.lists = Lists()
         self.watch_counts = WatchCounts()
-        self.passwords = PasswordThreads()
+        self.passwords = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS))
         self.node = node
         self.is_beside_node = bool(node)
         self.url = url

@@ -1,4 +1,4 @@
-"""All paths of `assent http`, and what they answer. Nothing here changes a node or a key.
+"""All paths of `assent http`, and what they answer. Those about the store are in `access.py`.
 
 /metrics, /livez, /readyz and /healthz are about the node at the first endpoint. The page at / is about all
 nodes, and /metrics/jobs about the scheduled jobs of the cluster.
@@ -21,13 +21,11 @@ from starlette.staticfiles import StaticFiles
 
 from kvstore.client import AssentError, AsyncClient, BadFrame
 from kvstore.http import prometheus
-from kvstore.http.changes_as_json import changes_routes
+from kvstore.http.access import Access, Policy
 from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, report
-from kvstore.http.jobs import JobLister, jobs_routes, metrics_of
+from kvstore.http.jobs import JobLister, metrics_of
 from kvstore.http.observer import Observer
 from kvstore.http.overview_data import overview
-from kvstore.http.store_as_json import closed_store_routes, store_routes
-from kvstore.http.usage_as_json import usage_routes
 
 PAGE: Final = Path(__file__).with_name("page")
 SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
@@ -44,27 +42,25 @@ class App:
         user: str = "",
         is_beside: bool = False,
         closed_because: str = "",
+        has_login: bool = False,
+        may_edit: bool = False,
+        needs_https: bool = False,
+        hides_users: bool = False,
     ) -> None:
         """`user` is the name in the client's key file, if it has one. `is_beside`: the first endpoint's node
         has started this process and ends it. `closed_because` says why the store is not shown. If it is
-        empty, whoever reaches this process sees what the client may read."""
+        empty, whoever reaches this process sees what the client may read, unless it `has_login`: then the
+        client must be root's. `hides_users`: the metrics name no users."""
         self._client = client
         self._endpoint = endpoints[0]
         self._is_beside = is_beside
-        self._closed_because = closed_because
+        self._names_jobs = not (closed_because or has_login)
+        self._hides_users = hides_users
         self._has_keys = bool(user)
         self._jobs = JobLister(client)
         self.observer = Observer(client, endpoints)
-        self._store = (
-            closed_store_routes(closed_because)
-            if closed_because
-            else [
-                *store_routes(client, self.observer, user=user),
-                *changes_routes(client, user=user),
-                *jobs_routes(client),
-                *usage_routes(client, self.observer),
-            ]
-        )
+        policy = Policy(closed_because, has_login, may_edit, needs_https)
+        self._access = Access(client, self.observer, user, policy)
 
     def routes(self) -> Starlette:
         return Starlette(
@@ -75,7 +71,7 @@ class App:
                 Route("/readyz", self._ready),
                 Route("/healthz", self._ready),
                 Route("/api/cluster", self._cluster),
-                *self._store,
+                *self._access.routes(),
                 Mount("/", StaticFiles(directory=PAGE, html=True)),
             ],
         )
@@ -91,7 +87,7 @@ class App:
             return PlainTextResponse(f"the jobs cannot be read: {error}\n", 503)
 
     async def _of_jobs(self) -> dict[str, Any]:
-        return metrics_of((await self._jobs.listing()).jobs, with_names=not self._closed_because)
+        return metrics_of((await self._jobs.listing()).jobs, with_names=self._names_jobs)
 
     async def _of_jobs_if_open(self) -> dict[str, Any]:
         """A node's own key may read nothing, and each attempt would be a line in the audit log."""
@@ -107,7 +103,7 @@ class App:
             except BadFrame:  # the node runs an earlier version
                 status = await self._client.status(self._endpoint, timeout_seconds=SCRAPE_SECONDS)
                 metrics = prometheus.metrics_of(status)
-        return metrics
+        return prometheus.without_users(metrics) if metrics and self._hides_users else metrics
 
     async def _live(self, request: Request) -> Response:
         return _told(request, await liveness(self.observer, self._endpoint, is_beside=self._is_beside))
@@ -118,7 +114,7 @@ class App:
 
     async def _cluster(self, request: Request) -> Response:
         """`?seconds=N` chooses how far back the rates go."""
-        await self.observer.attend()
+        standing, _ = await asyncio.gather(self._access.standing(request), self.observer.attend())
         asked = request.query_params.get("seconds", "")
         return JSONResponse(
             overview(
@@ -127,8 +123,9 @@ class App:
                 self.observer.rates.seconds,
                 time.time(),
                 span_seconds=int(asked) if asked.isdecimal() and len(asked) < 9 else None,
-                shows_store=not self._closed_because,
-                store_hint=self._closed_because,
+                shows_store=not standing.hint,
+                store_hint=standing.hint,
+                shows_names=standing.sees_names,
             )
         )
 

@@ -5,28 +5,32 @@ May know: the client, and how a request asks. Keys are text, as in `store_as_jso
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from starlette.routing import Route
 
-from kvstore.client import AsyncClient, PermissionDenied
+from kvstore.client import AsyncClient, PermissionDenied, Right
 from kvstore.client.history_results import LogEntry
 from kvstore.client.ops.tree import tree_path
+from kvstore.http.answers import Found
 from kvstore.http.lease_listing import Reading
 from kvstore.http.past_reader import PastReader
-from kvstore.http.store_as_json import Found, Question, places_of, route, text_of, told
+from kvstore.http.store_as_json import Question, places_of, route, text_of, told
 
 PAGE_REVISIONS: Final = 25
 SEARCHED_REVISIONS: Final = 2000  # for the deletions of one answer
 SHOWN_KEYS: Final = 20  # of one revision
 
 
-def changes_routes(client: AsyncClient, *, user: str = "") -> list[Route]:
-    return [route("changes", partial(_changes, client, user))]
+def changes_routes(client: AsyncClient, *, user: str = "", rights: Sequence[Right] = ()) -> list[Route]:
+    return [route("changes", partial(_changes, client, user, rights))]
 
 
-async def _changes(client: AsyncClient, user: str, asked: Question, reading: Reading) -> Found:
+async def _changes(
+    client: AsyncClient, user: str, rights: Sequence[Right], asked: Question, reading: Reading
+) -> Found:
     """The revisions up to `until` that changed `path`; with `deleted` 1, those that deleted keys there.
 
     `go_on_at` is the `until` of the next page, or 0 at the end. Every change after revision `floor` is known.
@@ -37,7 +41,7 @@ async def _changes(client: AsyncClient, user: str, asked: Question, reading: Rea
     try:
         log = await history.log(path, until=asked.number("until") or None, limit=limit, values=False)
     except PermissionDenied as error:
-        if path or not (places := await places_of(client, user, reading)):
+        if path or not (places := await places_of(client, user, rights, reading)):
             raise
         return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
     entries = log.entries

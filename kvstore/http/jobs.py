@@ -13,8 +13,9 @@ from typing import Any, Final, NamedTuple
 from starlette.routing import Route
 
 from kvstore.client import AssentError, AsyncClient, DeadlineExceeded
+from kvstore.http.answers import Found
 from kvstore.http.lease_listing import Reading
-from kvstore.http.store_as_json import Found, Question, route, text_of
+from kvstore.http.store_as_json import Question, route, text_of
 from kvstore.recipes import Jobs, JobStatus
 from kvstore.recipes.job_keys import JOBS_PATH
 

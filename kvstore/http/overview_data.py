@@ -39,6 +39,7 @@ _SHOWN: Final = (
     "watchers",
 )
 _MEASURED: Final = ("sync_seconds", "lost_share")  # fields of SeenNode, in the same way
+_NAMING: Final = ("limit_near", "quota_near")  # their texts name users, clients and paths
 _ABSENT: Final = (*CUT, "fenced", "refused", "waiting")  # findings: the node answers, but takes no part
 
 
@@ -51,11 +52,15 @@ def overview(
     span_seconds: int | None = None,
     shows_store: bool = False,
     store_hint: str = "",
+    shows_names: bool = True,
 ) -> dict[str, Any]:
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
     shown. The default is 5 minutes while the process is young, and an hour after that."""
     recent = sorted(happenings, key=lambda each: each.began_at)[-MAX_HAPPENINGS:]
     found = problems(nodes, now, recent) if nodes else []
+    if not shows_names:
+        found = [each._replace(text="") if each.name in _NAMING else each for each in found]
+        recent = [each._replace(text="") if each.kind in _NAMING else each for each in recent]
     level, headline = (found[0].level, found[0].title) if found else ("well", "All is well")
     if not nodes:
         level, headline = "unknown", "Asking the nodes …"

@@ -14,7 +14,7 @@ from kvstore.client import AsyncClient, Compacted, PermissionDenied, RangeResult
 from kvstore.client.history.log import revision_rows_steps
 from kvstore.client.history.methods import AsyncHistory, History
 from kvstore.client.history.past import moment_steps, read_past, revision_steps
-from kvstore.client.history.spans import Keys, Match, keys_of
+from kvstore.client.history.spans import Keys, Match, When, keys_of
 from kvstore.client.history.stamps import Version, stamps_steps
 from kvstore.client.history_results import Stamp
 from kvstore.client.ops import kv
@@ -29,6 +29,16 @@ class Moment(NamedTuple):
 
     at: float  # Unix time
     is_exact: bool
+
+
+def when_of(text: bytes, name: str) -> When:
+    """Parses the parameter with this name. Raises ValueError."""
+    if text.isdigit() and len(text) < 19:
+        return int(text)
+    with suppress(ValueError):
+        if (time := datetime.fromisoformat(text.decode())).tzinfo is not None:
+            return time
+    raise ValueError(f"{name}: expected a revision, or a time with its zone such as 2030-01-31T14:05Z")
 
 
 class PastReader:
@@ -47,15 +57,8 @@ class PastReader:
 
     async def revision(self, at: bytes, name: bytes, match: Match) -> int:
         """Returns the revision that `at` names for these keys, or 0 if it is empty. Raises ValueError."""
-        if not at or (at.isdigit() and len(at) < 19):
-            return int(at or 0)
-        try:
-            time = datetime.fromisoformat(at.decode())
-        except ValueError:
-            time = None
-        if time is None or time.tzinfo is None:
-            raise ValueError("at: expected a revision, or a time with its zone such as 2030-01-31T14:05Z")
-        return await self.run(revision_steps(keys_of(name, match), time))
+        when = when_of(at or b"0", "at")
+        return when if isinstance(when, int) else await self.run(revision_steps(keys_of(name, match), when))
 
     async def range(self, span: tuple[bytes, bytes], **options: Unpack[kv.RangeOptions]) -> RangeResult:
         """Reads a range, also from a kept path."""

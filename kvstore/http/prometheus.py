@@ -26,6 +26,12 @@ def text_of(metrics: Mapping[str, Any] | None) -> bytes:
     return generate_latest(_Answer({**(metrics or {}), _UP.name: int(metrics is not None)}))
 
 
+def without_users(metrics: Mapping[str, Any]) -> dict[str, Any]:
+    """Leaves out the series that name users."""
+    naming = {series.name for series in SERIES if "user" in series.labels}
+    return {name: value for name, value in metrics.items() if name not in naming}
+
+
 def text_of_jobs(metrics: Mapping[str, Any]) -> bytes:
     return generate_latest(_Answer(metrics))
 

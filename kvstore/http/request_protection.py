@@ -57,6 +57,17 @@ class Protection:
         await app(scope, receive, send_protected)
 
 
+def is_from_other_site(headers: Headers) -> bool:
+    """Tells whether a page of another origin has caused the request. Another port is another origin.
+
+    Only older browsers are judged by Origin, because a proxy may have replaced the Host to compare it with.
+    """
+    if (site := headers.get("sec-fetch-site")) is not None:
+        return site not in ("same-origin", "none")
+    origin = headers.get("origin")
+    return origin is not None and origin.partition("://")[2].lower() != headers.get("host", "?").lower()
+
+
 def _without_port(host: str) -> str:
     if host.startswith("["):
         return host[1:].partition("]")[0]

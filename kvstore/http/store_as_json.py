@@ -12,11 +12,11 @@ answer is one page of something, so it takes as long with a million keys as with
 from __future__ import annotations
 
 import asyncio
-import json
 import time
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol, TypeAlias
+from contextlib import suppress
+from typing import Final, Protocol, TypeAlias
 from urllib.parse import unquote_to_bytes
 
 from starlette.requests import Request
@@ -30,21 +30,24 @@ from kvstore.client import (
     KeyValue,
     PermissionDenied,
     RequestRefused,
+    Right,
     TooLarge,
     Unreachable,
     UpgradeNeeded,
 )
 from kvstore.client.history.past import read_past
 from kvstore.client.history_results import Stamp
+from kvstore.client.locks.contenders import lock_of
 from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
+from kvstore.http.answers import Found, as_json, failure
 from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.past_reader import Moment, PastReader
 from kvstore.http.problems import is_heard
-from kvstore.protocol_codes import ADMINISTERS, READS, TREE
+from kvstore.protocol_codes import READS, TREE
 
 PAGE: Final = 200  # names or keys in one answer
 PAGE_LEASES: Final = 100
@@ -58,8 +61,6 @@ FROM_LEADER: Final[Reading] = {"consistency": "linearizable", "timeout_seconds":
 FROM_ANY_NODE: Final[Reading] = {"consistency": "local", "timeout_seconds": 2.0}
 # Keys that no path leads to, because they do not begin with a slash. An end of one zero byte means no end.
 PATHLESS: Final = ((b"\0", b"/"), (b"0", b"\0"))
-
-Found: TypeAlias = dict[str, Any]
 
 
 class ObserverView(Protocol):
@@ -93,9 +94,11 @@ class Question:
 Answer: TypeAlias = Callable[[Question, Reading], Awaitable[Found]]
 
 
-def store_routes(client: AsyncClient, observer: ObserverView, *, user: str = "") -> list[Route]:
-    """Returns the routes for a client that may read the store. `user` is the name in its key file."""
-    store = _Store(client, observer, user)
+def store_routes(
+    client: AsyncClient, observer: ObserverView, *, user: str = "", rights: Sequence[Right] = ()
+) -> list[Route]:
+    """Returns the routes for a client that may read the store. `user` is the name of its user."""
+    store = _Store(client, observer, user, rights)
     answers: dict[str, Answer] = {
         "keys": store.children,
         "keys/pathless": store.pathless,
@@ -114,9 +117,9 @@ def closed_store_routes(reason: str) -> list[Route]:
     """Returns routes that answer with the reason why the store is not shown."""
 
     async def refuse(_: Request) -> Response:
-        return _json({"error": reason}, 403)
+        return as_json({"error": reason}, 403)
 
-    parts = ("keys", "changes", "leases", "locks", "jobs", "watches", "clients", "space")
+    parts = ("keys", "changes", "leases", "locks", "jobs", "watches", "clients", "space", "users")
     return [Route(f"/api/{part}{{rest:path}}", refuse) for part in parts]
 
 
@@ -125,24 +128,13 @@ def route(path: str, answer: Answer) -> Route:
         try:
             question = Question(request.scope["query_string"])
             try:
-                return _json(await answer(question, FROM_LEADER))
+                return as_json(await answer(question, FROM_LEADER))
             except (RequestRefused, Unreachable):
-                return _json({**await answer(question, FROM_ANY_NODE), "is_stale": True})
+                return as_json({**await answer(question, FROM_ANY_NODE), "is_stale": True})
         except (AssentError, ValueError) as error:
-            return _json({"error": str(error)}, _status_of(error))
+            return failure(error)
 
     return Route(f"/api/{path}", respond, methods=["GET"])
-
-
-def _json(found: Found, status: int = 200) -> Response:
-    """Returns a JSON response. Non-ASCII is escaped, because lone surrogates cannot be encoded."""
-    return Response(json.dumps(found), status, media_type="application/json")
-
-
-def _status_of(error: Exception) -> int:
-    if isinstance(error, PermissionDenied):
-        return 403
-    return 503 if isinstance(error, RequestRefused | Unreachable) else 400
 
 
 def text_of(data: bytes) -> str:
@@ -173,19 +165,20 @@ def told(stamp: Stamp | None) -> Found:
     return {"changed": Moment(stamp.time.timestamp(), True), "author": stamp.author, "message": stamp.message}
 
 
-async def places_of(client: AsyncClient, name: str, reading: Reading) -> list[list[object]]:
-    """Returns what a user may read if that is not everything: [path, True] or [prefix, False]."""
-    if not name:
-        return []
-    try:
-        user = await client.users.show(name, timeout_seconds=reading["timeout_seconds"])
-    except AssentError:
-        return []
-    return [
-        [text_of(right.key), right.scope == TREE]
-        for right in user.rights
-        if right.allows & READS and not right.allows & ADMINISTERS
-    ]
+async def places_of(
+    client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
+) -> list[list[object]]:
+    """Returns what a user may read if that is not everything. Asks for its rights unless they are given."""
+    if name and not rights:
+        with suppress(AssentError):
+            rights = (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
+    return places_in(rights, READS)
+
+
+def places_in(rights: Sequence[Right], allows: int) -> list[list[object]]:
+    """Returns [path, True] or [prefix, False] for each right that allows this."""
+    places = [(right.key, right.scope == TREE) for right in rights if right.allows & allows]
+    return [[text_of(key), is_path] for key, is_path in dict.fromkeys(places)]
 
 
 async def _nameless(reader: PastReader, path: bytes, revision: int) -> list[list[object]]:
@@ -235,11 +228,22 @@ async def _versions(reader: PastReader, records: list[KeyValue]) -> list[Found]:
     ]
 
 
+async def shown_record(reader: PastReader, record: KeyValue, *, is_whole: bool) -> Found:
+    """Describes a version with its value, which is cut if it is long, unless `is_whole`."""
+    value = record.value if is_whole else beginning_of(record.value, VALUE_BYTES)
+    [version] = await _versions(reader, [record])
+    lock = text_of(lock_of(record.key, record.lease))
+    return {**version, "value": text_of(value), "is_cut": len(value) < len(record.value), "lock": lock}
+
+
 class _Store:
-    def __init__(self, client: AsyncClient, observer: ObserverView, user: str) -> None:
+    def __init__(
+        self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right]
+    ) -> None:
         self._client = client
         self._observer = observer
         self._user = user
+        self._rights = rights
         self._locks = LockQueues(client)
         self._moments: dict[int, Moment | None] = {}  # by the revision since which a lock is held
 
@@ -259,7 +263,7 @@ class _Store:
                 _count_pathless(reader, revision) if is_first and not path else _nothing(),
             )
         except PermissionDenied as error:
-            places = [] if path else await places_of(self._client, self._user, reading)
+            places = [] if path else await places_of(self._client, self._user, self._rights, reading)
             if not places:
                 raise
             return {"items": [], "more": False, "places": places, "refusal": str(error)}
@@ -311,10 +315,7 @@ class _Store:
             raise ValueError(f"revision {revision} is forgotten: {oldest} is the oldest left") from None
         if not page.items:
             return {"record": None, "below": below}
-        record = page.items[0]
-        value = record.value if asked.number("whole") else beginning_of(record.value, VALUE_BYTES)
-        [version] = await _versions(reader, [record])
-        shown = {**version, "value": text_of(value), "is_cut": len(value) < len(record.value)}
+        shown = await shown_record(reader, page.items[0], is_whole=bool(asked.number("whole")))
         return {"record": shown, "below": below}
 
     async def history(self, asked: Question, reading: Reading) -> Found:

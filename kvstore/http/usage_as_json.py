@@ -13,8 +13,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 from starlette.routing import Route
 
 from kvstore.client import AssentError, AsyncClient
+from kvstore.http.answers import Found
 from kvstore.http.lease_listing import Reading
-from kvstore.http.store_as_json import Found, ObserverView, Question, route, text_of
+from kvstore.http.store_as_json import ObserverView, Question, route, text_of
 from kvstore.protocol.clients import sum_paths, sum_users
 
 MOST_CLIENTS: Final = 200  # in one answer, the busiest first

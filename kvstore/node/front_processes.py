@@ -42,7 +42,8 @@ class SideProcess:
         guard: NodeGuard | None,
         key_of: Callable[[ClusterKeys], ClientKeys],
     ) -> None:
-        """`command` is a subcommand of `assent`. Flags that are None are left out."""
+        """`command` is a subcommand of `assent`. Flags that are None are left out, and True ones have no
+        value."""
         self._name = command
         self._key_of = key_of
         # Open until the node ends, because the thread that writes there outlives this object.
@@ -56,7 +57,11 @@ class SideProcess:
             "log-level": settings.log_level,
             **flags,
         }
-        words = [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
+        words = [
+            f"--{flag}" if value is True else f"--{flag}={value}"
+            for flag, value in flags.items()
+            if value is not None
+        ]
         if settings.insecure or (command == "http" and settings.http_public):
             words.append("--insecure")
         self._command = [sys.executable, "-m", "kvstore.cli", command, *words]
@@ -148,5 +153,15 @@ def http_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractCon
     if remedy := remedy_if_missing():
         log.warning("event=http_unavailable address=%s remedy=%r", settings.http, remedy)
         return nullcontext()
-    flags = {"listen": settings.http, "hosts": ",".join(settings.http_hosts)}
-    return SideProcess("http", flags, settings, guard, ClusterKeys.observer_client)
+    flags = {
+        "listen": settings.http,
+        "hosts": ",".join(settings.http_hosts),
+        "tls-cert": settings.http_tls_cert,
+        "tls-key": settings.http_tls_key,
+        "proxy": ",".join(settings.http_proxy) or None,
+        "edit": settings.http_edit or None,
+    }
+    # Only root's key can act for users, and only a process with a login needs it.
+    has_login = settings.http_tls_cert or settings.http_proxy or settings.http_edit
+    key_of = ClusterKeys.root_client if has_login else ClusterKeys.observer_client
+    return SideProcess("http", flags, settings, guard, key_of)

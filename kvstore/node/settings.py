@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import hashlib
+import ipaddress
 import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -97,6 +98,10 @@ class NodeSettings:
     etcd_tls_client_ca: Path | None = None
     http: str = ""  # host:port for metrics, health and the page; empty: there are none
     http_hosts: tuple[str, ...] = ()  # further names by which browsers find them
+    http_tls_cert: Path | None = None
+    http_tls_key: Path | None = None  # set if and only if there is a certificate
+    http_proxy: tuple[str, ...] = ()  # IP addresses of a proxy that serves HTTPS
+    http_edit: bool = False
     http_public: bool = False  # other machines may reach them; unlike `insecure`, this opens nothing else
     log_format: str = "text"
     log_level: str = "info"
@@ -298,6 +303,11 @@ def _cluster_pairs(value: object) -> Iterable[tuple[str, str]]:
         yield name, endpoint
 
 
+def _ip_addresses(value: object) -> tuple[str, ...]:
+    parts = value if isinstance(value, list) else filter(None, _text(value).split(","))
+    return tuple(str(ipaddress.ip_address(_text(part).strip())) for part in parts)
+
+
 def _text(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError(f"{value!r} is not text")
@@ -366,6 +376,10 @@ _SETTINGS = (
     _Setting("etcd_tls_client_ca", _file, "a certificate in PEM format", None, False),
     _Setting("http", _address, "host:port (port 1 to 65535)", "", False),
     _Setting("http_hosts", _hosts, "names of hosts, separated by commas", (), False),
+    _Setting("http_tls_cert", _file, "a certificate in PEM format", None, False),
+    _Setting("http_tls_key", _file, "the key of the certificate, in PEM format", None, False),
+    _Setting("http_proxy", _ip_addresses, "IP addresses, separated by commas", (), False),
+    _Setting("http_edit", _flag, "true or false", False, False),
     _Setting("http_public", _flag, "true or false", False, False),
     _Setting("log_format", _one_of("text", "json"), "text or json", "text", False),
     _Setting("log_level", _one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS), "info", False),
@@ -379,7 +393,7 @@ _FOR_A_SINGLE_NODE = frozenset(
         *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
-        "http_public",
+        *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),
         *("log_format", "log_level", "insecure"),
     }
 )
@@ -506,6 +520,7 @@ def _check_together(values: dict[str, object], sources: dict[str, str], problems
     _check_planes(values, sources, problems)
     _check_times(values, sources, problems)
     _check_certificate(values, sources, problems)
+    _check_page(values, sources, problems)
     if values.get("insecure") is False:
         _check_reach(values, sources, problems)
         _check_reach_of_page(values, sources, problems)
@@ -583,12 +598,30 @@ def _check_times(values: dict[str, object], sources: dict[str, str], problems: l
 
 def _check_certificate(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
     """A certificate and its key belong together. An authority for clients needs both."""
-    names = ("etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca")
-    given = [name for name in names if values.get(name)]
-    missing = [name for name in names[:2] if name in values and name not in given]
-    if given and missing:
-        wrong = f"needs {' and '.join(missing)}"
-        problems.append(Problem(given[0], wrong, "a certificate and its key", sources[given[0]]))
+    for names in (("etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca"), ("http_tls_cert", "http_tls_key")):
+        given = [name for name in names if values.get(name)]
+        missing = [name for name in names[:2] if name in values and name not in given]
+        if given and missing:
+            wrong = f"needs {' and '.join(missing)}"
+            problems.append(Problem(given[0], wrong, "a certificate and its key", sources[given[0]]))
+
+
+def _check_page(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
+    """Editing from other machines needs a login, whatever else is allowed. A login needs keys and HTTPS."""
+    address, has_keys = values.get("http"), values.get("keys")
+    if values.get("http_proxy") and not has_keys:
+        wrong = "is for logins, which need an encrypted cluster"
+        problems.append(Problem("http_proxy", wrong, "--keys", sources["http_proxy"]))
+    if not (address and values.get("http_edit")) or (has_keys and _has_https(values)):
+        return
+    if why := endpoints.reach(endpoints.parse_endpoint(f"tcp://{address}"), is_asked_again=True):
+        wrong = f"{address!r} can be reached from other machines ({why}), and has no login over HTTPS"
+        expected = "a loopback address, or --keys with --http-tls-cert and --http-tls-key or --http-proxy"
+        problems.append(Problem("http_edit", wrong, expected, sources["http_edit"]))
+
+
+def _has_https(values: Mapping[str, object]) -> bool:
+    return bool(values.get("http_tls_cert") or values.get("http_proxy"))
 
 
 def _check_reach(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
@@ -611,9 +644,9 @@ def _check_reach(values: dict[str, object], sources: dict[str, str], problems: l
 
 
 def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
-    """No other machine may reach the page. Client keys do not protect it, because browsers have none."""
+    """No other machine may reach a page without HTTPS. Client keys do not protect it: browsers have none."""
     address = values.get("http")
-    if not address or values.get("http_public"):
+    if not address or values.get("http_public") or _has_https(values):
         return
     # While its name is unknown, the process that serves the page waits for it, and then looks again.
     why = endpoints.reach(endpoints.parse_endpoint(f"tcp://{address}"), is_asked_again=True)
@@ -621,7 +654,10 @@ def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], pro
         wrong = (
             f"{address!r} can be reached from other machines ({why}), and everyone there could see the nodes"
         )
-        expected = "a loopback address, or --http-public. Others then see how the nodes are, but no keys"
+        expected = (
+            "a loopback address, --http-tls-cert and --http-tls-key, or --http-public. Others then see how "
+            "the nodes are, but no keys without a login"
+        )
         problems.append(Problem("http", wrong, expected, sources["http"]))
 
 

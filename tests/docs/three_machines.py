@@ -55,10 +55,13 @@ class Reader:
 
     def wait_for_nodes(self) -> None:
         for number in (1, 2, 3):
-            for question in (f"http://10.0.0.{number}:7301/readyz", f"https://10.0.0.{number}:2379/livez"):
-                # Without certificates, curl fails at an etcd proxy, but not with 7: "could not connect".
-                is_up = "[ $? != 7 ]" if question.startswith("https") else "false"
-                self.type("workstation", f"until curl -fs {question} || {is_up}; do sleep 0.2; done")
+            for question in (f"https://10.0.0.{number}:7301/readyz", f"https://10.0.0.{number}:2379/livez"):
+                # Without a client certificate, curl fails at an etcd proxy, but not with 7: "could not
+                # connect".
+                is_up = "[ $? != 7 ]" if ":2379" in question else "false"
+                self.type(
+                    "workstation", f"until curl -fs --cacert ca.pem {question} || {is_up}; do sleep 0.2; done"
+                )
 
 
 def test_a_reader_can_follow_it(tmp_path):

@@ -187,25 +187,31 @@ TABLE = {
         PURE | {"celery", "datetime", "logging", "time"},
     ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
-    "kvstore/etcd": Room((*FRONT, "kvstore.key_files"), ANYTHING),
+    "kvstore/etcd": Room((*FRONT, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
     "kvstore/etcd/proto": Room(
         ("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii", "sys"}
     ),
     "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
-    "kvstore/etcd/services": Room(FRONT, ANYTHING),
-    "kvstore/etcd/server": Room((*FRONT, "kvstore.process.listen"), ANYTHING | {"h11"}),
+    "kvstore/etcd/services": Room((*FRONT, "kvstore.process.passwords"), ANYTHING),
+    "kvstore/etcd/server": Room(
+        (*FRONT, "kvstore.process.listen", "kvstore.process.tls"), ANYTHING | {"h11"}
+    ),
     "kvstore/health": Room(("kvstore.client", "kvstore.health")),
     "kvstore/http": Room(
         (
             "kvstore.protocol_codes",
             "kvstore.protocol.clients",
             "kvstore.protocol.metric_names",
+            "kvstore.protocol.rights_in_words",
+            "kvstore.protocol.users",
             "kvstore.client",
             "kvstore.health",
             "kvstore.http",
+            "kvstore.process.passwords",
+            "kvstore.process.tls",
             "kvstore.recipes",
         ),
-        ANYTHING | {"starlette", "uvicorn", "prometheus_client"},
+        ANYTHING | {"starlette", "uvicorn", "prometheus_client", "yaml"},
     ),
     "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING | {"uvloop"}),
     "kvstore/node": Room(

@@ -170,11 +170,11 @@ def remove(ctx: click.Context, name: str) -> None:
 @click.option("--remove", "is_removed", is_flag=True, help="Remove the user's password.")
 @click.pass_context
 def password(ctx: click.Context, name: str, is_removed: bool) -> None:
-    """Set the password with which clients of etcd log in as this user.
+    """Set this user's password for the web UI and for clients of etcd.
 
     The command prompts for the password. If standard input is not a terminal, its first line is used.
     """
-    from kvstore.etcd.passwords import hashed
+    from kvstore.process.passwords import hashed
 
     given = "" if is_removed else _read_password()
     with ctx.obj.client() as client:

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from kvstore.client import AsyncClient, ClusterMismatch
     from kvstore.etcd.front import Front
     from kvstore.etcd.server.server import Server
-    from kvstore.etcd.server.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
 
 log = logging.getLogger("assent.etcd")
@@ -94,7 +93,7 @@ def etcd(
     former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
     other calls two seconds.
     """
-    from kvstore.cli.serve.startup import ending_signals, open_port
+    from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
     from kvstore.etcd.counters import CallCounters
     from kvstore.etcd.front import Front
     from kvstore.etcd.server.server import MOST_CONNECTIONS, Server
@@ -108,7 +107,7 @@ def etcd(
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
     configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
-    certificate = _certificate(tls_cert, tls_key, tls_client_ca)
+    certificate = load_certificate(tls_cert, tls_key, tls_client_ca)
     most_connections = connections_of_front(MOST_CONNECTIONS)
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
@@ -140,16 +139,6 @@ def _needs_login(invocation: Invocation) -> bool | None:
     from kvstore.key_files import ROOT
 
     return None if invocation.keys is None else invocation.keys.name == ROOT
-
-
-def _certificate(file: Path | None, key: Path | None, client_authority: Path | None) -> Certificate | None:
-    if file is None and key is None and client_authority is None:
-        return None
-    if file is None or key is None:
-        raise click.UsageError("TLS needs both --tls-cert and --tls-key.")
-    from kvstore.etcd.server.tls import Certificate
-
-    return Certificate(file, key, client_authority)
 
 
 async def _serve(

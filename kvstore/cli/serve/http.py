@@ -9,7 +9,8 @@ import os
 import signal
 import socket
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,15 +19,28 @@ from kvstore.cli.params import parse_address
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
+    from kvstore.process.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
 
 log = logging.getLogger("assent.http")
 
 DEFAULT_ADDRESS = "127.0.0.1:7301"
 _DANGER = (
-    "could see the nodes. Listen at a loopback address, with a proxy before it that asks for a password, or "
-    "give --insecure where the network itself keeps everyone else out."
+    "could see the nodes. Give --tls-cert and --tls-key, or listen at a loopback address, or give --insecure "
+    "where the network itself keeps everyone else out."
 )
+_DANGER_OF_EDITING = (
+    "could change keys, or read passwords on the way. For --edit, listen at a loopback address, or give "
+    "root's key file with --tls-cert and --tls-key or with --proxy, so that users log in."
+)
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+def _addresses(_: click.Context, __: click.Parameter, text: str) -> list[str]:
+    try:
+        return [str(ipaddress.ip_address(each.strip())) for each in text.split(",") if text]
+    except ValueError:
+        raise click.BadParameter(f"expected IP addresses, separated by commas, got {text!r}") from None
 
 
 @click.command("http")
@@ -45,6 +59,16 @@ _DANGER = (
     help="More host names that browsers may use for this server. Addresses, localhost and the machine's own "
     "name always work. Others are refused, because another site could use them.",
 )
+@click.option("--tls-cert", type=_FILE, help="Serve HTTPS, with the certificate in this file.")
+@click.option("--tls-key", type=_FILE, help="The key of the certificate.")
+@click.option(
+    "--proxy",
+    default="",
+    callback=_addresses,
+    metavar="ADDRESSES",
+    help="The IP addresses of a proxy that serves HTTPS, and sets X-Forwarded-Proto and X-Forwarded-For.",
+)
+@click.option("--edit", is_flag=True, help="Let the web UI change keys, and operate the cluster.")
 @click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
@@ -57,15 +81,7 @@ _DANGER = (
 )
 @click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
 @click.pass_context
-def http(
-    ctx: click.Context,
-    listen: Endpoint,
-    hosts: str,
-    insecure: bool,
-    log_format: str,
-    log_level: str,
-    beside: str | None,
-) -> None:
+def http(ctx: click.Context, /, log_format: str, log_level: str, **flags: Any) -> None:
     """Serve metrics, health and the web UI.
 
     \b
@@ -80,32 +96,63 @@ def http(
 
     With ?verbose, a health check lists what it looked at. Leader, quorum and alarms do not count for /livez,
     because no restart heals them.
+
+    With root's key file and one of --tls-cert, --proxy and --edit, users log in to the web UI with their
+    passwords, and each has its own rights there.
     """
     from kvstore.http.optional_packages import remedy_if_missing
 
     if remedy := remedy_if_missing():
         raise click.ClickException(f"this command needs more packages: {remedy}")
-    from kvstore.cli.serve.startup import ending_signals, open_port
     from kvstore.process.logs import configure
     from kvstore.process.open_files import raise_open_files
 
-    invocation: Invocation = ctx.obj
-    configure(f"{beside}/http" if beside else "http", log_level, log_format)
+    configure(f"{flags['beside']}/http" if flags["beside"] else "http", log_level, log_format)
     raise_open_files()
+    _run(ctx.obj, **flags)
+
+
+def _run(
+    invocation: Invocation,
+    *,
+    listen: Endpoint,
+    hosts: str,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    proxy: list[str],
+    edit: bool,
+    insecure: bool,
+    beside: str | None,
+) -> None:
+    from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
+    from kvstore.key_files import ROOT
+
+    certificate = load_certificate(tls_cert, tls_key, server="http")
+    keys, is_beside, needs_https = invocation.keys, beside is not None, bool(certificate or proxy)
+    has_login = keys is not None and keys.name == ROOT and (needs_https or edit)
+    if proxy and not has_login:
+        raise click.UsageError(
+            "--proxy is for logins, which need an encrypted cluster: give --keys root.key."
+        )
+    danger = "" if insecure or needs_https else _DANGER
+    if edit and not (has_login and needs_https):
+        danger = _DANGER_OF_EDITING
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
-    [listener] = open_port(listen, "" if insecure else _DANGER, lifeline)
+    [listener] = open_port(listen, danger, lifeline)
     address = str(listener.getsockname()[0]).partition("%")[0]
     is_open = not ipaddress.ip_address(address).is_loopback
+    policy = {
+        "user": "" if keys is None else keys.name,
+        "closed_because": "" if has_login else why_closed(keys, is_open=is_open, is_beside=is_beside),
+        "has_login": has_login,
+        "may_edit": edit,
+        "needs_https": needs_https,
+        "hides_users": needs_https and not insecure,
+    }
+    names = own_names(listen, hosts, invocation.endpoints)
     asyncio.run(
-        _serve(
-            invocation,
-            listener,
-            own_names(listen, hosts, invocation.endpoints),
-            ending,
-            is_beside=beside is not None,
-            closed_because=why_closed(invocation.keys, is_open=is_open, is_beside=beside is not None),
-        )
+        _serve(invocation, listener, names, ending, certificate, proxy, is_beside=is_beside, **policy)
     )
 
 
@@ -129,7 +176,8 @@ def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> st
         command = "assent http --listen 127.0.0.1:7309 --keys FILE"  # a node here may have the usual port
         return (
             "This page has no login, so it shows no keys of an encrypted cluster. "
-            f"To see keys, run `{command}` with the key of a user who may read them"
+            f"To see keys, give it TLS so that users log in, or run `{command}` with the key of a user who "
+            "may read them"
         )
     return ""
 
@@ -139,11 +187,14 @@ async def _serve(
     listener: socket.socket,
     hosts: list[str],
     ending_signals: Collection[signal.Signals],
+    certificate: Certificate | None,
+    proxies: list[str],
     *,
     is_beside: bool,
-    closed_because: str,
+    **policy: Any,
 ) -> None:
-    """Serves until one of these signals comes, or until the node that started this process ends."""
+    """Serves until one of these signals comes, or until the node that started this process ends. `policy`
+    is for the App."""
     from kvstore.client import ClusterMismatch
     from kvstore.http.app import App
     from kvstore.http.request_protection import Protection
@@ -162,13 +213,15 @@ async def _serve(
     if is_beside:
         loop.add_reader(0, stop)  # the node holds the other end of this pipe
     async with invocation.async_client() as client:
-        user = "" if invocation.keys is None else invocation.keys.name
-        app = App(client, invocation.endpoints, user=user, is_beside=is_beside, closed_because=closed_because)
+        app = App(client, invocation.endpoints, is_beside=is_beside, **policy)
         observing = asyncio.create_task(app.observer.run())
-        serving = asyncio.create_task(serve(Protection(app.routes(), hosts), listener, stopping))
+        serving = asyncio.create_task(
+            serve(Protection(app.routes(), hosts), listener, stopping, certificate, proxies)
+        )
         host, port, *_ = listener.getsockname()
         host = {"0.0.0.0": "127.0.0.1", "::": "[::1]", "::1": "[::1]"}.get(host, host)
-        log.info("started pid=%d page=http://%s:%d", os.getpid(), host, port)
+        scheme = "http" if certificate is None else "https"
+        log.info("started pid=%d page=%s://%s:%d", os.getpid(), scheme, host, port)
         collect_and_freeze()
         await asyncio.wait([observing, serving], return_when=asyncio.FIRST_COMPLETED)
         if observing.done():

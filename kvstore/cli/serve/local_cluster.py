@@ -124,6 +124,8 @@ class LocalCluster:
             lines.append(
                 f"In a browser: {' or '.join(f'http://{address}' for address in addresses.values())}"
             )
+        if addresses and self.is_encrypted:
+            lines.append("To log in there: assent user add NAME --admin && assent user password NAME")
         for name, port in self.http_ports.items():
             if name not in addresses:
                 lines.append(f"Port {port} is taken, so {name} serves no browsers.")

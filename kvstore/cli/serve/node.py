@@ -46,6 +46,9 @@ _FLAGS = (
     ("--etcd-tls-client-ca", "FILE", "Serve only clients whose certificate this CA has signed."),
     ("--http", "HOST:PORT", "Serve metrics, health and the web UI, at this address."),
     ("--http-hosts", "NAMES", "Further host names under which browsers may reach the web UI."),
+    ("--http-tls-cert", "FILE", "Serve HTTPS with this certificate. With --keys, users then log in."),
+    ("--http-tls-key", "FILE", "The key of the certificate."),
+    ("--http-proxy", "ADDRESSES", "Let users log in through the HTTPS proxy at these IP addresses."),
     ("--log-format", "text|json", "The format of log lines.  [default: text]"),
     ("--log-level", "LEVEL", "What to log: debug, info, warning or error.  [default: info]"),
 )
@@ -66,6 +69,9 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     help="A TOML file with these settings.",
 )
 @_flags
+@click.option(
+    "--http-edit", is_flag=True, default=None, help="Let the web UI change keys, and operate the cluster."
+)
 @click.option(
     "--http-public", is_flag=True, default=None, help="Allow an --http address that other machines can reach."
 )

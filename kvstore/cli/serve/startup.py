@@ -1,4 +1,4 @@
-"""How `assent etcd` and `assent http` begin: which signals end them, and where they listen.
+"""How `assent etcd` and `assent http` begin: which signals end them, where they listen, and with which TLS.
 
 Like a node, they wait until the host name in their address resolves to this machine. Before that, nobody can
 tell whether other machines will reach them.
@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from kvstore.process.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
 
 log = logging.getLogger("assent.processes")
@@ -33,6 +36,19 @@ def ending_signals() -> set[signal.Signals]:
 def _end(*_: object) -> NoReturn:
     log.info("stopped")
     raise SystemExit(0)
+
+
+def load_certificate(
+    file: Path | None, key: Path | None, client_authority: Path | None = None, *, server: str = "etcd"
+) -> Certificate | None:
+    """Returns None if no file is given. Raises UsageError and CertificateUnusable."""
+    if file is None and key is None and client_authority is None:
+        return None
+    if file is None or key is None:
+        raise click.UsageError("TLS needs both --tls-cert and --tls-key.")
+    from kvstore.process.tls import Certificate
+
+    return Certificate(file, key, client_authority, server)
 
 
 def open_port(listen: Endpoint, danger: str, lifeline: int | None, processes: int = 1) -> list[socket.socket]:

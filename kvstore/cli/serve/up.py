@@ -237,6 +237,7 @@ class _Nodes:
         settings = self._cluster.settings(name)
         settings |= {key: by_name[name] for key, by_name in self._addresses.items() if name in by_name}
         flags = [f"--{key.replace('_', '-')}={value}" for key, value in settings.items()]
+        flags += ["--http-edit"] if "http" in settings else []
         environment = {key: value for key, value in os.environ.items() if key not in _NOT_FOR_THESE_NODES}
         with self._cluster.log_file(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(

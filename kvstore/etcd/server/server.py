@@ -20,9 +20,9 @@ from kvstore.etcd.server.connection import Connection, address_text
 from kvstore.etcd.server.http1 import Http1Protocol
 from kvstore.etcd.server.http2 import Http2Protocol
 from kvstore.etcd.server.json_gateway import Gateway
-from kvstore.etcd.server.tls import ON_FAILURE, Certificate
 from kvstore.etcd.services import table
 from kvstore.process.listen import AddressUnusable, explain
+from kvstore.process.tls import ON_FAILURE, Certificate
 
 log = logging.getLogger("assent.etcd")
 

@@ -16,9 +16,9 @@ from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NO_NAME, 
 from kvstore.etcd.front import Front
 from kvstore.etcd.identity import FRESH_SECONDS, ROLE, ROOT
 from kvstore.etcd.method import Answer, Caller, Method
-from kvstore.etcd.passwords import hashed, is_right
 from kvstore.etcd.proto import admin as messages
 from kvstore.etcd.proto.admin import Permission, PermissionType
+from kvstore.process.passwords import hashed, is_right
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
 NOT_ENABLED: Final = FAILED_PRECONDITION, "etcdserver: authentication is not enabled"

@@ -61,7 +61,7 @@ def fresh(monkeypatch):
     """Fronts ask more often who may log in, so that no test waits for seconds."""
     monkeypatch.setattr(identity, "FRESH_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.etcd.services.auth.FRESH_SECONDS", 0.05)
-    monkeypatch.setattr("kvstore.etcd.passwords.COST", (1 << 8, 8, 1))
+    monkeypatch.setattr("kvstore.process.passwords.COST", (1 << 8, 8, 1))
 
 
 async def add_users(front: CalledFront) -> None:

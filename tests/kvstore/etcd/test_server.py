@@ -20,8 +20,8 @@ from kvstore.etcd.proto.codec import decode
 from kvstore.etcd.proto.json_mapping import from_json
 from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
 from kvstore.etcd.server.server import Server
-from kvstore.etcd.server.tls import Certificate, CertificateUnusable
 from kvstore.process.listen import AddressUnusable, bind
+from kvstore.process.tls import Certificate, CertificateUnusable
 from tests.actors.name_server import name_server
 from tests.actors.test_workers import has_room_for
 from tests.kvstore.etcd.called_front import CalledFront, with_front

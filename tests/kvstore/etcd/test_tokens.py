@@ -10,11 +10,12 @@ from itertools import pairwise
 
 import pytest
 
-from kvstore.etcd import passwords, seals
-from kvstore.etcd.errors import Refusal
-from kvstore.etcd.passwords import PasswordThreads, hashed, is_right
+from kvstore.etcd import seals
+from kvstore.etcd.errors import TOO_MANY_REQUESTS, Refusal
 from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
 from kvstore.key_files import ClusterKeys, new_pair, read_client_keys, write_client_keys
+from kvstore.process import passwords
+from kvstore.process.passwords import PasswordThreads, hashed, is_right
 from kvstore.protocol_codes import MAX_USER_NAME_BYTES
 
 WAIT_SECONDS = 10.0
@@ -50,8 +51,7 @@ def test_what_is_no_token_is_not_read(text):
     assert Token.parse(text) is None
 
 
-def test_few_passwords_are_checked_at_once_and_a_crowd_is_refused(monkeypatch):
-    monkeypatch.setattr(passwords, "MOST_WAITING", 4)
+def test_few_passwords_are_checked_at_once_and_a_crowd_is_refused():
     may_end = threading.Event()
     running = []
 
@@ -60,7 +60,7 @@ def test_few_passwords_are_checked_at_once_and_a_crowd_is_refused(monkeypatch):
         may_end.wait()
 
     async def main():
-        threads = PasswordThreads()
+        threads = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS), 4)
         asked = [asyncio.ensure_future(threads.run(work)) for _ in range(5)]
         try:
             with pytest.raises(Refusal, match="too many requests"):

@@ -215,6 +215,7 @@ def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run, cluster
             "record": {
                 "value": "22",
                 "is_cut": False,
+                "lock": "",
                 "size": 2,
                 "revision": 3,
                 "changed": [200.0, True],
@@ -268,7 +269,7 @@ def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run,
         assert await history(revision=14, search=1) == {"versions": [], "then": "compacted", "go_on_at": 0}
         assert await history(revision=7) == {"versions": [], "then": "compacted", "go_on_at": 0}
         refusal = await page.ask("keys/value", key="/a", revision=3, status=400)
-        assert refusal == {"error": "revision 3 is forgotten: 8 is the oldest left"}
+        assert refusal["error"] == "revision 3 is forgotten: 8 is the oldest left"
 
     run(scenario)
 

@@ -11,8 +11,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Final
 
-log = logging.getLogger("assent.etcd")
-
+_PROTOCOLS: Final = {"etcd": ["h2", "http/1.1"], "http": ["http/1.1"]}  # by the command that serves
 _OUT_OF_DATE: Final = (9, 10)  # OpenSSL's codes for a certificate that is not valid yet, and no longer
 _LAST_READS: Final = 4  # a client may send its first requests before it reads that it was refused
 # Is told why a handshake has failed. The task that accepts a connection sets it: the loop makes the
@@ -27,20 +26,28 @@ class CertificateUnusable(Exception):
 class Certificate:
     """Reloads the files when they have changed. New connections then use the new certificate."""
 
-    def __init__(self, certificate: Path, key: Path, client_authority: Path | None = None) -> None:
+    def __init__(
+        self,
+        certificate: Path,
+        key: Path,
+        client_authority: Path | None = None,
+        server: str = "etcd",
+    ) -> None:
         """With a `client_authority`, clients need a certificate that it has signed.
 
         Raises CertificateUnusable.
         """
         self._certificate = certificate
         self._key = key
+        self._protocols = _PROTOCOLS[server]
+        self._log = logging.getLogger(f"assent.{server}")
         self._client_authority = client_authority
         self._seen = self._look()  # the files from which `context` was made
         self._refusal = ""  # why later ones cannot be used, as it was logged
         self.context = self._read()
         self._is_out_of_date = bool(why := self._why_out_of_date(self.context))
         if why:
-            log.warning("event=certificate_out_of_date reason=%r clients will refuse it", why)
+            self._log.warning("event=certificate_out_of_date reason=%r clients will refuse it", why)
 
     def renew(self) -> bool:
         """Returns whether there is a new `context`. The old one stays while the files cannot be used.
@@ -58,11 +65,13 @@ class Certificate:
         except CertificateUnusable as error:
             if self._refusal != str(error):
                 self._refusal = str(error)
-                log.warning("event=certificate_refused reason=%r the former one stays in use", str(error))
+                self._log.warning(
+                    "event=certificate_refused reason=%r the former one stays in use", str(error)
+                )
             return False
         self.context, self._is_out_of_date = context, bool(why)
         self._seen, self._refusal = seen, ""
-        log.info("event=certificate_renewed file=%s", self._certificate)
+        self._log.info("event=certificate_renewed file=%s", self._certificate)
         return True
 
     def _files(self) -> list[Path]:
@@ -74,7 +83,7 @@ class Certificate:
     def _read(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.sslobject_class = _Explaining
-        context.set_alpn_protocols(["h2", "http/1.1"])
+        context.set_alpn_protocols(self._protocols)
         file = self._certificate
         try:
             for file in self._files():

@@ -1,0 +1,137 @@
+"""Changes of many keys: deleting a path, undo and revert. Each is first shown as a plan.
+
+The server keeps no plans. To carry one out, it makes the plan again, and compares its digest with that of the
+one that was shown. The client then writes each key only if it is still as the plan saw it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, Final
+
+from kvstore.client import AsyncClient, KeyValue, Plan, RangeResult, TxnResult
+from kvstore.client.history.methods import AsyncHistory, History
+from kvstore.client.history.spans import Match
+from kvstore.client.history_results import Skipped
+from kvstore.client.ops.call import Call, each_call
+from kvstore.client.steps import Steps
+from kvstore.http.answers import Action, Found, Given, Refusal
+from kvstore.http.past_reader import when_of
+from kvstore.http.store_as_json import VALUE_BYTES, beginning_of, text_of, told
+
+MOST_KEYS: Final = 2000  # of a plan, all of which are shown
+MOST_READ_KEYS: Final = 50_000  # to make a plan
+MOST_READ_BYTES: Final = 64 << 20
+SHOWN_BYTES: Final = 1 << 20  # of all values before a plan, and as many of those after it
+_TOO_LARGE: Final = "this is too much for the web UI: use `assent del`, `assent undo` or `assent revert`"
+
+
+def plan_actions(client: AsyncClient) -> dict[str, Action]:
+    return {"plan": partial(_show, client), "plan/apply": partial(_apply, client)}
+
+
+async def _show(client: AsyncClient, given: Given) -> Found:
+    return _described(await _plan(client, given))
+
+
+async def _apply(client: AsyncClient, given: Given) -> Found:
+    digest, message = given.get("digest", str), given.get("message", str, "")
+    plan = await _plan(client, given)
+    if _digest(plan) != digest:
+        text = "keys have changed since this plan was made, so nothing was written"
+        raise Refusal(409, "plan_changed", text, plan=_described(plan))
+    applied = await client.history.apply(plan, message=message or None)
+    return {"revisions": applied.revisions, "done": len(applied.done), "skipped": _skipped(applied.skipped)}
+
+
+async def _plan(client: AsyncClient, given: Given) -> Plan:
+    action, history = given.get("action", str), _bounded_history(client)
+    if action == "undo":
+        plan = await history.plan_undo(given.get("revision", int), force=given.get("force", bool, False))
+    elif action == "revert":
+        path, match = _keys(given)
+        plan = await history.plan_revert(path, when_of(given.moment("to"), "to"), match=match)
+    elif action == "delete":
+        path, match = _keys(given)
+        plan = await history.plan_restore(path, [], match=match)
+        plan = plan._replace(message=plan.message.replace("restore", "delete", 1))
+    else:
+        raise ValueError("action: expected delete, undo or revert")
+    if len(plan.changes) + len(plan.skipped) > MOST_KEYS:
+        raise ValueError(f"the plan has more than {MOST_KEYS} keys; {_TOO_LARGE}")
+    return plan
+
+
+def _keys(given: Given) -> tuple[bytes, Match]:
+    path, match = given.data("path"), given.get("match", str, "tree")
+    if not path:
+        raise ValueError("path: it is empty. For the root, write /")
+    if match not in ("tree", "key"):
+        raise ValueError("match: expected tree or key")
+    return path, "key" if match == "key" else "tree"
+
+
+def _bounded_history(client: AsyncClient) -> AsyncHistory:
+    """A plan holds all that it reads, and a path may be larger than this process's memory."""
+    keys = size_bytes = 0
+
+    def counted(call: Call) -> Steps[Any]:
+        nonlocal keys, size_bytes
+        result = yield call
+        for record in _records_in(result):
+            keys, size_bytes = keys + 1, size_bytes + len(record.key) + len(record.value)
+        if keys > MOST_READ_KEYS or size_bytes > MOST_READ_BYTES:
+            raise ValueError(_TOO_LARGE)
+        return result
+
+    return History(lambda steps, _: client.lowlevel.run(each_call(steps, counted)), client.lowlevel.unchecked)
+
+
+def _records_in(result: object) -> Iterator[KeyValue]:
+    if isinstance(result, KeyValue):
+        yield result
+    elif isinstance(result, RangeResult):
+        yield from result.items
+    elif isinstance(result, TxnResult):
+        yield from _records_in(result.results)
+    elif isinstance(result, list | tuple):
+        for part in result:
+            yield from _records_in(part)
+
+
+def _digest(plan: Plan) -> str:
+    """Covers each write, and the version that it replaces."""
+    digest = hashlib.sha256()
+    for key, before, after, *_ in sorted(plan.changes, key=lambda change: change.key):
+        sizes = len(key), before.mod_revision if before else 0, len(after.value) if after else -1
+        digest.update(b"%d %d %d " % sizes + key + (after.value if after else b""))
+    return digest.hexdigest()
+
+
+def _described(plan: Plan) -> Found:
+    most_bytes = min(VALUE_BYTES, SHOWN_BYTES // max(1, len(plan.changes)))
+    changes = [
+        {
+            "key": text_of(key),
+            "kind": kind,
+            "before": before and text_of(beginning_of(before.value, most_bytes)),
+            "after": after and text_of(beginning_of(after.value, most_bytes)),
+            "is_cut": any(len(each.value) > most_bytes for each in (before, after) if each),
+            **told(plan.last_changes.get(key)),
+        }
+        for key, before, after, kind, _ in plan.changes
+    ]
+    return {
+        "digest": _digest(plan),
+        "message": plan.message,
+        "revision": plan.revision,
+        "changes": changes,
+        "skipped": _skipped(plan.skipped),
+        "unseen": plan.unseen,
+    }
+
+
+def _skipped(skipped: list[Skipped]) -> list[Found]:
+    return [{"key": text_of(key), "reason": reason} for key, reason in skipped]

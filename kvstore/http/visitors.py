@@ -1,0 +1,42 @@
+"""All reads and actions of the store, bound to the client of one visitor.
+
+Each visitor has readers of its own. So whatever they cache was read with this visitor's rights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from kvstore.client import AsyncClient, Right
+from kvstore.http.answers import Action
+from kvstore.http.changes_as_json import changes_routes
+from kvstore.http.editing import editing_actions
+from kvstore.http.jobs import jobs_routes
+from kvstore.http.operating import operating_actions, users_routes
+from kvstore.http.plans import plan_actions
+from kvstore.http.store_as_json import ObserverView, store_routes
+from kvstore.http.usage_as_json import usage_routes
+
+
+class Visitor:
+    """`reads` are for GET and `actions` for POST, both by path. The cluster judges them, not `rights`."""
+
+    def __init__(
+        self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
+    ) -> None:
+        self.rights = rights
+        routes = [
+            *store_routes(client, observer, user=user, rights=rights),
+            *changes_routes(client, user=user, rights=rights),
+            *jobs_routes(client),
+            *usage_routes(client, observer),
+            *users_routes(client, user, rights),
+        ]
+        self.reads: dict[str, Callable[[Request], Awaitable[Response]]] = {
+            each.path: each.endpoint for each in routes
+        }
+        actions = editing_actions(client) | plan_actions(client) | operating_actions(client)
+        self.actions: dict[str, Action] = {f"/api/{path}": action for path, action in actions.items()}

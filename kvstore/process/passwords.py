@@ -1,0 +1,80 @@
+"""Salted scrypt hashes of passwords, and the threads that compute them, which takes time and memory.
+
+A hash records its parameters. So later versions can raise the cost of new hashes and still check old ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import hmac
+import secrets
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final, TypeVar
+
+Result = TypeVar("Result")
+
+COST: Final = 1 << 14, 8, 5  # n, r and p of scrypt, as OWASP advises for 16 MiB
+AT_ONCE: Final = 2  # passwords that are hashed side by side
+MOST_WAITING: Final = 256
+_KIND: Final = "scrypt"
+_SALT_BYTES: Final = 16
+_HASH_BYTES: Final = 32
+_MOST_MEMORY_BYTES: Final = 64 << 20
+
+
+def hashed(password: str) -> bytes:
+    """Returns the hash to store. Takes a few tenths of a second."""
+    salt = secrets.token_bytes(_SALT_BYTES)
+    parts = [salt, _scrypt(password, salt, *COST)]
+    return ":".join((_KIND, *map(str, COST), *(b64encode(part).decode() for part in parts))).encode()
+
+
+def is_right(password: str, stored: bytes) -> bool:
+    """Compares a password with a stored hash. Takes just as long if nothing is stored."""
+    kind, *fields = (stored or _OF_NOBODY).decode("ascii", "replace").split(":")
+    if kind != _KIND or len(fields) != 5:
+        return False  # a later version has made it
+    n, r, p = map(int, fields[:3])
+    salt, expected = map(b64decode, fields[3:])
+    return hmac.compare_digest(_scrypt(password, salt, n, r, p), expected) and bool(stored)
+
+
+def _scrypt(password: str, salt: bytes, n: int, r: int, p: int) -> bytes:
+    return hashlib.scrypt(
+        password.encode("utf-8", "surrogatepass"),
+        salt=salt,
+        n=n,
+        r=r,
+        p=p,
+        dklen=_HASH_BYTES,
+        maxmem=_MOST_MEMORY_BYTES,
+    )
+
+
+_OF_NOBODY: Final = ":".join((_KIND, *map(str, COST), "", "")).encode()
+
+
+class PasswordThreads:
+    """A small thread pool, so that a burst of logins leaves processor time for other clients."""
+
+    def __init__(self, refusal: Callable[[], Exception], most_waiting: int = MOST_WAITING) -> None:
+        self._refusal = refusal
+        self._most_waiting = most_waiting
+        self._threads = ThreadPoolExecutor(AT_ONCE, "password")
+        self._waiting = 0
+
+    async def run(self, work: Callable[..., Result], *arguments: Any) -> Result:
+        """Calls one of the functions above. Raises the refusal if too many others wait."""
+        if self._waiting >= self._most_waiting:
+            raise self._refusal()
+        self._waiting += 1
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
+        finally:
+            self._waiting -= 1
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)

@@ -1,0 +1,182 @@
+"""Passwords, cookies, TLS and proxies, and the flags that switch them on."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import pytest
+
+from kvstore.http import attempts, server, sessions
+from kvstore.http.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
+from kvstore.key_files import ClusterKeys, new_pair, write_client_keys
+from kvstore.node.settings import SettingsError, load_settings
+from kvstore.process.tls import Certificate
+from tests.kvstore.client.fake_server import wait_for
+from tests.kvstore.http.conftest import World
+from tests.kvstore.http.served_site import CERTIFICATES, WAIT_SECONDS, Browser, Site
+
+
+def test_guesses_are_slowed_down_where_they_come_from() -> None:
+    counted = Attempts()
+    waits = [counted.take("10.0.0.1", "ann", 0.0) for _ in range(FOR_ONE_NAME.at_once + 100)]
+    assert waits == [0] * FOR_ONE_NAME.at_once + [FOR_ONE_NAME.seconds] * 100
+    assert counted.take("::ffff:10.0.0.1", "ann", 0.0)
+    assert not counted.take("10.0.0.2", "ann", 0.0) and not counted.take("10.0.0.1", "bob", 0.0)
+    assert not counted.take("10.0.0.1", "ann", FOR_ONE_NAME.seconds)
+    taken = sum(not counted.take(f"2001:db8::{number}", f"user {number}", 0.0) for number in range(100))
+    assert taken == FOR_ALL_NAMES.at_once
+
+
+@pytest.mark.slow
+def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(attempts, "FOR_ONE_NAME", Pace(1, 1000.0))
+    hashed = []
+    monkeypatch.setattr(sessions, "is_right", lambda *given: hashed.append(given))
+    names = ("ann", "nobody", "root", "", "a\nb", "\ud800", "n" * 1000)
+    with world.site() as site:
+        first, second = ([site.browser().log_in(name, "guess") for name in names] for _ in range(2))
+    assert first == [first[0]] * len(names) and first[0].refusal == (401, "password") and not first[0].cookie
+    assert {reply.refusal for reply in second} == {(429, "slow_down")} and len(hashed) == len(names)
+
+
+@pytest.mark.slow
+def test_a_user_with_many_sessions_ends_only_its_own(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sessions, "MOST_OF_USER", 2)
+    browsers = [site.browser(name) for name in ("boss", "ann", "ann", "ann")]
+    assert [each.ok("session")["user"] for each in browsers] == ["boss", None, "ann", "ann"]
+
+
+@pytest.mark.slow
+def test_rights_count_at_once_and_also_for_what_was_cached(world: World, site: Site) -> None:
+    users = world.root.users
+    users.add("role", read="/jobs", operate=True)
+    world.add_user("eve")
+    eve = site.browser("eve")
+    users.include("eve", "role")
+    assert eve.ok("session")["may_operate"] and eve.ok("keys")["places"] == [["/jobs", True]]
+    eve.ok("jobs")
+    users.exclude("eve", "role")
+    assert eve.ask("jobs").refusal == (403, "denied") and not eve.ok("session")["may_operate"]
+
+
+@pytest.mark.slow
+def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> None:
+    boss = site.browser("boss")
+    world.root.quotas.set("/hush", keys=1)
+    world.root.put("/hush/a", "v")
+    wait_for(lambda: time.sleep(0.1) or "/hush" in repr(boss.ok("cluster")), WAIT_SECONDS)
+    for browser, shows_store in ((site.browser(), False), (site.browser("ann"), True)):
+        seen = browser.ok("cluster")
+        assert seen["findings"] and "hush" not in repr(seen) and seen["shows_store"] == shows_store
+
+
+@pytest.mark.slow
+def test_passwords_are_taken_only_from_the_https_of_the_stated_proxy(world: World) -> None:
+    forwarded = {"x-forwarded-proto": "https", "x-forwarded-for": "192.0.2.1"}
+    with world.site(proxies=["127.0.0.2"], needs_https=True) as site:
+        assert site.browser(headers=forwarded).log_in("ann").refusal == (403, "unencrypted")
+    with world.site(proxies=["127.0.0.1"], needs_https=True) as site:
+        assert site.browser().log_in("ann").refusal == (403, "unencrypted")
+        stranger = site.browser(headers=forwarded | {"x-forwarded-for": "192.0.2.1, 192.0.2.66"})
+        wait_for(lambda: stranger.log_in("ann", "guess").status == 429, WAIT_SECONDS)
+        assert site.browser(headers=forwarded).log_in("ann").status == 200
+
+
+@pytest.mark.slow
+def test_a_node_serves_logins_over_tls_and_metrics_without_names(world: World) -> None:
+    browser = Browser(world.port, has_tls=True)
+
+    def is_ready() -> bool:
+        with suppress(OSError):
+            return "assent_up 1" in browser.ok("/metrics")
+        return False
+
+    wait_for(lambda: time.sleep(0.1) or is_ready(), WAIT_SECONDS)
+    name, *attributes = browser.log_in("ann").cookie.lower().split("; ")
+    assert name.startswith("__host-") and {"httponly", "secure", "samesite=strict", "path=/"} <= {*attributes}
+    browser.ok("keys/put", {"key": "/app/tls", "value": "\0" * 1_000_000, "revision": 0})
+    assert "user=" not in browser.ok("/metrics")
+
+
+@pytest.mark.slow
+def test_handshakes_are_bounded_and_a_certificate_is_renewed(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def install(name: str) -> None:
+        for suffix in ("pem", "key"):
+            shutil.copy(CERTIFICATES / f"{name}.{suffix}", tmp_path / suffix)
+
+    def served() -> str:
+        with closing(site.browser().connect()) as connection:
+            connection.connect()
+            return repr(connection.sock.getpeercert()["subject"])
+
+    monkeypatch.setattr(server, "MOST_CONNECTIONS", 8)
+    monkeypatch.setattr(server, "HANDSHAKE_SECONDS", 1000.0)
+    monkeypatch.setattr(server, "RENEWAL_SECONDS", 0.01)
+    install("server")
+    certificate = Certificate(tmp_path / "pem", tmp_path / "key", server="http")
+    with world.site(certificate=certificate) as site, ExitStack() as stack:
+        address = "127.0.0.1", site.port
+        silent = [stack.enter_context(socket.create_connection(address, WAIT_SECONDS)) for _ in range(8)]
+        assert site.browser().ok("session")["has_login"] and "server" in served()
+        with suppress(ConnectionResetError):
+            assert silent[0].recv(1) == b""
+        install("renewed")
+        wait_for(lambda: "renewed" in served(), WAIT_SECONDS)
+
+
+TLS = {"http_tls_cert": str(CERTIFICATES / "server.pem"), "http_tls_key": str(CERTIFICATES / "server.key")}
+
+
+@pytest.mark.parametrize(
+    ("flags", "problem"),
+    [
+        (TLS, ""),
+        ({**TLS, "http_edit": True}, "http_edit"),
+        ({"http_edit": True, "insecure": True}, "http_edit"),
+        ({"http_edit": True, "http": "127.0.0.1:7301"}, ""),
+        ({"http_proxy": "10.0.0.9"}, "http_proxy"),
+        ({"http_proxy": "*", "http_public": True}, "http_proxy"),
+        ({"http_tls_cert": TLS["http_tls_cert"]}, "http_tls_cert"),
+    ],
+)
+def test_an_unencrypted_node_edits_only_on_loopback(tmp_path: Path, flags: dict, problem: str) -> None:
+    given = {"name": "n1", "data_dir": str(tmp_path), "cluster": "n1=tcp://127.0.0.1:7101"}
+    found = []
+    try:
+        load_settings(given | {"http": "0.0.0.0:7301"} | flags, {}, None)
+    except SettingsError as error:
+        found = [each[0] for each in error.problems]
+    assert found == [problem] * bool(problem)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("has_keys", "flags", "says"),
+    [
+        (True, ["--listen=0.0.0.0:7301", "--edit", "--insecure"], "could change keys"),
+        (False, ["--proxy=127.0.0.1"], "root.key"),
+    ],
+)
+def test_the_command_refuses_what_would_be_open(
+    tmp_path: Path, has_keys: bool, flags: list[str], says: str
+) -> None:
+    write_client_keys(tmp_path / "root.key", ClusterKeys(new_pair()).root_client())
+    keys = tmp_path / "root.key" if has_keys else ""
+    command = [
+        sys.executable,
+        "-m",
+        "kvstore.cli",
+        "http",
+        f"--keys={keys}",
+        f"--endpoints=ipc://{tmp_path}/n",
+    ]
+    ended = subprocess.run([*command, *flags], capture_output=True, text=True, timeout=WAIT_SECONDS)
+    assert ended.returncode == 2 and says in ended.stderr
