@@ -21,13 +21,14 @@ from starlette.routing import Route
 
 from kvstore.client import AssentError, AsyncClient, Right, User
 from kvstore.client.aio.acting_for_user import ActingClient
+from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.users import EVERYTHING
 from kvstore.http.answers import FAILURES, Found, Refusal, as_json, failure, read_body
 from kvstore.http.request_protection import is_from_other_site
 from kvstore.http.sessions import SESSION_SECONDS, Session, Sessions
-from kvstore.http.store_as_json import ObserverView, closed_store_routes, places_in
+from kvstore.http.store_as_json import ObserverView, closed_store_routes, text_of
 from kvstore.http.visitors import Visitor
-from kvstore.protocol_codes import ADMINISTERS, OPERATES, WRITES
+from kvstore.protocol_codes import ADMINISTERS, OPERATES, READS, TREE, WRITES
 
 LOGIN_BYTES: Final = 8 << 10
 BODY_BYTES: Final = 10 << 20  # JSON takes up to six bytes for each byte of the largest value
@@ -199,12 +200,21 @@ class Access:
             "may_edit": self._policy.may_edit and not hint,
             "may_operate": _allow(rights, OPERATES),
             "is_admin": _allow(rights, ADMINISTERS),
-            "writes": None if _allow(rights, ADMINISTERS) else places_in(rights, WRITES),
+            "reads": _places(rights, READS),
+            "writes": _places(rights, WRITES),
         }
 
 
 def _allow(rights: Sequence[Right], what: int) -> bool:
     return any(right.allows & (what | ADMINISTERS) for right in rights)
+
+
+def _places(rights: Sequence[Right], what: int) -> list[tuple[str, bool | None]] | None:
+    """Returns (path, True), (prefix, False) or (key, None) for each right. None stands for all keys."""
+    own = [right for right in dict.fromkeys(rights) if right.allows & what]
+    if _allow(rights, ADMINISTERS) or any((right.key, right.range_end) == key_prefix(b"") for right in own):
+        return None
+    return [(text_of(key), True if scope == TREE else False if end else None) for _, scope, key, end in own]
 
 
 def _check_csrf(request: Request, expected: str) -> None:

@@ -168,16 +168,11 @@ def told(stamp: Stamp | None) -> Found:
 async def places_of(
     client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
 ) -> list[list[object]]:
-    """Returns what a user may read if that is not everything. Asks for its rights unless they are given."""
+    """Returns what a user may read: [path, True] or [prefix, False]. Asks for rights that are not given."""
     if name and not rights:
         with suppress(AssentError):
             rights = (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
-    return places_in(rights, READS)
-
-
-def places_in(rights: Sequence[Right], allows: int) -> list[list[object]]:
-    """Returns [path, True] or [prefix, False] for each right that allows this."""
-    places = [(right.key, right.scope == TREE) for right in rights if right.allows & allows]
+    places = [(right.key, right.scope == TREE) for right in rights if right.allows & READS]
     return [[text_of(key), is_path] for key, is_path in dict.fromkeys(places)]
 
 

@@ -106,6 +106,7 @@ def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal)
     pages = line_that_begins(process, "In a browser: ").split(" or ")
     assert pages == [f"http://127.0.0.1:{port + 300 + number}" for number in range(3)]
     assert b"<title>Assent</title>" in page_at(pages[2])
+    assert b'"may_edit": true' in page_at(f"{pages[2]}/api/session")
     command = line_that_begins(process, "  etcdctl --endpoints=")
     for number, address in enumerate(command.removesuffix(" get /greeting").split(",")):
         assert address == f"127.0.0.1:{port + 400 + number}"

@@ -12,11 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.client import Right
 from kvstore.http import attempts, server, sessions
 from kvstore.http.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
 from kvstore.key_files import ClusterKeys, new_pair, write_client_keys
 from kvstore.node.settings import SettingsError, load_settings
 from kvstore.process.tls import Certificate
+from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.kvstore.client.fake_server import wait_for
 from tests.kvstore.http.conftest import World
 from tests.kvstore.http.served_site import CERTIFICATES, WAIT_SECONDS, Browser, Site
@@ -63,6 +65,18 @@ def test_rights_count_at_once_and_also_for_what_was_cached(world: World, site: S
     eve.ok("jobs")
     users.exclude("eve", "role")
     assert eve.ask("jobs").refusal == (403, "denied") and not eve.ok("session")["may_operate"]
+
+
+@pytest.mark.slow
+def test_the_page_is_told_where_its_user_may_read_and_write(world: World, site: Site) -> None:
+    one_key = Right(READS, KEY_RANGE, b"k", b"")
+    world.add_user("mixed", write="/app", read_prefix="p", rights=[one_key])
+    world.add_user("auditor", read_prefix="")
+    mixed, auditor = (site.browser(name).ok("session") for name in ("mixed", "auditor"))
+    assert dict(mixed["reads"]) == {"/app": True, "p": False, "k": None} and mixed["writes"] == [
+        ["/app", True]
+    ]
+    assert (auditor["reads"], auditor["writes"]) == (None, [])
 
 
 @pytest.mark.slow
