@@ -53,9 +53,10 @@ class Archiver:
                 f"{place.address} has backups, but does not say of which cluster. {NEW_ARCHIVE}"
             )
         self.owner: Owner | None = None  # None until the cluster has been found to be the archive's
-        # Behind the last piece, if there is one: a base may be ahead, and the entries before it are wanted.
-        ends = catalog.pieces[-1:] or [Piece(0, base.log_index, base.mark) for base in catalog.bases[-1:]]
-        _, self.saved_index, self._mark = ends[0] if ends else Piece(0, 0, Mark())
+        # Behind the last piece or gap: a base may be ahead, and the entries before it are wanted.
+        ends = [(piece.last_index, piece.mark) for piece in catalog.pieces[-1:]]
+        ends += [(gap.last_index, ends[0][1] if ends else Mark()) for gap in catalog.gaps]
+        self.saved_index, self._mark = max(ends or catalog.bases or [(0, Mark())])
         self.needed_index = self.saved_index  # what is saved is of use once this entry can be restored
         self.based_index = catalog.restorable_index
         self._complete_at: float | None = None  # all that was acknowledged before is saved
@@ -91,6 +92,8 @@ class Archiver:
             try:
                 self._feed.confirm(endpoint, self._attempt_seconds)
                 status = self._feed.status(endpoint, self._attempt_seconds)
+                if not self.saved_index:
+                    self._hold_present(endpoint, status)
                 self._check_owner(status)
                 self._endpoints = list(dict.fromkeys([endpoint, *self._given, *status.peers.values()]))
                 if self.saved_index and self._copy(endpoint, status):
@@ -98,6 +101,7 @@ class Archiver:
                 ahead = status
                 if not self.saved_index:
                     break
+                self._hold_present(endpoint, status)
             except (PlaceFailed, *LASTING):
                 raise
             except AssentError as error:
@@ -113,6 +117,10 @@ class Archiver:
                 status = self._feed.status(endpoint, ATTEMPT_SECONDS)
                 if Owner(status.cluster_id, status.origin) == self.owner and not status.fenced:
                     self._copy(endpoint, status)
+
+    def _hold_present(self, endpoint: str, status: NodeStatus) -> None:
+        """The archive may have to go on from here. The node hears that before any slow call to the place."""
+        self._feed.tell([endpoint], Saved(status.applied_index, 0))
 
     def _check_owner(self, status: NodeStatus) -> None:
         found, stored = Owner(status.cluster_id, status.origin), self._stored_owner
@@ -152,9 +160,10 @@ class Archiver:
         """Goes on from the present at once. The next base then lies among entries that are saved."""
         mark = Mark(status.revision, status.history_time_ms)
         if self.saved_index:
+            known = [base.mark for base in read_catalog(self._place).bases] + [self._mark]
             self._place.write(Gap(self.saved_index + 1, status.applied_index).name, b"")
             self._warn(
-                f"the archive has fallen behind what the nodes keep: the changes between {self._mark} and "
+                f"the archive has fallen behind what the nodes keep: the changes between {max(known)} and "
                 f"{mark} are missing in it. It goes on from a new base backup"
             )
         self.needed_index = self.saved_index = status.applied_index

@@ -167,7 +167,8 @@ class Catalog:
         known.sort(key=lambda each: each.first_index)
         found, index = [], 0
         for each in known:
-            if 0 < index < each.first_index - 1:
+            # Before the first base, two archivers may have begun at different entries.
+            if 0 < index < each.first_index - 1 > self.bases[0].log_index:
                 found.append(Gap(index + 1, each.first_index - 1))
             index = max(index, each.last_index)
         return found

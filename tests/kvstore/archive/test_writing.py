@@ -72,6 +72,29 @@ def test_an_archiver_that_fell_behind_names_what_is_missing_and_takes_a_new_base
         Replay(world.place).at_revision(last + 1)
 
 
+def test_a_kill_between_a_new_base_and_the_first_piece_leaves_no_entry_unaccounted_for():
+    world = World()
+    world.save()
+    for _ in range(2):
+        world.work()
+        world.first_index = len(world.log)
+        world.archiver.catch_up()
+        world.work()
+        world.keep()
+        world.start()
+    world.work()
+    world.save()
+    check_all_that_is_listed(world)
+
+
+def test_a_node_is_told_what_to_keep_before_the_place_is_written_to():
+    world = World()
+    world.place.changes_left = 0
+    with pytest.raises(PlaceFailed):
+        world.archiver.catch_up()
+    assert world.told == [(len(world.log), 0)]
+
+
 def test_without_a_majority_the_last_committed_entries_are_still_saved():
     world = World()
     world.save()
