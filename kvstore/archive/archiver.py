@@ -28,7 +28,8 @@ LASTING: Final = (WrongArchive, PermissionDenied, ClusterMismatch)
 
 
 class Archiver:
-    """Owned by one thread. The keeper's thread reads `owner` and `needed_index`, and sets `based_index`."""
+    """Owned by one thread. The keeper's thread reads its fields, and sets `needed_index` and
+    `based_index`."""
 
     def __init__(
         self,
@@ -108,7 +109,12 @@ class Archiver:
                 errors.append(error)
         if ahead is None:
             raise min(errors, key=lambda error: isinstance(error, Unreachable))  # an answer says more
-        self._skip_to(ahead)
+        pieces = read_catalog(self._place).pieces if self.saved_index else []
+        if pieces and pieces[-1].last_index > self.saved_index:  # another archiver has saved them
+            _, self.saved_index, self._mark = pieces[-1]
+            self._from_any_node()
+        else:
+            self._skip_to(ahead)
 
     def _drain(self) -> None:
         """Takes what the nodes have without a majority. It may be the last that they ever give."""

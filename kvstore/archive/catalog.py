@@ -92,6 +92,11 @@ class Span(NamedTuple):
     def start(self) -> Mark:
         return self.bases[0].mark
 
+    @property
+    def last_time_ms(self) -> int:
+        """Times are shown in whole seconds, so a span that has none, such as a lone base, gets the next."""
+        return max(self.end.time_ms, self.start.rounded_up.time_ms)
+
 
 def parse_name(name: str) -> Base | Piece | Gap | None:
     """Returns None for a file that is not the archive's."""

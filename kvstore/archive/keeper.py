@@ -57,6 +57,12 @@ class Keeper:
             raise of_another(self._place, stored, owner)
         return read_catalog(self._place)
 
+    def tell_of_loss(self) -> None:
+        self._warn(
+            f"files have vanished from {self._place.address}: check that its disk is mounted, and that "
+            "nothing else deletes there. The archive goes on from a new base backup"
+        )
+
     def is_base_due(self, catalog: Catalog, needed_index: int) -> bool:
         if not catalog.bases or catalog.restorable_index < max(catalog.last_index, needed_index):
             return True

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import gc
 from collections import deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
@@ -55,6 +55,7 @@ class Replay:
             raise WrongArchive(f"{place.address} has no base backup of an archive. {remedy}")
         self._usable = self.catalog  # listed again when a file is gone, and without the damaged ones
         self._goal = self.catalog.spans[-1].end.revision  # for the progress
+        self._read: set[str] = set()  # the names of pieces
         self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
 
     def newest(self) -> tuple[Rebuilt, str]:
@@ -83,7 +84,7 @@ class Replay:
         if not rebuilt.machine.history.is_recorded:
             raise NoSuchMoment(f"the cluster recorded no times at {wanted}: name a revision. {_LIST}")
         span = self._span_of(bases[-1])
-        was_quiet = rebuilt.machine.applied_index >= span.last_index and time_ms <= span.end.time_ms
+        was_quiet = rebuilt.machine.applied_index >= span.last_index and time_ms <= span.last_time_ms
         if not (stop.is_reached or was_quiet):
             raise self._not_reached(rebuilt, span, wanted)
         return rebuilt
@@ -95,23 +96,48 @@ class Replay:
             for gap in self.catalog.lost()
         ]
         for span in self.catalog.spans:
-            reached: tuple[int, int] | None = None  # index and fingerprint, from the base before
-            for base, later in zip(span.bases, [*span.bases[1:], None]):
-                if (rebuilt := self._restore(base)) is None:
-                    continue
-                machine, end = rebuilt.machine, later.log_index if later else span.last_index
-                if reached and reached[0] == base.log_index and reached[1] != machine.fingerprint():
-                    problems.append(f"the changes before {base.name} do not lead to what is in it")
-                self._apply(rebuilt, AtIndex(end))
-                if why := self._why_short(rebuilt, end):
-                    problems.append(
-                        f"nothing after {rebuilt.mark} can be restored, up to the next base: {why}"
-                    )
-                reached = machine.applied_index, machine.fingerprint()
-                del rebuilt, machine
+            problems += self._verify_span(span)
         if self.catalog.restorable_index < self.catalog.last_index:
             problems.append(f"the newest changes have no base, after {self.catalog.spans[-1].end}")
-        return problems + [text for text in self.damages.values() if text not in " ".join(problems)]
+        self._check_unread()
+        listed, said = self._place.sizes(), " ".join(problems)
+        return problems + [text for name, text in self.damages.items() if name in listed and text not in said]
+
+    def _verify_span(self, span: Span) -> Iterator[str]:
+        """A trial takes long, so rotation may delete bases and the oldest pieces meanwhile."""
+        bases = deque(span.bases)
+        reached: tuple[int, int] | None = None  # index and fingerprint, from the base before
+        while bases:
+            if (rebuilt := self._restore(base := bases.popleft())) is None:
+                continue
+            machine = rebuilt.machine
+            if reached and reached[0] == base.log_index and reached[1] != machine.fingerprint():
+                yield f"the changes before {base.name} do not lead to what is in it"
+            while True:
+                self._apply(rebuilt, AtIndex(end := bases[0].log_index if bases else span.last_index))
+                now = Catalog(self._place.sizes())
+                if not bases or bases[0] in now.bases:
+                    break
+                bases.popleft()
+            index = machine.applied_index
+            is_rotated = now.restorable_index > index and all(
+                each.first_index > index + 1 for each in now.pieces
+            )
+            if not is_rotated and (why := self._why_short(rebuilt, end)):
+                yield f"nothing after {rebuilt.mark} can be restored, up to the next base: {why}"
+            reached = index, machine.fingerprint()
+            del rebuilt, machine
+
+    def _check_unread(self) -> None:
+        """Checks the pieces that no replay has reached, such as those behind a damaged file."""
+        for piece in self.catalog.pieces:
+            if piece.name not in self._read:
+                try:
+                    decode_piece(piece, self._place.read(piece.name))
+                except FileMissing:
+                    pass  # it has been merged into another one, or deleted
+                except DamagedArchive as error:
+                    self.damages[piece.name] = str(error)
 
     # -- why a moment cannot be had --------------------------------------------------------------------
 
@@ -200,6 +226,7 @@ class Replay:
             self._usable = Catalog({name: size for name, size in sizes.items() if name not in left_out})
 
     def _apply_piece(self, rebuilt: Rebuilt, piece: Piece, data: bytes, stop: Stop) -> None:
+        self._read.add(piece.name)
         machine, content = rebuilt.machine, decode_piece(piece, data)
         if content.rules > NEW_RULES:
             raise WrongArchive(f"{piece.name} {LATER_VERSION}")

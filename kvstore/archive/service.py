@@ -90,9 +90,16 @@ def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None])
     """One round of the keeper's work."""
     owner = archiver.owner
     assert owner is not None, "no node has been asked yet"
+    saved_index = archiver.saved_index  # before the listing, which must therefore have it
     catalog = keeper.catalog(owner)
-    if catalog.restorable_index < catalog.last_index:
-        archiver.needed_index = max(archiver.needed_index, catalog.last_index)
+    if catalog.restorable_index < (last_index := max(catalog.last_index, saved_index)):
+        was_whole = archiver.needed_index <= archiver.based_index
+        has_new_gap = any(
+            gap.last_index > catalog.restorable_index for gap in catalog.gaps
+        )  # of any archiver
+        if was_whole and catalog.restorable_index < saved_index and not has_new_gap:
+            keeper.tell_of_loss()
+        archiver.needed_index = max(archiver.needed_index, last_index)
     archiver.based_index = catalog.restorable_index
     if keeper.is_base_due(catalog, archiver.needed_index):
         base = keeper.take_base(owner)

@@ -152,7 +152,10 @@ def _show(invocation: Invocation, catalog: Catalog, more: dict[str, Any]) -> Non
         facts = {"spans": listed, "newest_revision": newest.revision, "bytes": sum(catalog.sizes.values())}
         output.write_json(facts | more)
         return
-    rows = [(*cells(span.start.rounded_up), *cells(span.end), str(len(span.bases))) for span in spans]
+    rows = []
+    for span in spans:
+        end = span.end._replace(time_ms=span.last_time_ms)
+        rows.append((*cells(span.start.rounded_up), *cells(end), str(len(span.bases))))
     if invocation.write_out == "simple":
         for row in rows:
             output.write_line(*(cell.encode() for cell in row))

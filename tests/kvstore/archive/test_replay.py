@@ -170,3 +170,34 @@ def test_the_newest_revision_has_what_came_after_it_without_a_revision():
     world.write(protocol.delete_body(0, 0, 0, b"/nothing"), change(ADD_USER, "late"))
     world.save()
     assert moment_of(Replay(world.place), world.machine.revision).rebuilt.machine.users.named("late")
+
+
+def test_the_trial_names_files_that_lie_behind_another_damaged_one():
+    world = busy_world()
+    catalog = world.catalog
+    names = [each.name for each in (*catalog.pieces[:2], catalog.bases[1], catalog.pieces[6])]
+    for name in names:
+        world.place.files[name] = world.place.files[name][:-1]
+    said = " ".join(Replay(world.place).verify())
+    assert [name for name in names if name not in said] == []
+
+
+@pytest.mark.parametrize("is_the_oldest", [False, True])
+def test_what_rotation_deletes_during_a_trial_is_no_damage(is_the_oldest):
+    world, told = busy_world(), []
+    replay, second = Replay(world.place, told.append), world.catalog.bases[1]
+    old = [piece for piece in world.catalog.pieces if piece.last_index < second.log_index]
+    for each in old if is_the_oldest else [second]:
+        del world.place.files[each.name]
+    assert replay.verify() == []
+    assert any(f"at revision {world.catalog.bases[-1].mark.revision} " in each for each in told)
+
+
+def test_the_time_that_is_listed_for_a_lone_base_can_be_restored():
+    world = World()
+    world.work()
+    world.now_ms += 300
+    world.save()
+    [span] = world.catalog.spans
+    assert span.start.rounded_up.time_ms == span.last_time_ms
+    assert Replay(world.place).at_time(span.last_time_ms).machine.revision == world.machine.revision

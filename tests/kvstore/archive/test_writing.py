@@ -201,3 +201,31 @@ def test_a_directory_has_private_files_and_loses_only_its_own_leftovers(tmp_path
     assert {file.name for file in tmp_path.glob("*.partial")} == {"changes-new.partial", "mine.partial"}
     assert {file.stat().st_mode & 0o777 for file in tmp_path.iterdir()} == {0o600}
     check_all_that_is_listed(world)
+
+
+def test_an_archiver_that_slept_while_another_one_worked_finds_nothing_missing():
+    world = World()
+    world.save()
+    sleeper = world.archiver, world.keeper
+    world.start()
+    world.work()
+    world.save()
+    world.first_index = len(world.log)
+    world.work()
+    world.archiver, world.keeper = sleeper
+    world.save()
+    assert (world.warnings, world.catalog.gaps, len(world.catalog.bases)) == ([], [], 1)
+    check_all_that_is_listed(world)
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_files_that_vanish_under_the_archiver_of_an_idle_cluster_are_told_and_made_up_for(is_emptied):
+    world = World()
+    for _ in range(3):
+        world.work()
+        world.save()
+    for name in list(world.place.files) if is_emptied else [world.catalog.pieces[-1].name]:
+        del world.place.files[name]
+    world.save(), world.save()
+    assert len(world.warnings) == 1
+    assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
