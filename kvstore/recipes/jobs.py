@@ -202,6 +202,6 @@ def _status(seen: Seen, state: JobState) -> JobStatus:
 def _record(entry: Entry) -> RunRecord:
     seconds = None if entry.outcome == "died" else entry.duration_ms / 1000
     due, started = moment(entry.due_ms), moment(entry.started_ms)
-    return RunRecord(
-        due, started, entry.worker, entry.attempt, entry.manual, entry.outcome, seconds, entry.error
-    )
+    # Python keeps the bytes of a name that is no UTF-8 as surrogates, which no output can encode.
+    worker, error = (text.encode(errors="replace").decode() for text in (entry.worker, entry.error))
+    return RunRecord(due, started, worker, entry.attempt, entry.manual, entry.outcome, seconds, error)

@@ -101,10 +101,10 @@ class QueueKeys:
 
     def count(self) -> Steps[QueueCounts]:
         """Reads the names of all jobs, as of one revision."""
-        dead_jobs = self.dead_key(b"")
+        dead_jobs = self.dead_key(b""), QueueKeys(self.dead).later  # a dead job may fail again, and wait
         while True:
             pager = Pager(
-                list(map(kv.key_prefix, (self.jobs, self.later, dead_jobs))), "linearizable", keys_only=True
+                list(map(kv.key_prefix, (self.jobs, self.later, *dead_jobs))), "linearizable", keys_only=True
             )
             now_key = self.later_key(b"", (yield Sleep()))
             due = taken = delayed = dead = 0

@@ -303,7 +303,9 @@ class _Call(FaceStep):
     def block(self) -> None:
         with self.run:
             try:
-                self.function(self.run)
+                if inspect.iscoroutine(result := self.function(self.run)):
+                    result.close()
+                    raise TypeError("the job returned a coroutine, which only an AsyncClient awaits")
             except SystemExit as end:
                 _check_exit(end)
 

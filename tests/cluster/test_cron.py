@@ -113,3 +113,14 @@ def test_nodes_of_the_last_release_serve_a_schedule(tmp_path, caplog):
         schedule.start(ran.set)
         assert ran.wait(WAIT_SECONDS) and schedule.stop()
     assert caplog.text.count("no_cluster_time") == 1
+
+
+def test_a_worker_that_is_ending_leaves_the_next_due_time_to_others(endpoints, jobs):
+    script = 'trap "exit 0" TERM; sleep 0.2; echo begun; sleep 60 & wait'  # further times are due by then
+    with started(
+        endpoints, "cron", "job", "@every 0.1s", "--missed", "all", "--", "sh", "-c", script
+    ) as cron:
+        line_of(cron)
+        cron.terminate()
+        assert cron.wait(WAIT_SECONDS) == exit_codes.TERMINATED
+    assert jobs.get("job").counts == {"ok": 1, "failed": 0, "died": 0}

@@ -249,3 +249,11 @@ def test_wrong_options(client, wrong):
         Queue(client, "/queue").put("a", delay_seconds=wrong)
     with pytest.raises(ValueError, match="max_attempts"):
         Queue(client, "/queue", max_attempts=wrong or 0)
+
+
+def test_a_dead_job_that_fails_again_still_counts_as_dead(client):
+    queue = Queue(client, "/q", max_attempts=1)
+    queue.put("job")
+    queue.take().fail()
+    queue.dead.take().fail()
+    assert (queue.counts().dead, queue.length()) == (1, 0)

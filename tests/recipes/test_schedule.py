@@ -175,3 +175,23 @@ def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monk
         await asyncio.gather(*(client.close() for client in clients))
 
     asyncio.run(main())
+
+
+def test_an_error_with_a_file_name_that_is_no_utf_8_can_be_shown(cluster, jobs):
+    with Client(cluster.endpoints) as client:
+        schedule = Schedule(client, "job", "@yearly", worker=os.fsdecode(b"host\xff"))
+        schedule.claim()
+        jobs.run_now("job")
+        schedule.claim().finish(os.fsdecode(b"no file \xff"))
+    last = jobs.get("job").last
+    assert (last.worker.encode(), last.error.encode()) == (b"host?", b"no file ?")
+
+
+def test_a_coroutine_that_nobody_awaits_is_no_success(cluster, jobs, caplog):
+    with Client(cluster.endpoints) as client:
+        schedule = Schedule(client, "job", "@yearly")
+        schedule.start(lambda: asyncio.sleep(0))
+        jobs.run_now("job")
+        wait_for(lambda: jobs.get("job").last, WAIT_SECONDS)
+        schedule.stop()
+    assert "AsyncClient" in jobs.get("job").last.error and "event=run_failed" in caplog.text

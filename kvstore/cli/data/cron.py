@@ -24,7 +24,7 @@ from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
     from kvstore.client import Client
-    from kvstore.recipes import Run
+    from kvstore.recipes import Run, Schedule
 
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -103,12 +103,12 @@ def cron(ctx: click.Context, /, name: str, when: str, command: tuple[str, ...], 
     if not command:
         raise click.UsageError("give the command after --, as in: assent cron NAME '0 3 * * *' -- ./backup")
     check_command(command)
-    runner = _Runner(command, {**os.environb, **ctx.obj.child_environment()})
     with ctx.obj.client() as client:
         try:
             schedule = Schedule(client, key_bytes(name), when, **options)
         except ValueError as error:
             raise click.UsageError(str(error)) from None
+        runner = _Runner(schedule, command, {**os.environb, **ctx.obj.child_environment()})
         for number in _ENDING:
             if signal.getsignal(number) is not signal.SIG_IGN:  # which nohup sets
                 signal.signal(number, runner.on_signal)
@@ -128,7 +128,10 @@ def cron(ctx: click.Context, /, name: str, when: str, command: tuple[str, ...], 
 class _Runner:
     """Runs the command, in one thread for each run."""
 
-    def __init__(self, command: tuple[str, ...], environment: Mapping[bytes, bytes]) -> None:
+    def __init__(
+        self, schedule: Schedule[Client], command: tuple[str, ...], environment: Mapping[bytes, bytes]
+    ) -> None:
+        self._schedule = schedule
         self._command = command
         self._environment = environment
         self._guards: set[BackgroundGuard] = set()  # of the runs whose outcomes are not recorded yet
@@ -168,6 +171,8 @@ class _Runner:
         except CommandUnusable as error:
             run.finish(str(error))
             return f"has failed: {error}"
+        if self.signal:
+            self._schedule.stop(wait_seconds=0)  # else it claims a due time that waits for this run's end
         if code is None:
             run.give_up()
             return "was ended, and counts as dead" + ("" if self.signal else ": its claim was lost")
