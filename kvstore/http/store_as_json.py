@@ -172,7 +172,11 @@ async def places_of(
     if name and not rights:
         with suppress(AssentError):
             rights = (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
-    places = [(right.key, right.scope == TREE) for right in rights if right.allows & READS]
+    places = [  # a path has True, a prefix False, and a single key None
+        (right.key, right.scope == TREE or (False if right.range_end else None))
+        for right in rights
+        if right.allows & READS
+    ]
     return [[text_of(key), is_path] for key, is_path in dict.fromkeys(places)]
 
 

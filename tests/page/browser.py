@@ -34,12 +34,19 @@ os.execv(sys.argv[3], sys.argv[3:])
 class Browser:
     """Used in a `with` statement. One page is open in it."""
 
-    def __init__(self) -> None:
+    def __init__(self, *more_flags: str) -> None:
         assert PROGRAM is not None, "install chromium first"
         self._profile = tempfile.mkdtemp(prefix="assent-browser-")
         to_browser, self._write = os.pipe()
         self._read, from_browser = os.pipe()
-        flags = ["--headless", "--remote-debugging-pipe", "--no-first-run", "--disable-gpu", *_QUIET]
+        flags = [
+            "--headless",
+            "--remote-debugging-pipe",
+            "--no-first-run",
+            "--disable-gpu",
+            *_QUIET,
+            *more_flags,
+        ]
         if os.geteuid() == 0:
             flags.append("--no-sandbox")  # it refuses to run as root otherwise
         pipes = (to_browser, from_browser)
@@ -111,6 +118,8 @@ class Browser:
         match event.get("method"), event.get("params"):
             case "Runtime.exceptionThrown", {"exceptionDetails": details}:
                 self.errors.append(details.get("exception", {}).get("description") or details["text"])
+            case "Page.javascriptDialogOpening", _:  # it would block each further command
+                raise AssertionError("the page asks before it is left")
             case "Log.entryAdded", {"entry": {"level": "error"} as entry}:
                 self.errors.append(f"{entry['text']} {entry.get('url', '')}")
 

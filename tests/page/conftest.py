@@ -2,4 +2,4 @@
 
 from tests.page.browser import PROGRAM
 
-collect_ignore = [] if PROGRAM else ["test_jobs.py", "test_page.py", "test_store.py", "test_usage.py"]
+collect_ignore_glob = [] if PROGRAM else ["test_*.py"]

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from types import SimpleNamespace
 
+from kvstore.client import AsyncClient
 from kvstore.http.app import App
 from kvstore.http.request_protection import Protection
 from kvstore.http.server import serve
@@ -41,14 +42,18 @@ class PageServer:
 
     async def _serve(self) -> None:
         self._loop, self._stopping = asyncio.get_running_loop(), asyncio.Event()
-        self._is_ready.set()
-        app = App(None, ["tcp://127.0.0.1:1"], closed_because=self._closed_because)  # nobody is asked there
-        app.observer = self.observer
-        await serve(Protection(app.routes()), self._listener, self._stopping)
+        with socket.socket() as nobody:  # a port that is ours, and at which no node is ever asked
+            nobody.bind(("127.0.0.1", 0))
+            endpoints = [f"tcp://127.0.0.1:{nobody.getsockname()[1]}"]
+            async with AsyncClient(endpoints) as client:
+                app = App(client, endpoints, closed_because=self._closed_because)
+                app.observer = self.observer
+                self._is_ready.set()
+                await serve(Protection(app.routes()), self._listener, self._stopping)
 
     def __enter__(self) -> PageServer:
         self._thread.start()
-        self._is_ready.wait()
+        assert self._is_ready.wait(30)
         return self
 
     def __exit__(self, *_: object) -> None:

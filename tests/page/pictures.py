@@ -1,6 +1,7 @@
-"""Pictures of the page, of pretended clusters.
+"""Pictures of the page.
 
 python -m tests.page.pictures DIR [STATE …]   many, to look at: phone and desktop, light and dark
+python -m tests.page.pictures DIR --tour      each step of logging in and editing, on a real cluster
 python -m tests.page.pictures --docs          those of the documentation: `make screenshots`
 """
 
@@ -10,21 +11,47 @@ import base64
 import json
 import struct
 import sys
+import tempfile
 import zlib
+from collections.abc import Callable
 from pathlib import Path
 
 from tests.page.browser import Browser
+from tests.page.login_site import Person, login_site
 from tests.page.page_server import PageServer
 from tests.page.pretended_clusters import CLUSTERS
 from tests.page.store_server import StoreServer
+from tests.page.tour import edit_and_undo
 from tests.project.tree import ROOT
 
 SIZES = {"desktop": (1280, 800), "phone": (390, 844)}
 # File, state, size, scheme.
 DOCS = (("page", "member", (1000, 1060), "light"), ("page-phone", "well", (390, 600), "dark"))
+DOCS_OF_TOUR = {
+    "5-conflict": ROOT / "docs/figures/page-conflict.png",
+    "9-undo": ROOT / "docs/figures/page-undo.png",
+}
+
+
+def tour(file_of: Callable[[str], Path | None], width: int, height: int, scheme: str = "light") -> None:
+    """`file_of` returns where the picture of a step goes, if one is wanted."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        login_site(Path(directory)) as site,
+        Person() as ann,
+        Person() as bob,
+    ):
+        ann.look(width, height, scheme, is_phone=width < 500)
+        edit_and_undo(site, ann, bob, lambda step: (file := file_of(step)) and ann.picture(file))
 
 
 def main() -> None:
+    if sys.argv[2:] == ["--tour"]:
+        directory = Path(sys.argv[1])
+        directory.mkdir(exist_ok=True)
+        tour(lambda step: directory / f"desktop-{step}.png", *SIZES["desktop"])
+        tour(lambda step: directory / f"phone-{step}.png", *SIZES["phone"], "dark")
+        return
     if sys.argv[1:] == ["--docs"]:
         wanted = [(ROOT / "docs/figures" / f"{name}.png", *how, False) for name, *how in DOCS]
     else:
@@ -52,6 +79,7 @@ def main() -> None:
                 )
                 browser.picture(ROOT / "docs/figures/page-keys.png")
                 browser.open("about:blank")  # before the server ends
+            tour(DOCS_OF_TOUR.get, 1000, 720)
             for file in sorted((ROOT / "docs/figures").glob("*.png")):
                 shrink(file, browser)
                 print(f"{file} {file.stat().st_size >> 10} KiB")

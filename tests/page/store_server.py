@@ -28,6 +28,7 @@ from kvstore.http.usage_as_json import usage_routes
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
+NO_LOGIN = {"has_login": False, "user": None, "shows_store": True, "may_edit": False}
 MANY = 450  # keys in one folder: three pages
 ODD_MESSAGE = "<img src=x onerror=alert(1)>\u202e tidy up"
 ODD_NAMES = ("<img src=x onerror=alert(1)>", "new\nline", "\u202egnp.exe", "עברית", " ", "a?b=c&d#e%20", "\0")
@@ -90,6 +91,7 @@ class StoreServer:
         page = Mount("/", StaticFiles(directory=ROOT / "kvstore/http/page", html=True))
         return [
             Route("/api/cluster", self._overview),
+            Route("/api/session", lambda _: JSONResponse(NO_LOGIN)),
             *store_routes(client, self, user=user),
             *changes_routes(client, user=user),
             *jobs_routes(client),

@@ -4,7 +4,9 @@ import { make, table, update } from "./elements.js";
 import { count, dated } from "./format.js";
 import { when, who } from "./moments.js";
 import { refusal, stale } from "./notices.js";
+import { revertButton, undoButton } from "./plans.js";
 import { ask, askEach } from "./server.js";
+import { may, onlyThese } from "./session.js";
 import { addressOf, keyText, parseAddress, query, searchAddress } from "./text.js";
 
 const PERIOD_MS = 5000;
@@ -30,9 +32,16 @@ export function show(element, argument) {
     make("form", { class: "bar", onsubmit: submit },
       make("label", {}, "Path", input), make("button", {}, "Show"), choice("All changes"), choice("Deleted keys", 1)),
     own.list);
-  const fail = (error) => update(own.list, refusal(error));
-  own.asking = askEach(PERIOD_MS, () => `api/changes${query({ path, deleted })}`, (answer) => render(own, answer), fail);
   shown = own;
+  refresh();
+}
+
+export function refresh() {
+  const own = shown;
+  const { path, deleted } = own;
+  const fail = (error) => update(own.list, refusal(error));
+  own.asking?.stop();
+  own.asking = askEach(PERIOD_MS, () => `api/changes${query({ path, deleted })}`, (answer) => render(own, answer), fail);
 }
 
 export function hide() {
@@ -57,14 +66,15 @@ function render(own, answer, error) {
   const { entries, go_on_at, places } = answer;
   const none = `No ${own.deleted ? "deletion" : "change"} is known${go_on_at ? ` after revision ${go_on_at}` : ""}.`;
   const place = ([key, isPath]) =>
-    make("li", {}, make("a", { href: isPath ? address(key, own.deleted) : searchAddress(key) }, keyText(key)));
+    make("li", {}, make("a", { href: isPath ? address(key, own.deleted) : isPath === null ? addressOf(key) : searchAddress(key) }, keyText(key)));
   if (places) {
-    update(own.list, make("p", {}, "This page may read only these:"), make("ul", { class: "names" }, places.map(place)));
+    update(own.list, make("p", {}, onlyThese()), make("ul", { class: "names" }, places.map(place)));
     return;
   }
+  const columns = may.writeSomewhere() ? [...COLUMNS, ["Take back"]] : COLUMNS;
   update(own.list,
     stale(answer),
-    entries.length ? table("Changes", COLUMNS, entries.map((entry) => row(own.path, entry))) : make("p", {}, none),
+    entries.length ? table("Changes", columns, entries.map((entry, at) => row(own.path, entry, !at && !own.deleted))) : make("p", {}, none),
     error && refusal(error),
     go_on_at > 0 && make("p", {}, make("button", { type: "button", onclick: () => readEarlier(own) }, "Earlier revisions")),
     make("p", { class: "quiet" }, reach(answer)));
@@ -76,7 +86,7 @@ function reach({ floor, floor_time }) {
   return `The history is complete after revision ${floor}${time}. Of the time before, only some changes are known.`;
 }
 
-function row(path, entry) {
+function row(path, entry, isNewest) {
   const { revision, keys, is_whole } = entry;
   const rest = entry.count - keys.length;
   const tree = (text, at) =>
@@ -93,5 +103,10 @@ function row(path, entry) {
     rest > 0 && make("li", { class: "quiet" }, `and ${count(rest)} more`),
     !is_whole && make("li", { class: "quiet" }, "and perhaps others"));
   const trees = is_whole && [tree("before", revision - 1), " · ", tree("after", revision)];
-  return { key: revision, cells: [revision, when(entry.changed), who(entry), listed, trees] };
+  const cells = [revision, when(entry.changed), who(entry), listed, trees];
+  const takeBack = [
+    keys.some(([key]) => may.write(key)) && undoButton(revision),
+    path !== "" && !isNewest && is_whole && may.writePath(path) && revertButton("Revert to this", path, revision, "tree"),
+  ];
+  return { key: revision, cells: may.writeSomewhere() ? [...cells, takeBack] : cells };
 }

@@ -4,6 +4,7 @@ import { command, make, table, update } from "./elements.js";
 import { bars, curves, decadeScale, linearScale, timeAt, times } from "./curves.js";
 import { bytes, clock, count, duration, latency, share } from "./format.js";
 import { follow, showSeconds } from "./overview.js";
+import { session } from "./session.js";
 
 const SPANS = { "5 minutes": 300, "1 hour": 3600 };
 const MAX_LANES = 8;
@@ -227,7 +228,7 @@ function members() {
     [`Give the place of ${example?.name} to another node`, `assent member replace ${example?.name} NAME tcp://HOST:PORT`],
     ["Look at everything that could be wrong", "assent doctor"],
   ];
-  if (!overview.shows_store) {
+  if (!overview.shows_store && !session.has_login) {
     commands.push([
       "Serve a page that also shows keys, leases and locks: those that the user of this key may read",
       "assent http --listen 127.0.0.1:7309 --keys FILE", // a node on that machine may have the usual port

@@ -15,7 +15,12 @@ export function make(tag, attributes = {}, ...children) {
   return filled(document.createElement(tag), attributes, children);
 }
 
-/** The same for the elements of a drawing (SVG). */
+/** A button that sends no form. */
+export function button(label, onclick, attributes = {}) {
+  return make("button", { type: "button", onclick, ...attributes }, label);
+}
+
+/** Like make(), for the elements of a drawing (SVG). */
 export function draw(tag, attributes = {}, ...children) {
   return filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
@@ -108,8 +113,8 @@ export function command(text) {
     make("button", { type: "button", "aria-label": `Copy ${text}`, onclick: copy }, isCopied ? "Copied" : "Copy"));
 }
 
-async function copy({ currentTarget: button }) {
-  const code = button.previousSibling;
+async function copy({ currentTarget: pressed }) {
+  const code = pressed.previousSibling;
   const text = code.textContent;
   getSelection().selectAllChildren(code); // so that the keys for copying work where the browser refuses
   const isDone = navigator.clipboard // it is there on this machine, and with HTTPS
@@ -117,6 +122,6 @@ async function copy({ currentTarget: button }) {
     : document.execCommand("copy");
   if (!isDone) return;
   copied = { text, until: Date.now() + COPIED_MS };
-  button.textContent = "Copied";
-  setTimeout(() => (button.textContent = "Copy"), COPIED_MS);
+  pressed.textContent = "Copied";
+  setTimeout(() => (pressed.textContent = "Copy"), COPIED_MS);
 }

@@ -1,10 +1,12 @@
 /* The part "Jobs": the last and the next run of each schedule below /jobs. #jobs/PATH looks below another path. */
 
-import { make, table, update } from "./elements.js";
+import { confirmFirst } from "./dialog.js";
+import { button, make, table, update } from "./elements.js";
 import { count, dated, duration, latency } from "./format.js";
 import { when } from "./moments.js";
 import { refusal } from "./notices.js";
 import { askEach } from "./server.js";
+import { may, send } from "./session.js";
 import { keyText, nameText, parseAddress, query } from "./text.js";
 
 const PERIOD_MS = 2000;
@@ -12,6 +14,12 @@ const OLD_SECONDS = 10;
 const COLUMNS = [
   ["Name", "keys"], ["Next run"], ["Schedule"], ["Last run"], ["Outcome", "keys"], ["Took", "number"], ["Worker"],
 ];
+// The label, what will happen, and what has happened.
+const ACTIONS = {
+  pause: ["Pause", "No scheduled run begins until the job is resumed. A run that has begun goes on.", " is paused."],
+  resume: ["Resume", "The job runs by its schedule again.", " runs by its schedule again."],
+  run: ["Run now", "One worker runs the job once, apart from its schedule.", " will run as soon as a worker takes it."],
+};
 let asking;
 
 export function show(element, argument) {
@@ -35,8 +43,9 @@ function jobs({ jobs: shown, count: total, age_seconds }) {
       "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them. ",
       "An address that ends like ", code("#jobs/app/jobs"), " shows the jobs below another path.");
   }
+  const hasActions = shown.some(({ name }) => may.writePath(name));
   return [
-    table("Jobs", COLUMNS, shown.map(row)),
+    table("Jobs", hasActions ? [...COLUMNS, ["Actions"]] : COLUMNS, shown.map((job) => row(job, hasActions))),
     make("p", { class: "quiet" },
       total > shown.length && `These are ${count(shown.length)} of ${count(total)} jobs, overdue and failed ones first. `,
       age_seconds > OLD_SECONDS && `They were read ${duration(age_seconds)} ago. `,
@@ -44,7 +53,7 @@ function jobs({ jobs: shown, count: total, age_seconds }) {
   ];
 }
 
-function row(job) {
+function row(job, hasActions) {
   const run = job.running.at(-1) ?? job.last;
   return {
     key: job.name,
@@ -56,8 +65,21 @@ function row(job) {
       outcome(job),
       run?.duration_seconds == null ? "–" : took(run.duration_seconds),
       run ? nameText(run.worker) : "–",
+      ...(hasActions ? [may.writePath(job.name) && [action(job.next_due ? "pause" : "resume", job), action("run", job)]] : []),
     ],
   };
+}
+
+function action(verb, { name }) {
+  const [label, effect, done] = ACTIONS[verb];
+  const confirm = () => confirmFirst({
+    title: [`${label}: `, keyText(name)],
+    content: make("p", {}, effect),
+    action: label,
+    run: () => send(`api/jobs/${verb}`, { name }),
+    done: make("span", {}, keyText(name), done),
+  });
+  return button(label, confirm);
 }
 
 const note = (...text) => make("span", { class: "message" }, text);

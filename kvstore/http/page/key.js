@@ -1,17 +1,17 @@
 /* One key: its value, now or at a revision, what that revision changed, and its history. */
 
-import { difference } from "./difference.js";
-import { make, table, update } from "./elements.js";
+import { createKey, deleteKey, editKey } from "./editor.js";
+import { button, make, table, update } from "./elements.js";
 import { bytes, count } from "./format.js";
-import { indented } from "./json.js";
 import { when, who } from "./moments.js";
 import { refusal, stale } from "./notices.js";
+import { deletePath, revertButton, undoButton } from "./plans.js";
 import { ask, askEach } from "./server.js";
-import { addressOf, bytesOf, isText, nameText, query, searchAddress, valueText } from "./text.js";
+import { may } from "./session.js";
+import { addressOf, keyText, nameText, query, searchAddress } from "./text.js";
+import { differenceView, formsOf } from "./values.js";
 
 const PERIOD_MS = 2000;
-const NEAR_LINES = 3; // of a difference: how many equal lines stand around a change
-const MOST_LINES = 2000; // of a difference
 const HISTORY_COLUMNS = [["Revision"], ["When"], ["Who", "words"], ["Change"], ["Size", "number"], ["Compare"]];
 
 /** Shows a key in this element until hide(). */
@@ -62,6 +62,12 @@ export class KeyView {
     update(this.#element);
   }
 
+  /** Reads anew after the user has changed something. The history may differ even if the key is absent again. */
+  refresh() {
+    this.#history.newest = -1;
+    this.#asking?.now();
+  }
+
   #address(parameters = {}) {
     return addressOf(this.#key, { at: this.#at, ...parameters, prefix: this.#prefix });
   }
@@ -102,11 +108,15 @@ export class KeyView {
     this.#render();
   }
 
-  /** Reads what the value is compared with. */
-  async #readBase() {
+  #basePath() {
     const { record } = this.#answer ?? {};
     const revision = this.#against || (record?.version > 1 && record.revision - 1);
-    const path = revision ? this.#path(revision) : "";
+    return revision ? this.#path(revision) : "";
+  }
+
+  /** Reads what the value is compared with. */
+  async #readBase() {
+    const path = this.#basePath();
     if (path === this.#base.of) return;
     const answer = path ? await ask(path).catch(() => null) : null; // it may be compacted
     this.#base = { of: path, record: answer?.record };
@@ -123,6 +133,7 @@ export class KeyView {
         record ? `This is revision ${record.revision}. ` : "",
         make("a", { href: this.#address({ at: "" }) }, "Show the newest")),
       record ? this.#facts(record, below) : this.#absence(below),
+      this.#isPast ? this.#actionsOnPast(record, below) : this.#actions(record, below),
       record && (record.is_purged ? make("p", {}, "This value was purged.") : this.#value(record)),
       record && !record.is_purged && this.#difference(record),
       this.#pastVersions(record));
@@ -133,9 +144,34 @@ export class KeyView {
     const names = this.#key.split("/");
     const links = names.map((name, at) => {
       if (!name || at === names.length - 1) return name && nameText(name);
-      return make("a", { href: addressOf(names.slice(0, at + 1).join("/"), { at: this.#at }) }, nameText(name));
+      const path = names.slice(0, at + 1).join("/");
+      return may.read(path) ? make("a", { href: addressOf(path, { at: this.#at }) }, nameText(name)) : nameText(name);
     });
     return make("h2", { class: "path" }, links.flatMap((link, at) => (at ? ["/", make("wbr"), link] : [link])));
+  }
+
+  /** The key of a lock has no buttons: without it, a program would work on as if it held the lock. */
+  #actions(record, below) {
+    const key = this.#key;
+    if (record?.lock) {
+      const link = make("a", { href: addressOf(record.lock, {}, "locks") }, keyText(record.lock));
+      return may.write(key) && make("p", { class: "actions quiet" },
+        make("span", {}, "This key belongs to the lock ", link, ", so it cannot be edited."));
+    }
+    return actions(
+      may.write(key) && button(record ? "Edit" : "Give it a value", () => editKey(key)),
+      may.write(`${key}/`) && isPath(key) && button("New key below", () => createKey(`${key}/`)),
+      may.write(key) && record && button("Delete the key", () => deleteKey(key)),
+      may.writePath(key) && isPath(key) && below > 0 && button("Delete the path", () => deletePath(key)));
+  }
+
+  #actionsOnPast(record, below) {
+    const key = this.#key;
+    return actions(
+      may.write(key) && record && !record.lease && !record.is_purged &&
+        revertButton("Revert the key to this", key, record.revision, "key"),
+      may.writePath(key) && isPath(key) && this.#at && below > 0 &&
+        revertButton("Revert the path to this", key, this.#at, "tree"));
   }
 
   #facts(record, below) {
@@ -168,7 +204,7 @@ export class KeyView {
   }
 
   #value(record) {
-    const forms = formsOf(record);
+    const forms = formsOf(record.value);
     const form = forms[this.#form] ? this.#form : Object.keys(forms)[0];
     const choice = (name) =>
       make("button", { type: "button", "aria-pressed": String(name === form), onclick: () => this.#choose(name) }, name);
@@ -196,27 +232,19 @@ export class KeyView {
   }
 
   #difference(record) {
-    const base = this.#base.record;
+    const base = this.#base.of === this.#basePath() && this.#base.record;
     if (!base || base.is_purged || base.revision === record.revision) return null;
     const [first, second] = base.revision < record.revision ? [base, record] : [record, base];
-    const compared = [(it) => indented(it.value), (it) => isText(it.value) && it.value, (it) => hexLines(it.value)]
-      .map((form) => [form(first), form(second)])
-      .find((pair) => pair.every((text) => typeof text === "string"));
-    const lines = difference(...compared);
-    const shown = nearChanges(lines);
     return make("section", { "data-key": "difference" },
       make("h3", {}, `From revision ${first.revision} to ${second.revision}`),
       (first.is_cut || second.is_cut) && make("p", { class: "quiet" }, "Only the beginning of the values is compared."),
-      lines.some(([mark]) => mark !== " ")
-        ? make("pre", { class: "difference", tabindex: "0" }, shown.slice(0, MOST_LINES).map(lineElement))
-        : make("p", { class: "quiet" }, "The value is the same."),
-      shown.length > MOST_LINES &&
-        make("p", { class: "quiet" }, `${count(shown.length - MOST_LINES)} more lines differ.`));
+      differenceView(first.value, second.value));
   }
 
   #pastVersions(record) {
     const { versions, then, go_on_at } = this.#history;
     const shown = record?.revision;
+    const mayWrite = may.write(this.#key) && !record?.lease;
     const row = (version, at) => {
       const { revision } = version;
       const link = make("a", {
@@ -229,8 +257,13 @@ export class KeyView {
       }, "compare");
       const change = version.is_delete ? "deleted" : version.version === 1 ? "created" : "changed";
       const size = version.is_delete ? "" : version.is_purged ? "purged" : bytes(version.size);
-      return { key: revision, cells: [link, when(version.changed), who(version), change, size, compare] };
+      const cells = [link, when(version.changed), who(version), change, size, compare];
+      return { key: revision, cells: mayWrite ? [...cells, takeBack(version, at)] : cells };
     };
+    // Undo is for the newest change: an earlier one was overwritten since.
+    const takeBack = ({ revision, lease, is_delete, is_purged }, at) =>
+      !lease && (at ? !is_delete && !is_purged && revertButton("Revert to this", this.#key, revision, "key") : undoButton(revision));
+    const columns = mayWrite ? [...HISTORY_COLUMNS, ["Take back"]] : HISTORY_COLUMNS;
     const further = (text, place) =>
       make("button", { type: "button", onclick: () => this.#readHistory(place) }, text);
     const end = {
@@ -239,54 +272,24 @@ export class KeyView {
       absent: go_on_at > 1 ? further("Look further back", { revision: go_on_at, search: 1 }) : "",
       compacted: "Nothing is known of the time before.",
     };
+    if (!record && this.#answer.below && !versions.length) return this.#linkToChanges(); // a mere folder
     return make("section", { "data-key": "history" },
       make("h3", {}, "History"),
-      versions.length > 0 && table("History", HISTORY_COLUMNS, versions.map(row)),
+      versions.length > 0 && table("History", columns, versions.map(row)),
       make("p", { class: "quiet" }, end[then] ?? then),
-      this.#key.startsWith("/") &&
-        make("p", {}, make("a", { href: addressOf(this.#key, {}, "changes") }, "Recent changes of this path")));
+      this.#linkToChanges());
+  }
+
+  #linkToChanges() {
+    return this.#key.startsWith("/") && may.readPath(this.#key) &&
+      make("p", { class: "further" }, make("a", { href: addressOf(this.#key, {}, "changes") }, "Recent changes of this path"));
   }
 }
 
-/** The forms in which a value can be shown, the best one first. Each is a function that returns its text. */
-function formsOf({ value }) {
-  const json = indented(value);
-  return {
-    ...(json !== null && { JSON: () => valueText(json) }),
-    ...(isText(value) && { Text: () => valueText(value) }),
-    Hex: () => hexLines(value),
-  };
+function isPath(key) {
+  return /^(?:\/[^/]+)+$/.test(key);
 }
 
-/** 16 bytes a line, with their place before them and their letters behind. */
-function hexLines(value) {
-  const all = bytesOf(value);
-  const lines = [];
-  for (let at = 0; at < all.length; at += 16) {
-    const some = [...all.subarray(at, at + 16)];
-    const digits = some.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
-    const letters = some.map((byte) => (byte > 0x1f && byte < 0x7f ? String.fromCharCode(byte) : "·")).join("");
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${digits.padEnd(47)}  ${letters}`);
-  }
-  return lines.join("\n");
-}
-
-/** Replaces long runs of equal lines by ["…", how many]. */
-function nearChanges(lines) {
-  const isNear = new Uint8Array(lines.length);
-  lines.forEach(([mark], at) => {
-    if (mark !== " ") isNear.fill(1, Math.max(0, at - NEAR_LINES), at + NEAR_LINES + 1);
-  });
-  const found = [];
-  lines.forEach((line, at) => {
-    if (isNear[at]) found.push(line);
-    else if (found.at(-1)?.[0] === "…") found.at(-1)[1] += 1;
-    else found.push(["…", 1]);
-  });
-  return found;
-}
-
-function lineElement([mark, line]) {
-  if (mark === "…") return make("span", { class: "quiet" }, line === 1 ? "… 1 equal line" : `… ${count(line)} equal lines`);
-  return make({ "+": "ins", "-": "del", " ": "span" }[mark], {}, `${mark} `, valueText(line));
+function actions(...buttons) {
+  return buttons.some(Boolean) && make("div", { class: "actions", "data-key": "actions" }, buttons.filter(Boolean));
 }

@@ -3,12 +3,14 @@
  * #keys/app/config shows a key, ?revision=12 its past, and #keys/?prefix=/app all keys that begin like this.
  * With ?at=, a revision or a time, all keys are shown as they were then. */
 
-import { make, update } from "./elements.js";
+import { createKey } from "./editor.js";
+import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { KeyView } from "./key.js";
 import { atText, parseAt } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { ask } from "./server.js";
+import { may, session } from "./session.js";
 import { addressOf, keyText, parseAddress, query, searchAddress } from "./text.js";
 import { KeyTree } from "./tree.js";
 
@@ -33,9 +35,29 @@ export function show(element, argument) {
     shown.results = null;
     tree.reveal(key, shown.at);
   }
+  shown.create.hidden = !may.writeSomewhere() || shown.at !== "";
   shown.hint.hidden = key !== "";
   if (key) view.show(key, parameters);
   else view.hide();
+}
+
+/** The tree and a search are read once, so they must be told when the user has changed something. */
+export function refresh() {
+  const { prefix, tree, view } = shown;
+  view.refresh();
+  shown.results = null;
+  if (prefix === undefined) tree.refresh();
+  else search(prefix);
+}
+
+/** How the name of a new key begins: beside the key that is shown, or where the user may write.
+ *
+ * It ends before a name that nobody can type, because the user could not change that part. */
+function beginning() {
+  const beside = shown.key.replace(/\p{C}.*/su, "").replace(/[^/]*$/, "") || "/";
+  if (may.write(beside)) return beside;
+  const [place, isPath] = session.writes[0];
+  return isPath ? place.replace(/\/?$/, "/") : place;
 }
 
 export function hide() {
@@ -64,14 +86,17 @@ function fill(element) {
     name: "at", autocomplete: "off", placeholder: "14:05, or a revision", oninput: () => moment.setCustomValidity(""),
   });
   const past = make("span", { class: "past", role: "status" });
+  const create = button("New key", () => createKey(beginning()), { class: "new" });
   element.replaceChildren(
     make("form", { class: "bar", onsubmit: goToMoment },
-      make("label", {}, "As it was at", moment), make("button", {}, "Show"), past),
+      make("label", {}, "As it was at", moment), make("button", {}, "Show"), past, create),
     make("div", { class: "store" },
       make("div", { class: "finder" }, make("form", { role: "search", onsubmit: submit }, input), list, found),
       hint,
       article));
-  const parts = { element, input, moment, past, list, found, hint, tree: new KeyTree(list), view: new KeyView(article) };
+  const parts = {
+    element, input, moment, past, create, list, found, hint, tree: new KeyTree(list), view: new KeyView(article),
+  };
   return { ...parts, key: "", at: "", prefix: undefined, results: null, typing: 0 };
 }
 

@@ -1,10 +1,12 @@
 /* The part "Locks": who holds each lock or leads each election, since when, and who waits. #locks/NAME shows one. */
 
-import { make, table, update } from "./elements.js";
+import { confirmFirst } from "./dialog.js";
+import { button, make, table, update } from "./elements.js";
 import { count } from "./format.js";
 import { when } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { askEach } from "./server.js";
+import { may, send } from "./session.js";
 import { addressOf, keyText, parseAddress, query, userText, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
@@ -46,10 +48,11 @@ function allLocks({ locks, count: total, is_all }) {
       userText(contenders[0]?.owner),
       when(since),
       count(places - 1),
+      ...(may.endLease() ? [contenders.length > 0 && freeButton(name, contenders[0])] : []),
     ],
   });
   return [
-    table("Locks and elections", COLUMNS, locks.map(row)),
+    table("Locks and elections", may.endLease() ? [...COLUMNS, ["Action"]] : COLUMNS, locks.map(row)),
     make("p", { class: "quiet" },
       !is_all && `These are ${count(locks.length)} of ${count(total)} locks, or more. `,
       HINT),
@@ -59,6 +62,25 @@ function allLocks({ locks, count: total, is_all }) {
 /** What a contender says of itself: an election has a name for each, and a lock taken with the command line, too. */
 function who({ says, lease }) {
   return says ? make("bdi", {}, valueText(says)) : make("a", { href: `#leases/${lease}` }, `lease ${lease}`);
+}
+
+/** The token names the holder, so the lock is not taken from one who got it a moment ago. */
+function freeButton(name, { token, says, lease, owner }) {
+  const free = () => confirmFirst({
+    title: ["Free the lock ", keyText(name)],
+    content: [
+      make("p", {},
+        says && ["Its holder is ", make("bdi", {}, valueText(says)), ". "],
+        `This ends lease ${lease}`, owner && [" of the user ", userText(owner)], ", with all its keys. ",
+        "The next in the queue gets the lock."),
+      make("p", { class: "refusal" }, "If the holder still runs, it may work on until it notices the loss. Stop it first if you can."),
+    ],
+    action: "Free the lock",
+    isRisky: true,
+    run: () => send("api/locks/free", { name, token }),
+    done: make("span", {}, "The lock ", keyText(name), " was taken from its holder."),
+  });
+  return button("Free the lock", free);
 }
 
 function oneLock({ locks: [lock] }) {
@@ -80,5 +102,6 @@ function oneLock({ locks: [lock] }) {
   return [
     table("Queue", QUEUE_COLUMNS, lock.contenders.map(row)),
     hidden > 0 && make("p", { class: "quiet" }, `${count(hidden)} more wait.`),
+    may.endLease(lock.contenders[0].owner) && make("p", { class: "further" }, freeButton(lock.name, lock.contenders[0])),
   ];
 }

@@ -4,7 +4,7 @@ import { make } from "./elements.js";
 
 /** Why there is no answer, in words, and what would help. */
 export function refusal(error, advice = "") {
-  const text = `${error.message[0].toUpperCase()}${error.message.slice(1)}.`;
+  const text = `${error.message[0].toUpperCase()}${error.message.slice(1).replace(/\.$/, "")}.`;
   return make("p", { class: "refusal", role: "alert" }, text, advice && ` ${advice}`);
 }
 

@@ -2,12 +2,16 @@
  *
  * An address is #PART or #PART/ARGUMENT. Each part is a module with two functions: `show(element, argument)` is
  * called when the part is opened and when its argument changes, `hide()` when another part is opened. The argument
- * is as it stands in the address: in percent-encoding, which alone can name keys that are no text. */
+ * is as it stands in the address: in percent-encoding, which alone can name keys that are no text. After the user
+ * has changed something, the part's `refresh()` is called, or else `show` again. */
 
+import { tell } from "./dialog.js";
+import { button, make, update } from "./elements.js";
 import { follow } from "./overview.js";
-import { make } from "./elements.js";
+import { followSession, homePath, logOut, may, onSession, session } from "./session.js";
+import { addressOf, nameText, searchAddress } from "./text.js";
 
-// The attribute `hidden` of a link in index.html goes when its part can be shown.
+// Each has a link in index.html, which is hidden until the part can be shown.
 const PARTS = {
   cluster: () => import("./cluster.js"),
   keys: () => import("./keys.js"),
@@ -18,14 +22,73 @@ const PARTS = {
   watches: () => import("./watches.js"),
   clients: () => import("./clients.js"),
   space: () => import("./space.js"),
+  users: () => import("./users.js"),
+  login: () => import("./login.js"),
+};
+// The parts that need a right. Their links are hidden from a user who has logged in and lacks it.
+const readsSome = () => session.reads?.length !== 0;
+const operates = () => session.may_operate;
+const NEEDS = {
+  keys: readsSome,
+  changes: readsSome,
+  leases: operates,
+  locks: operates,
+  jobs: () => may.readPath("/jobs"),
+  watches: operates,
+  clients: operates,
+  space: () => may.readPath(homePath() || "/"),
 };
 const main = document.querySelector("main");
 const state = document.querySelector("#state");
 let shown = { name: "", module: null, element: null };
+let endedUser = ""; // whose session has ended without a logout
+let isLeaving = false; // a logout is on its way
 
+const needsLogin = () => session.has_login && !session.user;
+
+/** The login stands in the place of a part, so the address still leads there afterwards. */
 function place() {
   const [, name, argument = ""] = /^#([a-z]+)(?:\/(.*))?$/s.exec(location.hash) ?? [];
-  return Object.hasOwn(PARTS, name) ? [name, argument] : ["cluster", ""];
+  if (needsLogin() && name !== "cluster") return ["login", ""];
+  return Object.hasOwn(PARTS, name) && name !== "login" ? [name, argument] : ["cluster", ""];
+}
+
+/** Where a user begins who came without the address of a part. */
+function landing() {
+  if (homePath()) return addressOf(homePath());
+  if (may.readPath("/")) return "#keys";
+  const [key, isPath] = session.reads[0] ?? [];
+  if (key === undefined) return "#cluster";
+  return isPath === false ? searchAddress(key) : addressOf(key);
+}
+
+function showLinks() {
+  for (const link of document.querySelectorAll("nav a:not([data-part=cluster])")) {
+    const { part } = link.dataset;
+    const isAllowed = session.user ? (NEEDS[part]?.() ?? true) : part !== "users" || may.setLimits();
+    link.hidden = part === "login" ? !needsLogin() : !(session.shows_store && isAllowed);
+    if (["keys", "changes", "space"].includes(part)) link.href = homePath() ? addressOf(homePath(), {}, part) : `#${part}`;
+  }
+  update(document.querySelector("#account"), session.user && [nameText(session.user), button("Log out", leave)]);
+}
+
+async function leave() {
+  isLeaving = true;
+  await logOut().catch((error) => session.user && tell(`You are still logged in: ${error.message}.`));
+  isLeaving = false;
+}
+
+/** Nothing that one user saw stays on the page for the next. */
+function takeSession(former) {
+  showLinks();
+  if (former.user !== session.user) {
+    endedUser = session.user || isLeaving ? "" : former.user;
+    const isAimless = ["", "#login"].includes(location.hash);
+    if (isLeaving) history.replaceState(null, "", "#login");
+    else if (session.user && isAimless) history.replaceState(null, "", landing());
+    shown.name = "";
+  }
+  go();
 }
 
 async function go() {
@@ -37,7 +100,7 @@ async function go() {
     main.replaceChildren(part.element);
     document.body.dataset.part = name;
     for (const link of document.querySelectorAll("nav a")) {
-      if (link.hash === `#${name}`) link.setAttribute("aria-current", "page");
+      if (link.dataset.part === name) link.setAttribute("aria-current", "page");
       else link.removeAttribute("aria-current");
     }
     try {
@@ -50,7 +113,7 @@ async function go() {
     }
   }
   // While a module was loading, the argument may have changed.
-  shown.module?.show(shown.element, place()[1]);
+  shown.module?.show(shown.element, place()[1], endedUser);
 }
 
 /** Changes the text only if it is new, because a screen reader reads out each change. */
@@ -72,14 +135,14 @@ follow((overview) => {
   say(state.querySelector("h1"), overview.headline);
   say(state.querySelector("#summary"), overview.summary);
   document.title = `${overview.level === "well" ? "" : "(!) "}${overview.headline} – Assent`;
-  for (const link of document.querySelectorAll("nav a:not([href='#cluster'])")) {
-    link.hidden = !overview.shows_store;
-  }
-  showHint(overview.store_hint ?? "");
+  showHint(session.has_login === false ? (overview.store_hint ?? "") : "");
 });
 document.querySelector(".skip").onclick = (event) => {
   event.preventDefault(); // its address would name no part
   main.focus();
 };
+for (const link of document.querySelectorAll("nav a")) link.dataset.part = link.hash.slice(1);
 addEventListener("hashchange", go);
-go();
+addEventListener("written", () => (shown.module?.refresh ?? go)());
+onSession(takeSession);
+followSession().then(go);

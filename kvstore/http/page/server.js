@@ -1,21 +1,41 @@
 /* Asks the server of this page. All paths are relative, so that the page also works below a path of a proxy. */
 
 const TIMEOUT_MS = 5000;
+const POST_MS = 20_000; // longer than the server waits for the cluster
 const HIDDEN_MS = 10_000; // between two questions while nobody sees the page
+let onLoginAsked = async () => {};
 
-/** Returns what `api/…` answers. Throws an Error that says in words why there is no answer. */
-export async function ask(path) {
+/** The function is awaited before a request fails for want of a login. */
+export function whenLoginIsAsked(listener) {
+  onLoginAsked = listener;
+}
+
+/** Returns what `api/…` answers. Throws an Error that says in words why there is no answer.
+ *
+ * If the server refuses, the Error has its `answer`, and the code of its `reason`. */
+export function ask(path) {
+  return request(path, { signal: AbortSignal.timeout(TIMEOUT_MS) }, "the server of this page does not answer");
+}
+
+/** Like ask(), for a request with a body. `token` proves that it comes from this page. */
+export function post(path, body, token) {
+  const headers = { "content-type": "application/json", ...(token && { "x-csrf-token": token }) };
+  const options = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(POST_MS) };
+  return request(path, options, "the server of this page does not answer. If you sent a change, it may have been made");
+}
+
+async function request(path, options, silence) {
   let response;
   try {
-    response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS), headers: { accept: "application/json" } });
+    response = await fetch(path, { ...options, headers: { accept: "application/json", ...options.headers } });
   } catch {
-    throw new Error("the server of this page does not answer");
+    throw new Error(silence);
   }
   const answer = await response.json().catch(() => null);
-  if (!response.ok || answer === null) {
-    throw new Error(answer?.error ?? `the server of this page answers with status ${response.status}`);
-  }
-  return answer;
+  if (response.ok && answer !== null) return answer;
+  if (answer?.reason === "login") await onLoginAsked();
+  const error = new Error(answer?.error ?? `the server of this page answers with status ${response.status}`);
+  throw Object.assign(error, { reason: answer?.reason, answer });
 }
 
 /** Asks again and again. Returns {now, stop}: functions that ask at once, and that end it.

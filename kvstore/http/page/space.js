@@ -4,6 +4,7 @@ import { command, make, table, update } from "./elements.js";
 import { bytes, count, share } from "./format.js";
 import { refusal } from "./notices.js";
 import { askEach } from "./server.js";
+import { may } from "./session.js";
 import { addressOf, keyText, parseAddress, query } from "./text.js";
 
 const PERIOD_MS = 10_000; // a node looks at every key below the path for an answer
@@ -32,9 +33,10 @@ const link = (path, text) => make("a", { href: path ? addressOf(path, {}, "space
 const keys = (number) => (number === 1 ? "1 key" : `${count(number)} keys`);
 
 function heading(path) {
+  const above = path.slice(0, Math.max(0, path.lastIndexOf("/")));
   return make("div", { class: "heading" },
     make("h2", {}, "Space below ", keyText(`${path}/`)),
-    path && link(path.slice(0, Math.max(0, path.lastIndexOf("/"))), "One level up"));
+    path && may.readPath(above || "/") && link(above, "One level up"));
 }
 
 /** A name that ends with a slash stands for all keys below that child, and any other one for a key. */

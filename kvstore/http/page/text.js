@@ -5,6 +5,8 @@
 import { make } from "./elements.js";
 
 const BYTES = /[\u{dc80}-\u{dcff}]/gu; // the lone surrogates
+// What has the shape of a character of UTF-8, or else one byte that is no ASCII.
+const SEQUENCES = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
 const MOST_ESCAPES = 1000; // with more of them, a value is shown as bytes
 // Control characters, marks for the direction of writing, and spaces that look like others or like none.
 const UNSEEN_IN_NAMES = /\p{C}|\p{Zl}|\p{Zp}|(?! )\p{Zs}|^ | $/gu;
@@ -48,9 +50,10 @@ export function valueText(value) {
   return visible(value, UNSEEN_IN_VALUES);
 }
 
-/** Tells whether a value can be read as text: few of its characters need an escape. */
+/** Tells whether a value can be read as text: few of its characters need an escape, apart from line ends and a
+ * byte order mark. */
 export function isText(value) {
-  const unseen = value.match(UNSEEN_IN_VALUES)?.length ?? 0;
+  const unseen = value.replace(/^\ufeff|\r/g, "").match(UNSEEN_IN_VALUES)?.length ?? 0;
   return unseen <= MOST_ESCAPES && unseen * 10 <= value.length;
 }
 
@@ -67,6 +70,14 @@ export function bytesOf(text) {
   }
   length += encoder.encodeInto(text.slice(end), bytes.subarray(length)).written;
   return bytes.subarray(0, length);
+}
+
+/** Undoes bytesOf(). The result is the text that the server sends for these bytes. */
+export function textOf(bytes) {
+  const letters = Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+  const single = (letter) => String.fromCharCode(0xdc00 + letter.charCodeAt(0));
+  const percents = (run) => run.replace(/./gs, (letter) => `%${letter.charCodeAt(0).toString(16)}`);
+  return letters.replace(SEQUENCES, (run) => (run.length > 1 && characters(percents(run))) || run.replace(/./gs, single));
 }
 
 /** Percent-encodes a text for an address, all but its slashes. */

@@ -6,6 +6,7 @@ import { make, update } from "./elements.js";
 import { count } from "./format.js";
 import { refusal } from "./notices.js";
 import { ask } from "./server.js";
+import { onlyThese } from "./session.js";
 import { addressOf, encode, keyText, nameText, query, searchAddress } from "./text.js";
 
 /** The names below a path, or the keys that no path leads to. */
@@ -33,6 +34,13 @@ class Folder {
       this.entries = entries;
       this.last = last;
     });
+  }
+
+  /** Reads it and its open folders anew. */
+  async refresh() {
+    if (!this.isOpen) return;
+    await this.open(this.isCut ? this.entries[0]?.name : "");
+    await Promise.all([...this.entries, ...this.last].map(({ folder }) => folder?.refresh()));
   }
 
   async continue() {
@@ -78,10 +86,10 @@ function folderOf(path, at) {
     });
     // What this page may read, if that is not everything, or the paths that reach further back.
     for (const [key, isPath] of places) {
-      const address = isPath ? addressOf(key, { at }) : searchAddress(key, at);
+      const address = isPath === false ? searchAddress(key, at) : addressOf(key, { at });
       entries.push({ name: key, key, label: keyText(key), address, folder: isPath ? folderOf(key, at) : null });
     }
-    const why = are_kept ? "That moment is forgotten, except perhaps in these kept paths:" : "This page may read only these:";
+    const why = are_kept ? "That moment is forgotten, except perhaps in these kept paths:" : onlyThese();
     const note = places.length > 0 && make("p", { class: "quiet" }, why);
     if (pathless === undefined) return { entries, more, note }; // only the first page tells it
     const label = pathless === 1 ? "1 key without a slash" : `${count(pathless)} keys without a slash`;
@@ -140,6 +148,11 @@ export class KeyTree {
     const item = this.#element.querySelector("[aria-current]");
     this.#reach(item);
     if (item) this.#uncover(item);
+  }
+
+  async refresh() {
+    await this.#root.refresh();
+    await this.reveal(this.#shown, this.#at);
   }
 
   /** Scrolls the tree alone. scrollIntoView() would also scroll the page, and hide what is above the tree. */

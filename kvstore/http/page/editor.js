@@ -1,0 +1,204 @@
+/* Creates, changes and deletes one key. Each write names the revision that the user saw, and the server refuses
+ * the write if the key has changed since. */
+
+import { Dialog, messageField } from "./dialog.js";
+import { make } from "./elements.js";
+import { bytes } from "./format.js";
+import { when } from "./moments.js";
+import { undoButton } from "./plans.js";
+import { ask } from "./server.js";
+import { may, send } from "./session.js";
+import { addressOf, bytesOf, keyText, nameText, query } from "./text.js";
+import { ValueField } from "./value_field.js";
+import { differenceView, valueView } from "./values.js";
+
+const LOCK = "this key belongs to a lock, so it cannot be changed here";
+
+export function editKey(key) {
+  const edit = new Edit();
+  edit.dialog.load(["Edit ", keyText(key)], async () => edit.begin(key, await wholeRecord(key)));
+}
+
+/** The name of the new key begins like this, unless the user changes it. */
+export function createKey(beginning) {
+  new Edit().beginNew(beginning);
+}
+
+export function deleteKey(key) {
+  const dialog = new Dialog();
+  const [messageLabel, message] = messageField();
+  const title = ["Delete ", keyText(key)];
+  function confirm(record, isConflict) {
+    if (!record) {
+      dialog.finish(make("span", {}, keyText(key), " is already deleted."));
+      return;
+    }
+    async function run() {
+      const body = { key, revision: record.revision, message: message.value, force: Boolean(record.lease) };
+      const answer = await unlessConflict(send("api/keys/delete", body));
+      if (answer.isConflict) confirm(answer.theirs, true);
+      else dialog.finish(make("span", {}, "Deleted ", keyText(key), "."), !record.lease && undoButton(answer.revision));
+    }
+    const content = [
+      isConflict && warning("Nothing was deleted: this key has changed meanwhile. ", lastChange(record)),
+      differenceView(record.value, null),
+      leaseGuard(record, "Delete"),
+      messageLabel,
+    ];
+    dialog.step({ title, content, action: "Delete the key", isRisky: true, run });
+  }
+  dialog.load(title, async () => confirm(await wholeRecord(key), false));
+}
+
+/** The page shows only the beginning of a long value, and that may be two seconds old. */
+async function wholeRecord(key) {
+  const { record } = await ask(`api/keys/value${query({ key, whole: 1 })}`);
+  if (record?.lock) throw new Error(LOCK);
+  return record;
+}
+
+async function unlessConflict(sent) {
+  try {
+    return await sent;
+  } catch (error) {
+    if (error.reason !== "conflict") throw error;
+    return { isConflict: true, theirs: error.answer.theirs };
+  }
+}
+
+/** The steps: type, review, and perhaps a conflict, which leads back to typing. */
+class Edit {
+  dialog = new Dialog(() => this.#field?.differsFrom(this.#base?.value ?? "") ?? false);
+  #key = "";
+  #name = null; // for a new key: {fixed, input}
+  #base = null; // the record that the edit replaces; null: the key does not exist
+  #field = null;
+  #message = messageField();
+
+  begin(key, record) {
+    this.#key = key;
+    this.#base = record;
+    this.#field = new ValueField(record?.value ?? "", (run) => this.dialog.attempt(run));
+    this.#type();
+  }
+
+  beginNew(beginning) {
+    // An input cannot hold a line end or a byte that is no UTF-8, so such a beginning stands before it.
+    const fixed = /\p{C}/u.test(beginning) ? beginning : "";
+    const input = make("input", {
+      name: "key", value: beginning.slice(fixed.length), required: true, autocomplete: "off", autocapitalize: "off",
+      spellcheck: "false",
+    });
+    input.setSelectionRange(beginning.length, beginning.length);
+    this.#name = { fixed, input };
+    this.begin("", null);
+  }
+
+  /** After a conflict, the other version stands below the field. */
+  #type(theirs = null) {
+    const name = this.#name;
+    this.dialog.step({
+      title: name ? "New key" : ["Edit ", keyText(this.#key)],
+      content: [
+        this.#base?.lease && warning(leaseWords(this.#base)),
+        name && make("label", { class: "field" }, make("span", {}, "Key", name.fixed && [" in ", keyText(name.fixed)]), name.input),
+        this.#field.element,
+        theirs && version("Their version, which yours will replace", valueView(theirs.value, "Their version")),
+      ],
+      action: "Review",
+      run: () => this.#review(),
+      focus: name?.input ?? this.#field.area,
+    });
+  }
+
+  async #review() {
+    if (this.#name) this.#key = this.#name.fixed + this.#name.input.value;
+    const [key, base, { value }] = [this.#key, this.#base, this.#field];
+    if (this.#name && key.endsWith("/")) throw new Error("the key needs a name behind its last slash");
+    if (this.#name && !may.write(key)) throw new Error("you may not write this key");
+    if (value === base?.value) throw new Error("the value is the same as the stored one");
+    const checked = await send("api/keys/check", { key, value, ...(base && { before: base.value }) });
+    const [messageLabel, message] = this.#message;
+    const size = bytes(bytesOf(value).length);
+    this.dialog.step({
+      title: [base ? "Save " : "Create ", keyText(key)],
+      content: [
+        checked.warning && warning(`This is not valid ${checked.format.toUpperCase()}: `, nameText(checked.warning)),
+        differenceView(base?.value ?? null, value, { isExact: true }),
+        make("p", { class: "quiet" }, base ? `${size} will replace the ${bytes(base.size)} of revision ${base.revision}.` : `The value has ${size}.`),
+        leaseGuard(base, "Change"),
+        messageLabel,
+      ],
+      action: checked.warning ? "Save all the same" : "Save",
+      run: () => this.#save(value),
+      others: [["Back", () => this.#type()]],
+      focus: checked.warning ? null : message,
+    });
+  }
+
+  async #save(value) {
+    const [key, base] = [this.#key, this.#base];
+    const body = { key, value, revision: base?.revision ?? 0, message: this.#message[1].value, force: Boolean(base?.lease) };
+    const answer = await unlessConflict(send("api/keys/put", body));
+    // The same value is there if an earlier attempt was stored and its answer was lost.
+    if (answer.isConflict && answer.theirs?.value !== value) {
+      this.#conflict(value, answer.theirs);
+      return;
+    }
+    if (this.#name) location.hash = addressOf(key);
+    if (answer.isConflict) this.dialog.finish(`The key already has this value, since revision ${answer.theirs.revision}.`);
+    else this.dialog.finish(`Saved as revision ${answer.revision}.`, !base?.lease && undoButton(answer.revision));
+  }
+
+  #conflict(value, theirs) {
+    const base = this.#base;
+    const what = !theirs ? "was deleted meanwhile" : base ? "was changed meanwhile" : "exists already";
+    const goOn = () => {
+      if (theirs?.lock) throw new Error(LOCK);
+      this.#base = theirs;
+      this.#name = null;
+      this.#type(theirs);
+    };
+    const keepTheirs = () => this.dialog.finish("Your edit was discarded.");
+    this.dialog.step({
+      title: [keyText(this.#key), ` ${what}`],
+      content: [
+        warning("Nothing was saved. ", theirs && lastChange(theirs)),
+        make("div", { class: "versions" },
+          version("Their version", theirs ? valueView(theirs.value, "Their version") : make("p", {}, "The key is deleted.")),
+          version("Your version", valueView(value, "Your version"))),
+        base && theirs && version("What they changed", differenceView(base.value, theirs.value, { isExact: true })),
+      ],
+      action: "Go on editing mine",
+      run: goOn,
+      others: [this.#name ? ["Choose another name", () => this.#type()] : ["Discard mine", keepTheirs]],
+      hasCancel: this.#name !== null,
+    });
+  }
+}
+
+function version(title, view) {
+  return make("section", {}, make("h3", {}, title), view);
+}
+
+function warning(...words) {
+  return make("p", { class: "refusal", role: "alert" }, words);
+}
+
+function lastChange({ revision, author, changed, message }) {
+  return [
+    `Revision ${revision} was written`, author && [" by ", nameText(author)], changed && [", ", when(changed)],
+    message ? [": ", make("q", {}, nameText(message))] : ".",
+  ];
+}
+
+function leaseWords({ lease }) {
+  return `This key ends with lease ${lease}. The program that holds the lease may rely on the key, or write it again.`;
+}
+
+/** The form cannot be sent until its box is ticked. */
+function leaseGuard(record, verb) {
+  return record?.lease && make("div", { class: "refusal" },
+    make("p", {}, leaseWords(record)),
+    make("label", { class: "tick" }, make("input", { type: "checkbox", required: true }), `${verb} it all the same`));
+}

@@ -1,0 +1,110 @@
+/* Changes of many keys: delete a path, undo a revision, revert to a moment. The server makes a plan, the user
+ * reads it, and the server carries out that plan or none. */
+
+import { Dialog, messageField } from "./dialog.js";
+import { button, make, update } from "./elements.js";
+import { count } from "./format.js";
+import { atText, when } from "./moments.js";
+import { send } from "./session.js";
+import { keyText, nameText } from "./text.js";
+import { differenceView } from "./values.js";
+
+const MOST_OPEN = 3; // a plan with more keys shows each difference on demand
+const VERBS = { created: "create", changed: "change", deleted: "delete" };
+
+const keys = (number) => (number === 1 ? "1 key" : `${count(number)} keys`);
+
+export function deletePath(path) {
+  propose({ action: "delete", path }, ["Delete the path ", keyText(path)], "Delete", "Deleted");
+}
+
+export function undoButton(revision) {
+  const undo = () => propose({ action: "undo", revision }, `Undo revision ${revision}`, "Undo", "Undid");
+  return button("Undo", undo, { "aria-label": `Undo revision ${revision}` });
+}
+
+/** `to` is a revision or a time. `match` is "key", or "tree" for the key with all below it. */
+export function revertButton(label, path, to, match) {
+  const isRevision = /^\d+$/.test(to);
+  const moment = isRevision ? `revision ${to}` : atText(to);
+  const what = { action: "revert", path, to: isRevision ? Number(to) : to, match };
+  const title = [match === "key" ? "Revert the key " : "Revert the path ", keyText(path), ` to ${moment}`];
+  return button(label, () => propose(what, title, "Revert", "Reverted"), { "aria-label": `${label}: ${moment}` });
+}
+
+function propose(what, title, verb, done) {
+  const dialog = new Dialog();
+  const [messageLabel, message] = messageField();
+  const some = (number) => (what.action === "undo" ? keys(number).replace("key", "change") : keys(number));
+  const read = async (asked) => show(asked, await send("api/plan", asked), false);
+
+  function show(asked, plan, isRenewed) {
+    const { changes, skipped } = plan;
+    if (plan.message) message.placeholder = plan.message;
+    const canForce = asked.action === "undo" && !asked.force && skipped.some(({ reason }) => reason.includes("since"));
+    dialog.step({
+      title,
+      content: [
+        isRenewed && make("p", { class: "refusal", role: "alert" },
+          "Nothing was written: keys have changed meanwhile. This is the new plan."),
+        planView(plan),
+        changes.length > 0 && messageLabel,
+      ],
+      action: changes.length > 0 && `${verb} ${some(changes.length)}`,
+      isRisky: changes.some(({ kind }) => kind === "deleted"),
+      run: () => apply(asked, plan),
+      others: [canForce && ["Include keys changed since", () => read({ ...asked, force: true })]],
+    });
+  }
+
+  async function apply(asked, { digest, skipped: foreseen }) {
+    let applied;
+    try {
+      applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) });
+    } catch (error) {
+      if (error.reason !== "plan_changed") throw error;
+      show(asked, error.answer.plan, true);
+      return;
+    }
+    const { revisions, skipped } = applied;
+    const place = ["", ` in revision ${revisions[0]}`][revisions.length] ?? ` in ${revisions.length} revisions`;
+    const words = `${done} ${some(applied.done)}${place}.`;
+    dialog.finish(words, revisions.length === 1 && undoButton(revisions[0]));
+    // Somebody has changed keys while the plan was carried out.
+    if (skipped.length > foreseen.length) new Dialog().step({ title, content: [make("p", {}, words), skippedView(skipped)] });
+  }
+
+  dialog.load(title, () => read(what));
+}
+
+function planView({ changes, skipped, unseen }) {
+  return [
+    changes.length
+      ? make("ul", { class: "plan" }, changes.map((change) => changeView(change, changes.length <= MOST_OPEN)))
+      : make("p", {}, "There is nothing to change."),
+    skippedView(skipped),
+    unseen > 0 && make("p", { class: "refusal" },
+      `This plan leaves out ${keys(unseen)} that you may not read, or that the history no longer has.`),
+  ];
+}
+
+function changeView({ key, kind, before, after, is_cut: isCut, author, changed }, isOpen) {
+  const body = make("div", {});
+  const fill = () => update(body,
+    !(isCut && before === after) && differenceView(before, after, { isExact: true }),
+    isCut && make("p", { class: "quiet" }, "Only the beginning of the values is compared."));
+  if (isOpen) fill();
+  return make("li", {},
+    make("details", { open: isOpen, ontoggle: fill },
+      make("summary", {},
+        make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
+        author && make("span", { class: "message" }, "last changed by ", nameText(author), changed && [", ", when(changed)])),
+      body));
+}
+
+function skippedView(skipped) {
+  return skipped.length > 0 && make("section", { class: "skipped" },
+    make("h3", {}, skipped.length === 1 ? "1 key stays as it is" : `${keys(skipped.length)} stay as they are`),
+    make("ul", { class: "names" },
+      skipped.map(({ key, reason }) => make("li", {}, keyText(key), make("span", { class: "quiet" }, `: ${reason}`)))));
+}
