@@ -107,7 +107,8 @@ class Archiver:
                 raise
             except AssentError as error:
                 errors.append(error)
-        if ahead is None:
+        # A node that was only slow may have the entries. Before they are given up, it gets the whole timeout.
+        if ahead is None or (errors and self.saved_index and self._attempt_seconds < self._timeout_seconds):
             raise min(errors, key=lambda error: isinstance(error, Unreachable))  # an answer says more
         pieces = read_catalog(self._place).pieces if self.saved_index else []
         if pieces and pieces[-1].last_index > self.saved_index:  # another archiver has saved them

@@ -57,7 +57,8 @@ class Snapshots:
         self.newest = newest  # the newest snapshot that is durable here
         self.index: Index = 0 if newest is None else newest.index  # the last entry that it stands for
         self._replay_end = replay_end  # the entries up to here were committed before this core began
-        # Older snapshots within the log, oldest first: (index, bytes of log up to the next snapshot).
+        # Older snapshots whose next entries are in the log, oldest first: (index, bytes of log up to the next
+        # snapshot).
         self._older: deque[tuple[Index, int]] = deque()
         self.log_bytes = 0  # size of the entries that were handed out since the newest snapshot
         # The index of a snapshot, and where its trailing entries begin; see _tail_index().
@@ -191,8 +192,9 @@ class Snapshots:
         with the help of a snapshot, up to max_log_bytes stay. Otherwise it might need another snapshot at
         once.
 
-        As much stays for `readers`, each of which needs the log behind an index. Nothing stays for one that
-        needs more than that, and only one that keeps up delays a purge."""
+        As much stays for `readers`, each of which needs the log behind an index. One that keeps up may get
+        its next entries from another node, and will soon need those that are left here. For any other,
+        nothing stays if it needs more than that, or would delay a purge."""
         wanted = self.index if self.is_short_of_room else self._tail_index()
         wanted = max(wanted, min(self.purge_index, self.index))
         previous = self._older[-1][0] if self._older else 0
@@ -205,8 +207,8 @@ class Snapshots:
             wanted = min(wanted, max(held, oldest))
         for held, keeps_up in () if self.is_short_of_room else readers:
             oldest = max(self._core.log.snapshot_index, min(previous, self._oldest_affordable()))
-            if held >= oldest and (keeps_up or held >= self.purge_index):
-                wanted = min(wanted, held)
+            if keeps_up or held >= max(oldest, self.purge_index):
+                wanted = min(wanted, max(held, oldest))
         return max(wanted, self._core.log.snapshot_index)
 
     def _tail_index(self) -> Index:
@@ -231,9 +233,10 @@ class Snapshots:
         return oldest
 
     def note_compacted(self) -> None:
-        """Forget snapshots that lie before the log."""
-        while self._older and self._older[0][0] < self._core.log.snapshot_index:
-            self._older.popleft()
+        """Forget snapshots that lie before the log, but for the one whose entries the log begins with."""
+        older, first = self._older, self._core.log.snapshot_index
+        while older and (older[1][0] if len(older) > 1 else self.index) <= first:
+            older.popleft()
 
     def in_use(self, progress: Mapping[NodeId, Progress]) -> frozenset[Index]:
         """The indexes of the snapshots that are being sent."""

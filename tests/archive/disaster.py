@@ -28,7 +28,7 @@ WRITERS = 3
 class Outcome(NamedTuple):
     lost_seconds: float  # from the first acknowledged write that is lost, to the disaster
     revision: int
-    spans: int
+    gaps: int  # how often the archiver fell behind what the nodes keep
     kills: int
 
 
@@ -105,7 +105,8 @@ def disaster(directory, draw, *, archive=None, variables=(), kills=2, calm_secon
         assert check(assent, archive, truth, directory / "earlier", "--rev", earlier) == earlier
         assent.run("snapshot", "verify", archive)
     lost = [at for written, at in load.acknowledged if written > revision]
-    return Outcome(max(0.0, ended_at - min(lost, default=ended_at)), revision, len(spans), kills)
+    gaps = assent.log.read_text().count("fallen behind")
+    return Outcome(max(0.0, ended_at - min(lost, default=ended_at)), revision, gaps, kills)
 
 
 def has_reached(assent, archive, revision):

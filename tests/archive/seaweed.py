@@ -66,7 +66,8 @@ class Seaweed:
             with suppress(Exception):
                 files.call_s3("create_bucket", Bucket=BUCKET)
             with suppress(Exception):
-                files.pipe_file(f"{BUCKET}/ready", b"x" * 100_000)
+                for number in range(10):  # after the first, it may stall while it makes its volumes
+                    files.pipe_file(f"{BUCKET}/ready-{number}", b"x" * 100_000)
                 return
             time.sleep(0.5)
         raise TimeoutError(f"SeaweedFS does not serve:\n{(self.directory / 'log').read_text()[-3000:]}")

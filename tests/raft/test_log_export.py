@@ -17,9 +17,10 @@ def ask(bench, first=1, last=0, saved=0, age_ms=1, reader=b"a"):
 
 def append(bench, count, committed):
     last = bench.core.last_index
-    bench.core.step(
-        "b", AppendEntries(1, last, 1, last + committed, EntryBatch(last + 1, entries_of([1] * count)))
-    )
+    batch = EntryBatch(last + 1, entries_of([1] * count))
+    bench.core.step("b", AppendEntries(1, last, 1, last + committed, batch))
+    bench.storage.append(None, batch)
+    bench.storage.sync()
     while bench.core.has_ready():
         drain(bench.core)
 
@@ -50,6 +51,15 @@ def test_the_log_stays_for_a_reader_and_goes_once_it_has_saved_it():
     assert bench.core.snapshots.compaction_index({}, bench.keeper.exports.entries.holds(bench.now)) == 10
 
 
+def test_the_log_stays_through_many_snapshots():
+    bench = Bench(trailing_entries=4)
+    assert compacted(bench) == 6
+    ask(bench, saved=7, age_ms=0)
+    for _ in range(5):
+        append(bench, 10, committed=10)
+        assert compacted(bench) == 7
+
+
 def test_nothing_stays_for_a_reader_beyond_the_bound():
     bench = Bench()
     snapshots = bench.core.snapshots
@@ -57,9 +67,17 @@ def test_nothing_stays_for_a_reader_beyond_the_bound():
     for _ in range(3):
         snapshots.log_bytes = bench.core.config.max_log_bytes // 2
         snapshots.note_taken(SnapshotMeta(bench.core.delivered_index, 1, b"", 0, 0))
-        compacted_to.append(snapshots.compaction_index({}, [(4, True)]))
+        compacted_to.append(snapshots.compaction_index({}, [(4, False)]))
         append(bench, 10, committed=10)
     assert compacted_to == [4, 4, 30]
+
+
+def test_what_is_left_stays_for_a_reader_that_keeps_up_at_another_node():
+    bench = Bench(trailing_entries=4)
+    assert compacted(bench) == 6
+    append(bench, 10, committed=10)
+    ask(bench, saved=4)
+    assert compacted(bench) == 6
 
 
 def test_nothing_stays_on_a_full_disk():

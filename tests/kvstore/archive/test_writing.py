@@ -5,11 +5,12 @@ import time
 
 import pytest
 
+from kvstore.archive.archiver import Archiver
 from kvstore.archive.errors import NoSuchMoment, PlaceFailed, WrongArchive
 from kvstore.archive.place import ABANDONED_SECONDS, Directory, read_catalog
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
-from kvstore.errors import NoLeader
+from kvstore.errors import DeadlineExceeded, NoLeader
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
 
 
@@ -93,6 +94,30 @@ def test_a_node_is_told_what_to_keep_before_the_place_is_written_to():
     with pytest.raises(PlaceFailed):
         world.archiver.catch_up()
     assert world.told == [(len(world.log), 0)]
+
+
+def test_a_slow_node_that_has_the_entries_prevents_a_gap(monkeypatch):
+    world = World()
+    archiver = world.archiver = Archiver(
+        world, ["slow", "quick"], world.place, timeout_seconds=5, warn=world.warnings.append
+    )
+    world.save()
+    world.work()
+    fetch = world.fetch
+
+    def confirm(endpoint, seconds):
+        if endpoint == "slow" and seconds < 5:
+            raise DeadlineExceeded("no answer")
+
+    monkeypatch.setattr(world, "confirm", confirm)
+    monkeypatch.setattr(
+        world, "fetch", lambda endpoint, *rest: fetch(endpoint, *rest) if endpoint == "slow" else None
+    )
+    with pytest.raises(DeadlineExceeded):
+        archiver.catch_up()
+    archiver.catch_up()
+    assert not world.warnings and len(world.catalog.spans) == 1
+    check_all_that_is_listed(world)
 
 
 def test_without_a_majority_the_last_committed_entries_are_still_saved():
