@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import tomllib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,8 @@ from kvstore.http.answers import Found, Given
 
 MOST_YAML_CHARACTERS: Final = 128 << 10  # its parser takes seconds for more
 _ENDINGS: Final = {"json": "json", "yaml": "yaml", "yml": "yaml", "toml": "toml"}
+_ENDINGS.update(dict.fromkeys(("ini", "env", "properties", "txt"), ""))  # these may look like TOML
+_SECTION: Final = re.compile(r"\s*\[\[?[A-Za-z_][\w .-]*\]\]?[ \t]*[\r\n]")  # of TOML or INI
 _thread: Final = ThreadPoolExecutor(1, "syntax")
 
 
@@ -37,12 +40,16 @@ def format_of(key: str, text: str, before: str) -> str:
     _, dot, ending = key.rpartition(".")
     if dot and ending.lower() in _ENDINGS:
         return _ENDINGS[ending.lower()]
+    before, text = before.removeprefix("\ufeff"), text.removeprefix("\ufeff")
     for each in (before, text):
         if _is_bracketed(each) and not warning("json", each):
             return "json"
         if "=" in each and not warning("toml", each):
             return "toml"
-    return "json" if _is_bracketed(text) else ""
+    if _SECTION.match(text):
+        return "" if _SECTION.match(before) else "toml"  # what had sections and was no TOML is INI
+    is_template = text.lstrip().startswith(("{{", "{%"))
+    return "json" if _is_bracketed(text) and not is_template else ""
 
 
 def _is_bracketed(text: str) -> bool:
