@@ -76,6 +76,7 @@ def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site,
         person.click(part)
         person.sees(words, "main table")
         assert person.labels("main .refusal, main td button") == [], part
+    person.sees("a password", "main table")
     open_key(person, "/shop/motd")
     person.sees("created", "article table")
     assert person.labels("main button") == ["Show", "Text", "Hex", "Look further back"]
@@ -222,6 +223,42 @@ def test_keys_of_leases_and_locks_are_safe_from_slips_and_a_plan_from_changes(si
         ann.click("Delete 2 keys")
         ann.sees("Deleted 2 keys", "#result")
         assert [each.lease > 0 for each in root.prefix("/shop/run/").items] == [True, True]
+
+
+def test_a_forced_undo_a_reverted_path_and_a_saved_key_of_a_lease(site, ann):
+    def values() -> list[bytes]:
+        return [each.value for each in root.prefix("/shop/back/").items]
+
+    root = site.root
+    first, second, _ = (root.put("/shop/back/a", value).revision for value in "123")
+    with root.lease(60) as lease:
+        root.put("/shop/back/b", "new")
+        root.put("/shop/back/c", "up", lease=lease)
+        open_key(ann, "/shop/back/c")
+        ann.click("Edit")
+        ann.type("value", "down")
+        ann.click("Review")
+        ann.click("Change it all the same")
+        ann.click("Save")
+        ann.sees("Saved", "#result")
+        assert values() == [b"3", b"new", b"down"] and root.get("/shop/back/c").lease
+        ann.go("changes/shop/back")
+        ann.click("Undo", f"tbody td:has([aria-label='Undo revision {second}'])")
+        ann.click("Include keys changed since")
+        ann.sees("last changed by root")
+        ann.click("Undo 1 change")
+        ann.sees("Undid", "#result")
+        assert values() == [b"1", b"new", b"down"]
+        ann.go(f"keys/shop/back?at={first}")
+        ann.click("Revert the path to this")
+        ann.click("Revert 1 key")
+        ann.sees("Reverted", "#result")
+        assert values() == [b"1", b"down"]
+
+
+def test_a_client_without_a_user_is_named_in_a_whole_sentence(ann):
+    words = """import('./moments.js').then(({byAuthor}) => byAuthor("calls itself 'a.py'")[0])"""
+    assert ann.run(words) == " by a client that "
 
 
 def test_an_operator_ends_a_lease_frees_a_lock_controls_a_job_and_sets_limits(site, person):

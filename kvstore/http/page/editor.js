@@ -4,7 +4,7 @@
 import { Dialog, messageField } from "./dialog.js";
 import { make } from "./elements.js";
 import { bytes } from "./format.js";
-import { when } from "./moments.js";
+import { byAuthor, when } from "./moments.js";
 import { undoButton } from "./plans.js";
 import { ask } from "./server.js";
 import { may, send } from "./session.js";
@@ -187,7 +187,7 @@ function warning(...words) {
 
 function lastChange({ revision, author, changed, message }) {
   return [
-    `Revision ${revision} was written`, author && [" by ", nameText(author)], changed && [", ", when(changed)],
+    `Revision ${revision} was written`, author && byAuthor(author), changed && [", ", when(changed)],
     message ? [": ", make("q", {}, nameText(message))] : ".",
   ];
 }

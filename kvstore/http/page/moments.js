@@ -17,6 +17,11 @@ export function who({ author, message }) {
   return [author ? nameText(author) : "–", message ? make("q", { class: "message" }, nameText(message)) : null];
 }
 
+/** The author inside a sentence. On a cluster without users, it is only what a client says of itself. */
+export function byAuthor(author) {
+  return [author.startsWith("calls itself ") ? " by a client that " : " by ", nameText(author)];
+}
+
 /** Returns the `at` of an address: a revision, or a time in UTC. Returns null for what is neither.
  *
  * "14:05" is the last time that the reader's clock showed this. */

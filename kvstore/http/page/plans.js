@@ -4,9 +4,9 @@
 import { Dialog, messageField } from "./dialog.js";
 import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
-import { atText, when } from "./moments.js";
+import { atText, byAuthor, when } from "./moments.js";
 import { send } from "./session.js";
-import { keyText, nameText } from "./text.js";
+import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
 
 const MOST_OPEN = 3; // a plan with more keys shows each difference on demand
@@ -98,7 +98,7 @@ function changeView({ key, kind, before, after, is_cut: isCut, author, changed }
     make("details", { open: isOpen, ontoggle: fill },
       make("summary", {},
         make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
-        author && make("span", { class: "message" }, "last changed by ", nameText(author), changed && [", ", when(changed)])),
+        author && make("span", { class: "message" }, "last changed", byAuthor(author), changed && [", ", when(changed)])),
       body));
 }
 

@@ -5,7 +5,7 @@ import { button, make, table, update } from "./elements.js";
 import { bytes, count } from "./format.js";
 import { refusal } from "./notices.js";
 import { askEach } from "./server.js";
-import { may, send } from "./session.js";
+import { may, send, session } from "./session.js";
 import { nameText } from "./text.js";
 
 const PERIOD_MS = 5000;
@@ -48,12 +48,13 @@ function row({ name, rights, includes, keys, has_password: hasPassword, limits }
   const set = Object.entries(LIMITS).map(([limit, [label, written]]) => limits[limit] && `${label}: ${written(limits[limit])}`);
   const change = may.setLimits() && name !== "root" &&
     button("Set limits", () => setLimits(name, limits), { "aria-label": `Set limits of ${name}` });
+  const isOwn = name === session.user; // the cluster tells only admins who has a password
   return {
     key: name,
     cells: [
       nameText(name),
       lines([...rights.map(nameText), ...includes.map((other) => ["all that ", nameText(other), " may do"])]),
-      lines([hasPassword && "a password", ...keys.map((label) => ["the key ", nameText(label)])]),
+      lines([(hasPassword || isOwn) && "a password", ...keys.map((label) => ["the key ", nameText(label)])]),
       lines([...set, change]),
     ],
   };
