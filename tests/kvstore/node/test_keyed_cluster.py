@@ -97,6 +97,7 @@ def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCl
         snapshot_requests.Read(nonce, 0),
         snapshot_requests.Close(nonce),
         snapshot_requests.Purge(nonce),
+        snapshot_requests.Follow(nonce, 1, 1, 0, 0),
     )
     assert set(map(type, requests)) == set(snapshot_requests._OPERATIONS.values()), (
         "a request has no test here"
