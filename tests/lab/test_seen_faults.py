@@ -27,6 +27,7 @@ CLIENT: Final = "c1"
 HTTP_PORT: Final = 7301
 LOOKS: Final = 5
 SLOW_SECONDS: Final = 0.05
+BEHIND_ENTRIES: Final = 100
 LOST_SHARE: Final = 0.01  # of the packets that a node sends; the page emphasises more
 MOST_GLANCES = 1200  # at the last look, for an alarm or a cluster that is well. It only ends a run that hangs
 LOAD = """
@@ -89,6 +90,13 @@ def is_slow(before: Look, now: Look, _: str) -> bool:
         median(before, now, node, "peer_round_trip_seconds", peer) for node, peer in permutations(NODES, 2)
     ]
     return any(each is not None and each > SLOW_SECONDS for each in times)
+
+
+def is_slow_or_behind(before: Look, now: Look, victim: str) -> bool:
+    """A leader behind a narrow link may be replaced before it has answered a slow write. It then answers too
+    late to be timed, and shows by its lag. With one write at a time, a sound peer lags by a few entries."""
+    lags = [(measured(now, node, "peer_lag_entries") or {}).get(victim, 0) for node in NODES]
+    return is_slow(before, now, victim) or max(lags) > BEHIND_ENTRIES
 
 
 def is_idle(before: Look, now: Look, _: str) -> bool:
@@ -169,7 +177,7 @@ SIGNS: Final = {
     "slow network": Sign(is_slow, on_page=has_slow_writes),
     "slow host": Sign(is_slow, on_page=has_slow_writes),
     "lossy host": Sign(loses_packets, on_page=has_lost_packets),
-    "narrow host": Sign(is_slow, on_page=has_slow_writes_or_cut_link),
+    "narrow host": Sign(is_slow_or_behind, on_page=has_slow_writes_or_cut_link),
 }
 # Nodes look up names when they start.
 NEED_A_START: Final = ("silent name server", "refusing name server", "lost name")
