@@ -20,6 +20,7 @@ from kvstore.etcd.feeds import Taps
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.password_checks import PasswordChecks
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
 from kvstore.etcd.turns import Turns
@@ -94,6 +95,7 @@ class Front:
         self.lists = Lists()
         self.watch_counts = WatchCounts()
         self.passwords = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS))
+        self.password_checks = PasswordChecks(self.passwords)
         self.node = node
         self.is_beside_node = bool(node)
         self.url = url
@@ -212,6 +214,7 @@ class Front:
         await asyncio.gather(*self._following, return_exceptions=True)
         await self.taps.close()
         await self.logins.close()
+        await self.password_checks.close()
         self.passwords.close()
 
     def answer(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any]:

@@ -66,10 +66,14 @@ class PasswordThreads:
         self._threads = ThreadPoolExecutor(AT_ONCE, "password")
         self._waiting = 0
 
-    async def run(self, work: Callable[..., Result], *arguments: Any) -> Result:
-        """Calls one of the functions above. Raises the refusal if too many others wait."""
+    def check_room(self) -> None:
+        """Raises the refusal if too many wait."""
         if self._waiting >= self._most_waiting:
             raise self._refusal()
+
+    async def run(self, work: Callable[..., Result], *arguments: Any) -> Result:
+        """Calls one of the functions above. Raises the refusal if too many others wait."""
+        self.check_room()
         self._waiting += 1
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)

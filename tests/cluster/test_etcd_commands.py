@@ -15,6 +15,7 @@ import pytest
 from bench.peers.etcd_cluster import EtcdCluster, call, encoded, find_etcd
 from kvstore.client import Client
 from kvstore.testing.ports import free_ports
+from tests.etcd.dialogue import PATIENCE
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.etcd.test_server import AUTHORITY, CERTIFICATES, name_of, trusting
 
@@ -87,4 +88,4 @@ def test_a_node_serves_clients_of_etcd_with_tls_and_takes_up_renewed_files(
         while asyncio.run(name_of(port, trusting("client"))) != "renewed":
             assert time.monotonic() < until
             time.sleep(0.1)
-        assert etcdctl(*own, "get", "/a").stdout == "/a\n1\n"
+        assert etcdctl(*own, *PATIENCE, "get", "/a").stdout == "/a\n1\n"

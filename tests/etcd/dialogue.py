@@ -24,6 +24,8 @@ from typing import Any
 ANSWER_SECONDS = 20.0
 # Bytes in all messages. `name` is a text in some, and so has no Base64 below /v3/auth.
 BYTES = {"key", "value", "range_end", "keys"}
+# By itself, etcdctl gives a login two seconds, and so would judge the speed of the machine.
+PATIENCE = (f"--dial-timeout={ANSWER_SECONDS}s", f"--command-timeout={ANSWER_SECONDS}s")
 ENVIRONMENT = {**os.environ, "ETCDCTL_API": "3"}
 OWN_NUMBERS = ('"ClusterID"', '"MemberID"', '"RaftTerm"')  # as etcdctl shows them
 HEADER = {"cluster_id", "member_id", "raft_term"}
@@ -159,7 +161,7 @@ def _is_bytes(path: str, name: str, value: Any) -> bool:
 
 def _etcdctl(binary: Path | None, url: str) -> list[str]:
     assert binary is not None, "only `python -m tests.etcd` has etcdctl"
-    return [str(binary), "--endpoints", url.removeprefix("http://")]
+    return [str(binary), "--endpoints", url.removeprefix("http://"), *PATIENCE]
 
 
 def _run(etcdctl: list[str], words: str) -> list[str]:

@@ -18,7 +18,7 @@ from kvstore.etcd.identity import FRESH_SECONDS, ROLE, ROOT
 from kvstore.etcd.method import Answer, Caller, Method
 from kvstore.etcd.proto import admin as messages
 from kvstore.etcd.proto.admin import Permission, PermissionType
-from kvstore.process.passwords import hashed, is_right
+from kvstore.process.passwords import hashed
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
 NOT_ENABLED: Final = FAILED_PRECONDITION, "etcdserver: authentication is not enabled"
@@ -95,7 +95,10 @@ async def authenticate(
     if not front.logins.must_log_in:
         raise Refusal(*NOT_ENABLED)
     password_hash = b"" if user is None else user.password
-    if not await front.passwords.run(is_right, request.password, password_hash) or user is None:
+    if (
+        not await front.password_checks.is_right(request.name, request.password, password_hash)
+        or user is None
+    ):
         raise front.logins.refuse_password(request.name, caller)
     return messages.AuthenticateResponse(header=front.header(), token=front.logins.token_for(user))
 

@@ -1,0 +1,71 @@
+"""Checks the passwords of logins, and hashes each right one only once.
+
+A hash takes tenths of a second. Clients of etcd log in for each connection, and give up after two seconds. So
+equal logins share one hash, which goes on when they give up, and the last right password of each name is
+remembered.
+
+That must not make guessing faster. So the checks of one name run one after the other, and a guess is compared
+with the remembered password only when it will cost a hash if it is wrong.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import secrets
+from typing import Final
+
+from kvstore.etcd.errors import TOO_MANY_REQUESTS, Refusal
+from kvstore.process.passwords import MOST_WAITING, PasswordThreads, is_right
+
+MOST_OF_NAME: Final = 16  # different passwords that wait
+MOST_REMEMBERED: Final = 10_000
+
+
+class PasswordChecks:
+    """Owned by the front."""
+
+    def __init__(self, threads: PasswordThreads) -> None:
+        self._threads = threads
+        self._secret = secrets.token_bytes(32)
+        self._right: dict[str, bytes] = {}  # by name: a digest of the password and its stored hash
+        self._waiting: dict[str, dict[bytes, asyncio.Task[bool]]] = {}  # by name and such a digest, in order
+
+    async def is_right(self, name: str, password: str, stored: bytes) -> bool:
+        """`stored` is the user's hash, and empty for an unknown name. Raises Refusal if too many wait."""
+        waiting = self._waiting.get(name, {})
+        if len(waiting) >= MOST_OF_NAME or sum(map(len, self._waiting.values())) >= MOST_WAITING:
+            raise Refusal(*TOO_MANY_REQUESTS)
+        given = b"%d:%b%b" % (len(stored), stored, password.encode("utf-8", "surrogatepass"))
+        digest = hmac.digest(self._secret, given, "sha256")
+        if digest not in waiting:
+            check = asyncio.create_task(self._check(name, password, stored, digest, [*waiting.values()]))
+            check.add_done_callback(lambda done: done.cancelled() or done.exception())
+            waiting[digest], self._waiting[name] = check, waiting
+        return await asyncio.shield(waiting[digest])
+
+    async def _check(
+        self, name: str, password: str, stored: bytes, digest: bytes, before: list[asyncio.Task[bool]]
+    ) -> bool:
+        try:
+            if before:
+                await asyncio.wait(before)
+            self._threads.check_room()
+            if hmac.compare_digest(self._right.get(name, b""), digest):
+                return True
+            if not await self._threads.run(is_right, password, stored):
+                return False
+            self._right[name] = digest
+            if len(self._right) > MOST_REMEMBERED:
+                del self._right[next(iter(self._right))]
+            return True
+        finally:
+            del self._waiting[name][digest]
+            if not self._waiting[name]:
+                del self._waiting[name]
+
+    async def close(self) -> None:
+        checks = [check for waiting in self._waiting.values() for check in waiting.values()]
+        for check in checks:
+            check.cancel()
+        await asyncio.gather(*checks, return_exceptions=True)
