@@ -547,6 +547,7 @@ class GatewayActor(Actor):
     def _on_refused(self, message: Refused) -> None:
         if message.leader_id is not None:
             self._leader_id = message.leader_id
+        self._snapshot_requests.old_backups.forget(message.tickets)
         for ticket in message.tickets:
             self._refuse_ticket(ticket, Reason(message.reason))
 

@@ -1,7 +1,7 @@
 """Requests of clients for snapshots: translates them for replication, and its answers for clients.
 
-Knows the requests, their results and the messages to replication, but neither connections nor files. Keeps no
-state: replication knows which snapshots are open, and for how long.
+Knows the requests, their results and the messages to replication, but neither connections nor files.
+Replication knows which snapshots are open, and for how long.
 """
 
 from __future__ import annotations
@@ -10,9 +10,11 @@ from collections.abc import Callable
 from typing import Any, Final
 from zlib import crc32
 
+from kvstore.gateway.old_backups import OldBackups
 from kvstore.protocol import SNAPSHOT_GONE
 from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.snapshot_requests import (
+    READS_FORMAT_7,
     Close,
     Entries,
     Follow,
@@ -60,7 +62,7 @@ class SnapshotRequests:
         self._cluster_id = cluster_id
         self._send = send  # to replication
         self._answer = answer
-        self.handlers: dict[type, Callable[[Any], None]] = {
+        self._translations: dict[type, Callable[[Any], None]] = {
             SnapshotOpened: self._on_opened,
             SnapshotPending: self._on_pending,
             SnapshotData: self._on_data,
@@ -68,10 +70,17 @@ class SnapshotRequests:
             SnapshotClosed: self._on_closed,
             SnapshotGone: self._on_gone,
         }
+        self.old_backups = OldBackups(send, lambda message: self._translations[type(message)](message))
+        self.handlers = dict.fromkeys(self._translations, self.old_backups.take)
 
     def ask(self, ticket: int, request: SnapshotRequest, owner: int = 0) -> None:
         """Asks replication. The answer goes to `answer`, unless replication refuses the ticket."""
+        is_old = not request.nonce.startswith(READS_FORMAT_7)
         match request:
+            case Open(nonce) if is_old:
+                self.old_backups.open(OpenSnapshot(ticket, nonce, owner=owner))
+            case Read(nonce, offset) if is_old:
+                self.old_backups.read(ticket, nonce, offset)
             case Open(nonce):
                 self._send(OpenSnapshot(ticket, nonce, owner=owner))
             case Purge(nonce):
@@ -79,6 +88,7 @@ class SnapshotRequests:
             case Read(nonce, offset):
                 self._send(ReadSnapshot(ticket, nonce, offset))
             case Close(nonce):
+                self.old_backups.close(nonce)
                 self._send(CloseSnapshot(ticket, nonce))
             case Follow():
                 self._send(ReadEntries(ticket, *request))

@@ -16,6 +16,8 @@ from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame, unpack_gua
 from kvstore.protocol_codes import NONCE_BYTES
 
 SLICE_BYTES: Final = 256 << 10  # the size of each slice but the last
+# A nonce that begins so is that of a client that reads this format. Nodes of all releases accept it.
+READS_FORMAT_7: Final = b"format 7"
 _MAX_CONFIGURATION_BYTES: Final = 1 << 20
 _MAX_CHECKSUM: Final = (1 << 32) - 1
 _MAX_NAME_CHARACTERS: Final = 1024

@@ -49,17 +49,26 @@ class State(NamedTuple):
         Leases, users and a restore count only if there ever were any. Programs that do not know them had the
         same fingerprints.
         """
-        parts: list[object] = [self.applied_index, self.store.fingerprint, self.sessions.fingerprint]
-        if self.leases.were_used or self.users.revision:
-            parts.append(self.leases.fingerprint)
-        if self.users.revision:
-            parts.append(self.users.fingerprint)
+        parts: list[object] = []
         if self.numbering != NEVER_RESTORED:
             parts += self.numbering
         if self.rules_version != OLD_RULES:
             parts.append(self.rules())
         parts += self.history.checksums()
-        return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
+        store = self.store.fingerprint
+        return fingerprint_of(self.applied_index, store, self.sessions, self.leases, self.users, *parts)
+
+
+def fingerprint_of(
+    index: int, store: int, sessions: Sessions, leases: Leases, users: Users, *newer: object
+) -> int:
+    """`store` is the store's own fingerprint, and `newer` are the parts that version 0.2 does not know."""
+    parts: list[object] = [index, store, sessions.fingerprint]
+    if leases.were_used or users.revision:
+        parts.append(leases.fingerprint)
+    if users.revision:
+        parts.append(users.fingerprint)
+    return int.from_bytes(hashlib.blake2b(msgpack.packb([*parts, *newer]), digest_size=8).digest(), "big")
 
 
 class StoreRestorer:

@@ -125,6 +125,10 @@ _HEADER_ITEMS: Final = {
 }
 
 
+def encode_header(header: StateHeader) -> bytes:
+    return _pack((header.format_version, *header)[: _HEADER_ITEMS[header.format_version]])
+
+
 def encode_state(
     header: StateHeader,
     users: Iterable[User],
@@ -139,7 +143,7 @@ def encode_state(
     `slices` have the versions in order. How many come at a time makes no difference to the snapshot.
     """
     has_users = header.users_revision > 0
-    yield _pack((header.format_version, *header)[: _HEADER_ITEMS[header.format_version]])
+    yield encode_header(header)
     if rules is not None and header.rules:
         yield _pack((rules.limits, rules.quotas))
     known = iter(users)
@@ -217,6 +221,8 @@ class StateReader:
         self._more_history = False
         self._header: StateHeader | None = None
         self.rules = Rules()  # of the snapshot, once they have been read
+        # The bytes that all versions have in common, from the users to the sessions, as far as they are read.
+        self.common_start = self.common_end = 0
         self._users_left = 0
         self._leases_left = 0
         self._more_versions = False
@@ -248,9 +254,11 @@ class StateReader:
     def _take(self, item: Any) -> None:
         if self._header is None:
             self._take_header(item)
+            self.common_start = self._unpacker.tell()
         elif self._header.rules > self.rules.version:
             limits, quotas = item
             self.rules = Rules(self._header.rules, limits, quotas)
+            self.common_start = self._unpacker.tell()
         elif self._users_left:
             if not 0 < len(item) <= self._users_left:
                 raise CorruptState(f"{len(item)} users where {self._users_left} are missing")
@@ -265,9 +273,11 @@ class StateReader:
             self._more_versions = bool(item)  # an empty batch is the end of them
             if item:
                 self._take_versions(item)
+            self.common_end = self._unpacker.tell()
         elif self._sessions_left:
             self._take_session(self._with_owner(item))
             self._sessions_left -= 1
+            self.common_end = self._unpacker.tell()
         elif self._more_history:
             self._more_history = self._take_history(item)
         else:

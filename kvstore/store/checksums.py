@@ -7,9 +7,12 @@ are not in it.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from hashlib import blake2b
 from operator import add, mul
 from typing import Final
 from zlib import crc32
+
+import msgpack
 
 from kvstore.protocol import KeyValue
 
@@ -46,6 +49,11 @@ def records_sum(records: Sequence[KeyValue]) -> int:
     names: int = sum(map(mul, map(crc32, keys, create_revisions), create_revisions))
     contents: int = sum(map(mul, map(crc32, values, seeds), revisions))
     return names + contents
+
+
+def store_fingerprint(revision: int, compact_revision: int, keys: int, checksum: int) -> int:
+    state = msgpack.packb((revision, compact_revision, keys, checksum % (1 << 64)))
+    return int.from_bytes(blake2b(state, digest_size=8).digest(), "big")
 
 
 class LargeSums:

@@ -20,7 +20,7 @@ from sortedcontainers import SortedList
 
 from kvstore.protocol import KeyValue
 from kvstore.store.change_history import History, range_filter
-from kvstore.store.checksums import LARGE_VALUE_BYTES, LargeSums
+from kvstore.store.checksums import LARGE_VALUE_BYTES, LargeSums, store_fingerprint
 from kvstore.store.compaction import Compaction
 from kvstore.store.fast_sorted_inserts import add_key, keys_between
 from kvstore.store.frozen_view import FrozenView
@@ -38,7 +38,6 @@ from kvstore.store.versions import (
     mod_revision,
 )
 
-_MASK_64: Final = (1 << 64) - 1
 _PLACE_BYTES: Final = 8  # of a change in the history
 SLICE_KEYS: Final = 2048  # keys that one step of a read looks at: a few milliseconds
 _QUICK_CHANGES: Final = 1024  # up to this many changes are undone to count keys as of a revision
@@ -479,8 +478,7 @@ class Store:
     @property
     def fingerprint(self) -> int:
         """64 bits that depend on all current records and the revisions, and not on how they came about."""
-        state = _pack((self.revision, self.compact_revision, len(self._records), self._checksum & _MASK_64))
-        return int.from_bytes(hashlib.blake2b(state, digest_size=8).digest(), "big")
+        return store_fingerprint(self.revision, self.compact_revision, len(self._records), self._checksum)
 
     def digest(self) -> bytes:
         """Returns a hash of everything that replicas must agree on. Reads the whole store: for tests."""

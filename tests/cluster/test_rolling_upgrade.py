@@ -17,6 +17,9 @@ from typing import Any
 
 import pytest
 
+from kvstore import protocol
+from kvstore.backup.backup_file import reading
+from kvstore.backup.restorable_check import restored_in_memory
 from kvstore.client import Client, PermissionDenied
 from tests.cluster import steady_client
 from tests.golden.releases import unpack_program
@@ -61,9 +64,7 @@ class MixedCluster(KeyedCluster):
         self.wait_until_caught_up(name, WAIT_SECONDS)
 
 
-def run_command(
-    program: Path, cluster: MixedCluster, *words: str, check: bool = True
-) -> subprocess.CompletedProcess[str]:
+def run_command(program: Path, cluster: MixedCluster, *words: str) -> subprocess.CompletedProcess[str]:
     """Runs the command line of this program, beside the cluster's key files."""
     done = subprocess.run(
         [sys.executable, "-P", "-m", "kvstore.cli", *words],
@@ -74,7 +75,7 @@ def run_command(
         check=False,
         timeout=WAIT_SECONDS,
     )
-    assert not (check and done.returncode), done.stderr
+    assert not done.returncode, done.stderr
     return done
 
 
@@ -122,7 +123,8 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
     tmp_path: Path,
 ) -> None:
     """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
-    versions lead and follow. The cluster records from the last upgrade on, and then there is no way back."""
+    versions lead and follow. The cluster records from the last upgrade on, and then only a backup leads
+    back."""
     released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
         cluster = stack.enter_context(MixedCluster(tmp_path / "nodes", released))
@@ -154,6 +156,7 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         results = [finish(process) for process in load.values()]
         check_results(client, results)
         check_states(cluster)
+        check_old_backups(client, cluster, released)
         check_no_way_back(cluster, released)
 
 
@@ -178,15 +181,26 @@ def check_stamps(client: Client, cluster: MixedCluster, unstamped: int) -> None:
         assert stamp.user == name
 
 
+def check_old_backups(client: Client, cluster: MixedCluster, released: Path) -> None:
+    """The last release saves backups and restores them on trial, and this version finds all keys in them."""
+    root = "--keys", "root.key", "--timeout", "30"
+    (cluster.directory / "backups").mkdir()
+    run_command(released, cluster, *root, "snapshot", "schedule", "backups", "--once")
+    run_command(released, cluster, *root, "snapshot", "save", "backup")
+    with reading(cluster.directory / "backup") as reader:
+        machine = restored_in_memory(reader, cluster.directory / "backup")
+    [found] = protocol.split_results(machine.query([protocol.range_body(b"/load/", b"/load0")])[0], 1)
+    assert [*map(tuple, found[4])] == client.prefix("/load/").items
+    assert len(machine.users) == len(client.users.list().users)
+
+
 def check_no_way_back(cluster: MixedCluster, released: Path) -> None:
-    """The last release refuses a snapshot with stamps, on a node's disk and as a backup, and says why."""
+    """The last release refuses a snapshot with stamps on a node's disk, and says why."""
     name = cluster.names[0]
     recorded_index = cluster.number(name, "applied_index")
     with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS) as client:
         while cluster.number(name, "log_first_index") <= recorded_index:
             client.put("/filler", "")
-    saved = run_command(released, cluster, "--keys", "root.key", "snapshot", "save", "backup", check=False)
-    assert saved.returncode and "version 7" in saved.stderr and not (cluster.directory / "backup").exists()
     assert cluster.terminate(name, WAIT_SECONDS) == 0
     cluster.programs[name] = released
     cluster.start(name)

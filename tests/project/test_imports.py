@@ -107,6 +107,16 @@ TABLE = {
         (*SERVICE, "kvstore.gateway", "actors", "raft", "raft.core", "raft.changes", *RAFT_MESSAGES),
         ACTOR | {"msgpack"},
     ),
+    # It converts snapshots, and holds no part of the node's own state.
+    "kvstore/gateway/old_backups.py": Room(
+        (
+            *SERVICE,
+            "kvstore.state_machine.downgrade",
+            "kvstore.state_machine.snapshot_format",
+            *RAFT_MESSAGES,
+        ),
+        ACTOR,
+    ),
     "kvstore/backup": Room(
         (
             *SERVICE,

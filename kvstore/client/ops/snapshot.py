@@ -31,6 +31,7 @@ from kvstore.errors import (
 )
 from kvstore.protocol import NONCE_BYTES, SNAPSHOT
 from kvstore.protocol.snapshot_requests import (
+    READS_FORMAT_7,
     SLICE_BYTES,
     Close,
     Follow,
@@ -129,7 +130,7 @@ def save_steps(
     answer.
     """
     tell = on_progress if on_progress is not None else _tell_nobody
-    nonce = secrets.token_bytes(NONCE_BYTES)
+    nonce = _new_nonce()
     try:
         endpoint, opened = yield from _open(endpoints, Open(nonce), timeout_seconds, now, tell)
     except (NoLeader, NotLeader, DeadlineExceeded) as error:
@@ -175,11 +176,15 @@ def take_steps(
 ) -> Steps[TakenSnapshot]:
     """The steps of take_snapshot(). The node takes a snapshot, unless it has one that is no older than the
     request."""
-    nonce = secrets.token_bytes(NONCE_BYTES)
+    nonce = _new_nonce()
     request = Purge(nonce) if purge else Open(nonce)
     _, opened = yield from _open((endpoint,), request, timeout_seconds, now, _tell_nobody)
     yield from _close(endpoint, nonce)
     return TakenSnapshot(opened.cluster_id, opened.node, opened.log_index, opened.term, opened.size_bytes)
+
+
+def _new_nonce() -> bytes:
+    return READS_FORMAT_7 + secrets.token_bytes(NONCE_BYTES - len(READS_FORMAT_7))
 
 
 def _open(

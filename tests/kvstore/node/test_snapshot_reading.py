@@ -11,6 +11,7 @@ import pytest
 from kvstore import protocol
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.snapshot_requests import (
+    READS_FORMAT_7,
     Close,
     Open,
     Opened,
@@ -28,7 +29,7 @@ from raft.replication.snapshot_export import MAX_WAITING_READS
 from raft.state_machine import restore_all
 from tests.harness.memory_cluster import MemoryCluster
 
-NONCE = bytes(16)
+NONCE = READS_FORMAT_7 + bytes(8)
 
 
 def ask(

@@ -1,0 +1,83 @@
+"""A downgraded snapshot is the one that the same state would have without all that version 0.3 added."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+from zlib import crc32
+
+import pytest
+
+from kvstore.protocol import history, leases, limits
+from kvstore.protocol_codes import NEW_RULES
+from kvstore.state_machine import snapshot_format
+from kvstore.state_machine.downgrade import Downgrade
+from kvstore.state_machine.snapshot_format import CorruptState
+from tests.golden.releases import PROGRAM, unpack_program
+from tests.kvstore.state_machine.test_store_snapshots import fresh, random_body, restored
+
+GOLDEN = sorted(PROGRAM.parent.glob("state-*.bin"))
+WRITE_AGAIN = """
+import sys
+from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.watch.watch_plane import WatchPlane
+from raft.state_machine import restore_all
+machine = StoreMachine(WatchPlane(1))
+restore_all(machine, [sys.stdin.buffer.read()])
+sys.stdout.buffer.write(b"".join(machine.snapshot()))
+"""
+
+
+def downgraded(content: bytes, size: int) -> bytes:
+    """Reads and writes in parts of this size."""
+    downgrade, result = Downgrade(len(content), crc32(content)), None
+    while result is None:
+        result = downgrade.feed(content[downgrade.read_bytes :][:size])
+    offsets = range(0, result.size_bytes + 2 * size, size)
+    whole = b"".join(result.part(at, size, content[result.source_of(at) :][:size]) for at in offsets)
+    assert (len(whole), crc32(whole)) == (result.size_bytes, result.checksum)
+    return whole
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatch):
+    chance = Random(seed)
+    monkeypatch.setattr(snapshot_format, "BATCH_BYTES", chance.choice([1, 3000, 1 << 16]))
+    bodies = [random_body(chance, 5) for _ in range(chance.choice([0, 3, 150]))]
+    bodies += [leases.grant_body(0, 0, 0, 60, lease) for lease in range(1, chance.randrange(4))]
+    news = [limits.switch_rules_body(NEW_RULES), history.begin_body(1_800_000_000_000)]
+    first = chance.choice([news, news[:1], news[1:]])
+    new, old = fresh(), fresh()
+    new.apply(1, [*first, *bodies])
+    old.apply(1, [*[None] * len(first), *bodies])
+    content, expected = b"".join(new.snapshot()), b"".join(old.snapshot())
+    assert content != expected
+    assert downgraded(content, chance.choice([97, 4096, 1 << 18])) == expected
+    assert downgraded(expected, 97) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
+def test_the_last_release_restores_it_whole(path: Path, tmp_path: Path):
+    content = path.read_bytes()
+    [result] = {downgraded(content, size) for size in (1, 7, len(content))}
+    assert restored([result])._store.digest() == restored([content])._store.digest()
+    done = subprocess.run(
+        [sys.executable, "-P", "-c", WRITE_AGAIN],
+        env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path))},
+        input=result,
+        capture_output=True,
+        timeout=60,
+    )
+    assert done.stdout == result, done.stderr
+
+
+def test_a_snapshot_that_ends_before_its_history_is_refused():
+    content = GOLDEN[-1].read_bytes()
+    whole = Downgrade(len(content), 0).feed(content)
+    for end in range(0, whole.source_of(whole.size_bytes), 13):
+        with pytest.raises(CorruptState):
+            downgraded(content[:end], 64)
