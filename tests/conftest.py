@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -14,6 +15,17 @@ if TYPE_CHECKING:
 # A shell ignores SIGINT for what a script runs in the background, and that is inherited.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _short_collections() -> Iterator[None]:
+    """Hides pytest's objects, and those of earlier files, from the garbage collector.
+
+    A look at all of them stops each server and client in this process, for seconds on a busy machine.
+    """
+    gc.freeze()
+    yield
+    gc.collect()
 
 
 @pytest.fixture
