@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Container
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final, TypeVar
 
-from kvstore.recipes.timetable import Timetable
+from kvstore.recipes.timetable import Timetable, latest
 
 MARK: Final = "assent_schedule"  # its value is the number of the format
 MOST_RUNS: Final = 100  # of one job at a time
+MOST_FORMER: Final = 20  # replaced schedules whose due times are still owed
 MOST_CHARACTERS: Final = 200  # of an error, and of the name of a worker
 CHOICES: Final = {
     "missed": ("latest", "all", "skip"),
@@ -24,7 +26,7 @@ CHOICES: Final = {
 _MOST_NUMBER: Final = 2 * 10**14  # as a time, it lies before the year 9999
 _TYPES: Final = {"int": int, "str": str, "bool": bool}
 
-Fields = TypeVar("Fields", "Plan", "Entry", "JobState")
+Fields = TypeVar("Fields", "Plan", "Former", "Entry", "JobState")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,15 @@ class Plan:
 
     def timetable(self) -> Timetable:
         return Timetable(self.when, self.zone)
+
+
+@dataclass(frozen=True, slots=True)
+class Former:
+    """A schedule that was replaced at `until_ms`. Its due times count up to then, and no later one's do."""
+
+    when: str
+    zone: str
+    until_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +90,7 @@ class JobState:
     ok: int = 0  # runs with this outcome
     failed: int = 0
     died: int = 0
+    former: list[Former] = field(default_factory=list)  # the oldest first; none ended before next_ms
 
     def encode(self) -> bytes:
         return json.dumps({MARK: 1, **asdict(self)}, separators=(",", ":")).encode()
@@ -95,21 +107,44 @@ class JobState:
                 found,
                 plan=_load(Plan, found["plan"]),
                 running=[_load(Entry, entry) for entry in found.get("running", ())],
+                former=[_load(Former, each) for each in found.get("former", ())],
                 last=None if found.get("last") is None else _load(Entry, found["last"]),
             )
         except (KeyError, TypeError, RecursionError) as error:
             raise ValueError(f"a field is missing or wrong: {error}") from None
 
     def adopt(self, plan: Plan, now_ms: int) -> None:
-        """Replaces the plan. A run that is owed stays owed, and the new plan adds no past due times."""
-        if self.next_ms > now_ms and (plan.when, plan.zone) != (self.plan.when, self.plan.zone):
-            self.next_ms = plan.timetable().after(max(now_ms, self.claimed_ms))
-        self.plan, self.challenged_ms = plan, 0
+        """Replaces the plan. Runs that are owed stay owed, and the new plan adds no past due times."""
+        old, self.plan, self.challenged_ms = self.plan, plan, 0
+        if (plan.when, plan.zone) == (old.when, old.zone):
+            return
+        now_ms = max(now_ms, self.claimed_ms, *(each.until_ms for each in self.former))
+        if self.next_ms > now_ms:
+            self._pass(now_ms)
+        else:
+            self.former.append(Former(old.when, old.zone, now_ms))
+            if len(self.former) > MOST_FORMER:
+                self._pass(self.former[0].until_ms)
+
+    def _after(self, time_ms: int) -> int:
+        """Returns the first due time after `time_ms`, each by the schedule that was stored at that time."""
+        for each in self.former:
+            if time_ms < each.until_ms:
+                with suppress(ValueError):  # it may have been replaced because this worker cannot read it
+                    if (due_ms := Timetable(each.when, each.zone).after(time_ms)) <= each.until_ms:
+                        return due_ms
+                time_ms = each.until_ms
+        return self.plan.timetable().after(time_ms)
+
+    def _pass(self, time_ms: int) -> None:
+        """Goes on to the first due time after `time_ms`."""
+        self.next_ms = self._after(time_ms)
+        self.former = [each for each in self.former if each.until_ms >= self.next_ms]
 
     def drop_until(self, now_ms: int) -> None:
         """Drops the due times that have passed."""
         if self.next_ms <= now_ms:
-            self.next_ms = self.plan.timetable().after(now_ms)
+            self._pass(now_ms)
 
     def is_busy(self) -> bool:
         """Whether a further run has to wait for the end of another."""
@@ -127,9 +162,8 @@ class JobState:
         if self.is_busy():
             return None
         if not self.paused and self.next_ms <= now_ms:
-            timetable = self.plan.timetable()
-            due_ms = self.next_ms if self.plan.missed == "all" else timetable.latest(self.next_ms, now_ms)
-            self.next_ms = timetable.after(due_ms)
+            due_ms = self.next_ms if self.plan.missed == "all" else latest(self._after, self.next_ms, now_ms)
+            self._pass(due_ms)
             if self.plan.missed != "skip" or now_ms - due_ms <= self.plan.grace_ms:
                 self.claimed_ms = due_ms
                 return Entry(due_ms, now_ms)

@@ -7,6 +7,7 @@ expressions, and treats summer time as Debian's cron does.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
@@ -78,16 +79,17 @@ class Timetable:
             raise ValueError(f"{self.text!r} is no schedule ({str(error).lower()}): {_EXAMPLES}") from None
         raise ValueError(f"{self.text!r} is never due")
 
-    def latest(self, due_ms: int, now_ms: int) -> int:
-        """Returns the last due time up to `now_ms`, given one that has passed. It bisects, because a job of
-        each second may have been down for a year."""
-        if self.after(due_ms) > now_ms:
-            return due_ms
-        early, late = due_ms, now_ms  # a due time lies after `early`, and none after `late`
-        while late - early > 1:
-            middle = (early + late) // 2
-            early, late = (middle, late) if self.after(middle) <= now_ms else (early, middle)
-        return late
+
+def latest(after: Callable[[int], int], due_ms: int, now_ms: int) -> int:
+    """Returns the last due time up to `now_ms`, given one that has passed. It bisects, because a job of
+    each second may have been down for a year."""
+    if after(due_ms) > now_ms:
+        return due_ms
+    early, late = due_ms, now_ms  # a due time lies after `early`, and none after `late`
+    while late - early > 1:
+        middle = (early + late) // 2
+        early, late = (middle, late) if after(middle) <= now_ms else (early, middle)
+    return late
 
 
 def _zone(name: str) -> tzinfo:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import random
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 
 import pytest
 
 from kvstore.client import Client, NotHeld
 from kvstore.recipes import Jobs, NoSuchJob, Schedule
-from kvstore.recipes.job_state import Entry, JobState, Plan
+from kvstore.recipes.job_state import MOST_FORMER, Entry, JobState, Plan
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.recipes.timed_cluster import MovedClock, TimedCluster
 
@@ -196,6 +197,41 @@ def test_a_new_schedule_keeps_the_run_that_is_owed(worker, connect, clock):
     worker(10)
     clock.now += 15
     assert run_all(Schedule(connect(), "job", "@yearly")) == [10]
+
+
+@pytest.mark.parametrize(("missed", "expected"), [("all", [10, 20, 30]), ("latest", [30])])
+def test_a_new_schedule_has_no_due_times_before_the_change(worker, connect, clock, missed, expected):
+    worker(10, missed=missed)
+    clock.now += 35
+    new = Schedule(connect(), "job", 1, missed=missed)
+    assert run_all(new) == expected
+    clock.now += 1
+    assert run_all(new) == [36]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_owed_due_time_is_of_the_schedule_that_was_stored_then(seed):
+    chance, now_ms, every, expected, found = random.Random(seed), 0, 7, [], []
+    state = JobState(Plan("@every 7s", "UTC", "all", "wait", "skip", 1), 7000)
+    for _ in range(MOST_FORMER):
+        before_ms, now_ms = now_ms, now_ms + 1000 * chance.randrange(20)
+        expected += [due for due in range(before_ms + 1000, now_ms + 1, 1000) if due % (1000 * every) == 0]
+        every = chance.randrange(1, 12)
+        state.adopt(replace(state.plan, when=f"@every {every}s"), now_ms)
+        state = JobState.decode(state.encode())
+        found += [run.due_ms for _ in range(chance.randrange(3)) if (run := state.take((), now_ms))]
+    while run := state.take((), now_ms):
+        found.append(run.due_ms)
+    assert found == expected and state.former == []
+
+
+def test_former_schedules_are_bounded_and_a_broken_one_blocks_nothing():
+    state = JobState(Plan("@every 1s", "Nowhere/Known", "all", "wait", "skip", 1), 1000)
+    state.adopt(replace(state.plan, zone="UTC"), 5000)
+    assert [state.take((), 6000).due_ms for _ in range(2)] == [1000, 6000]
+    for number in range(1, 100):
+        state.adopt(replace(state.plan, when=f"@every {1 + number % 2}s"), 10_000 * number)
+    assert len(state.former) == MOST_FORMER and state.next_ms > 10_000 * (99 - MOST_FORMER)
 
 
 def test_pause_run_now_resume_and_remove(worker, connect, clock):

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from kvstore.recipes.timetable import Timetable
+from kvstore.recipes.timetable import Timetable, latest
 
 
 def ms(text):
@@ -62,7 +62,7 @@ def test_the_due_times_are_the_same_from_whatever_moment_one_asks(when, zone, st
     change = ms(start) + 86_400_000
     for now in [chance.randrange(change, change + 8 * 3_600_000) for _ in range(12)] + times[1:3]:
         assert timetable.after(now) == min(due for due in times if due > now)
-        assert timetable.latest(times[0], now) == max(due for due in times if due <= now)
+        assert latest(timetable.after, times[0], now) == max(due for due in times if due <= now)
 
 
 @pytest.mark.parametrize("when", [90, 90.0, timedelta(minutes=1.5), "@every 1m30s", " @every  90s "])
