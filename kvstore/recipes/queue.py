@@ -27,7 +27,7 @@ from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Ask, Change, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound, NotApplied, SpaceExceeded, TooLarge
 from kvstore.recipes.lease_holding_base import Held, new_lock
-from kvstore.recipes.queue_keys import CLAIM, MOVED_BYTES, MOVED_JOBS, QueueCounts, QueueKeys
+from kvstore.recipes.queue_keys import CLAIM, MOST_JOB_BYTES, MOVED_JOBS, QueueCounts, QueueKeys
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, commit, numbers_of
 
 if TYPE_CHECKING:
@@ -96,10 +96,10 @@ class Queue(Recipe[Face]):
         if type(priority) is not int or not 0 <= priority <= MOST_PRIORITY:
             raise ValueError(wrong("priority", priority, f"a whole number from 0 to {MOST_PRIORITY}"))
         _check_wait("delay_seconds", delay_seconds)
-        if delay_seconds or self._max_attempts < math.inf:  # a job that cannot be moved would block the queue
-            for size_bytes in (len(kv.checked_value(value)) for value in values):
-                if size_bytes > MOVED_BYTES:
-                    raise TooLarge(f"the job has {size_bytes} bytes, more than {MOVED_BYTES}")
+        for size_bytes in (len(kv.to_bytes(value, "value")) for value in values):
+            if size_bytes > MOST_JOB_BYTES:  # any worker may have to move it, or it would block the queue
+                remedy = "Store the data elsewhere, and put its name into the job"
+                raise TooLarge(f"the job has {size_bytes} bytes, more than {MOST_JOB_BYTES}. {remedy}")
         now = (yield from commit((), (Operation.get(self._name),))).revision
         chance = secrets.token_hex(8).encode()
         ids = [b"%03d-%016x-%04x-%s" % (priority, now, number, chance) for number in range(len(values))]

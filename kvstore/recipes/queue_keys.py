@@ -31,6 +31,8 @@ from kvstore.errors import Compacted
 CLAIM: Final = b"/claim"
 MOVED_JOBS: Final = 50  # in one transaction, which has two operations for each
 MOVED_BYTES: Final = 1_500_000  # of values in one transaction, which has keys and compares besides
+# The transaction that moves a job names up to four keys of 4096 bytes beside it, and has at most 1.5 MiB.
+MOST_JOB_BYTES: Final = 1_555_000
 _TIME_DIGITS: Final = 15
 
 

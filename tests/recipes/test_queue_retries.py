@@ -14,7 +14,7 @@ import pytest
 from kvstore.client import AsyncClient, Client, NotHeld, Operation
 from kvstore.errors import TooLarge
 from kvstore.recipes import Party, Queue, QueueCounts, QueueEmpty
-from kvstore.recipes.queue_keys import MOVED_BYTES, MOVED_JOBS, QueueKeys
+from kvstore.recipes.queue_keys import MOST_JOB_BYTES, MOVED_BYTES, MOVED_JOBS, QueueKeys
 from tests.golden.releases import unpack_program
 from tests.kvstore.client.fake_server import wait_for
 from tests.recipes.faces import WAIT_SECONDS, in_thread
@@ -187,12 +187,25 @@ def test_more_jobs_and_bytes_than_one_transaction_moves(client, clock):
     for _ in range(3):
         queue.put(bytes(MOVED_BYTES), delay_seconds=1)
     queue.put(*["small"] * (MOVED_JOBS + 1), delay_seconds=2)
-    with pytest.raises(TooLarge):
-        queue.put(bytes(MOVED_BYTES + 1), delay_seconds=1)
     clock.now += 3
     for _ in range(MOVED_JOBS + 4):
         queue.take(wait_seconds=0).done()
     assert client.prefix("/queue").count == 0
+
+
+@pytest.mark.slow
+def test_the_largest_job_waits_and_dies_under_a_long_name_and_a_larger_one_is_refused(client, clock):
+    client = client.under("/" + "p" * 2000)
+    name = "/" + "q" * 2000
+    with pytest.raises(TooLarge, match="Store the data"):
+        Queue(client, name).put("small", bytes(MOST_JOB_BYTES + 1))
+    queue = Queue(client, name, max_attempts=2)
+    queue.put(bytes(MOST_JOB_BYTES), delay_seconds=1)
+    for each in (queue, queue, queue.dead):
+        clock.now += 10
+        each.take(wait_seconds=0).fail()
+    clock.now += 10
+    assert len(queue.dead.take(wait_seconds=0).value) == MOST_JOB_BYTES and queue.length() == 0
 
 
 @pytest.mark.slow
