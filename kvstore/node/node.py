@@ -51,7 +51,7 @@ from kvstore.node.await_own_names import await_own_names
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
 from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
-from kvstore.node.front_processes import etcd_process, http_process
+from kvstore.node.front_processes import check_certificates, etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
@@ -103,9 +103,10 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     """Runs a node until SIGTERM or SIGINT. Returns after a clean stop.
 
     Raises StorageError if the data directory cannot be used, EndpointUnusable if a port cannot be bound,
-    OwnNameUnknown if the host name of one stays unknown, and whatever ends an actor.
+    OwnNameUnknown if the host name of one stays unknown, CertificateUnusable, and whatever ends an actor.
     """
     logs.configure(settings.name, settings.log_level, settings.log_format)
+    check_certificates(settings)
     limits = within_open_files(LIMITS)
     warn_of_outgoing_ports((settings.peer, settings.client, settings.watch))
     guard = NodeGuard(read_cluster_keys(settings.keys)) if settings.keys else None

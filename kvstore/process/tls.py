@@ -119,10 +119,21 @@ class Certificate:
 
     def _explain(self, file: Path, error: ssl.SSLError) -> str:
         if error.reason == "KEY_VALUES_MISMATCH":
-            return f"the key in {self._key} does not belong to the certificate in {self._certificate}"
+            wrong = f"the key in {self._key} does not belong to the certificate in {self._certificate}"
+            return f"{wrong}: give the key with which that certificate was made"
         if file == self._client_authority:
             return f"{file} has no certificate in PEM format"
-        return f"{self._certificate} and {self._key} are not a certificate and its key in PEM format"
+        both = f"{self._certificate} and {self._key}"
+        if _has(self._certificate, b"PRIVATE KEY-----") and not _has(self._key, b"PRIVATE KEY-----"):
+            return f"{both} are swapped: give the first as the key, and the second as the certificate"
+        if _has(self._key, b"ENCRYPTED"):
+            return f"the key in {self._key} has a passphrase: `openssl pkey` writes a copy without it"
+        if error.reason and error.reason.endswith(("_TOO_SMALL", "_TOO_WEAK")):
+            return f"the certificate in {self._certificate} is too weak for OpenSSL: make a new one"
+        return (
+            f"{both} are not a certificate and its key in PEM format: give a file with BEGIN CERTIFICATE, "
+            "and the file with its PRIVATE KEY"
+        )
 
 
 class _Explaining(ssl.SSLObject):
@@ -158,6 +169,12 @@ def _why_failed(error: ssl.SSLError) -> str:
     if "did not return a certificate" in reason:
         return "the client has sent no certificate"
     return f"the client has refused this front: {reason}" if "alert" in reason else reason
+
+
+def _has(file: Path, words: bytes) -> bool:
+    with suppress(OSError), file.open("rb") as opened:
+        return words in opened.read(1 << 20)
+    return False
 
 
 def _stamp(file: Path) -> tuple[int, int, int] | None:

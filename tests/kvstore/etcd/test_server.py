@@ -258,6 +258,7 @@ def test_a_client_is_the_user_that_its_certificate_names():
     [
         ("server.pem", "client.key", None, "does not belong to the certificate"),
         ("server.key", "server.key", None, "are not a certificate and its key"),
+        ("server.key", "server.pem", None, "are swapped"),
         ("none.pem", "server.key", None, "none.pem: No such file"),
         ("server.pem", "server.key", "server.key", "server.key has no certificate"),
     ],
@@ -266,6 +267,13 @@ def test_files_that_cannot_be_used_are_named(certificate, key, authority, reason
     files = [None if name is None else CERTIFICATES / name for name in (certificate, key, authority)]
     with pytest.raises(CertificateUnusable, match=reason):
         Certificate(*files)
+
+
+def test_a_key_with_a_passphrase_is_named(tmp_path):
+    key = (CERTIFICATES / "server.key").read_text().replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY")
+    (tmp_path / "key").write_text(key)
+    with pytest.raises(CertificateUnusable, match="has a passphrase"):
+        Certificate(CERTIFICATES / "server.pem", tmp_path / "key")
 
 
 def test_a_taken_port_is_named_also_for_several_processes():

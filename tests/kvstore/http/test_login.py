@@ -19,6 +19,7 @@ from kvstore.key_files import ClusterKeys, new_pair, write_client_keys
 from kvstore.node.settings import SettingsError, load_settings
 from kvstore.process.tls import Certificate
 from kvstore.protocol_codes import KEY_RANGE, READS
+from kvstore.testing.ports import free_ports
 from tests.kvstore.client.fake_server import wait_for
 from tests.kvstore.http.conftest import World
 from tests.kvstore.http.served_site import CERTIFICATES, WAIT_SECONDS, Browser, Site
@@ -194,3 +195,16 @@ def test_the_command_refuses_what_would_be_open(
     ]
     ended = subprocess.run([*command, *flags], capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert ended.returncode == 2 and says in ended.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", ["http", "etcd"])
+def test_a_node_with_swapped_certificate_and_key_does_not_start(tmp_path: Path, server: str) -> None:
+    flags = [f"--{plane}=ipc://{tmp_path}/{plane}" for plane in ("client", "watch")]
+    flags += ["--name=n1", f"--data-dir={tmp_path}/n1", f"--cluster=n1=ipc://{tmp_path}/peer"]
+    flags += [f"--{server}=127.0.0.1:{free_ports(1)[0]}"]
+    flags += [f"--{server}-tls-cert={TLS['http_tls_key']}", f"--{server}-tls-key={TLS['http_tls_cert']}"]
+    command = [sys.executable, "-m", "kvstore.cli", "node", *flags]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    assert ended.returncode == 2 and ended.stderr.count("are swapped") == 1
+    assert f"--{server}-tls-cert" in ended.stderr and not (tmp_path / "n1").exists()
