@@ -209,12 +209,20 @@ def _allow(rights: Sequence[Right], what: int) -> bool:
     return any(right.allows & (what | ADMINISTERS) for right in rights)
 
 
-def _places(rights: Sequence[Right], what: int) -> list[tuple[str, bool | None]] | None:
-    """Returns (path, True), (prefix, False) or (key, None) for each right. None stands for all keys."""
+def _places(rights: Sequence[Right], what: int) -> list[tuple[str | bool | None, ...]] | None:
+    """Returns the place of each right. None stands for all keys."""
     own = [right for right in dict.fromkeys(rights) if right.allows & what]
     if _allow(rights, ADMINISTERS) or any((right.key, right.range_end) == key_prefix(b"") for right in own):
         return None
-    return [(text_of(key), True if scope == TREE else False if end else None) for _, scope, key, end in own]
+    return [*map(_place, own)]
+
+
+def _place(right: Right) -> tuple[str | bool | None, ...]:
+    """Returns (path, True), (key, None), (prefix, False), or (start, False, end) for another range."""
+    _, scope, key, end = right
+    if scope == TREE or not end:
+        return text_of(key), True if scope == TREE else None
+    return (text_of(key), False) if (key, end) == key_prefix(key) else (text_of(key), False, text_of(end))
 
 
 def _check_csrf(request: Request, expected: str) -> None:

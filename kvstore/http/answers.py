@@ -11,6 +11,8 @@ from starlette.responses import Response
 
 from kvstore.client import (
     AssentError,
+    Compacted,
+    FutureRevision,
     LeaseNotFound,
     MaybeApplied,
     PermissionDenied,
@@ -42,9 +44,20 @@ def as_json(found: Found, status: int = 200) -> Response:
     return Response(json.dumps(found), status, media_type="application/json")
 
 
+def in_words(error: Exception) -> str:
+    """Returns the text of an error. Nodes refuse a revision in etcd's words, which tell a person little."""
+    if isinstance(error, FutureRevision):
+        return f"that revision does not exist yet: the newest is {error.current_revision}"
+    if isinstance(error, Compacted) and str(error).startswith("required revision"):
+        return (
+            f"that revision is no longer in the history: the oldest revision left is {error.compact_revision}"
+        )
+    return str(error)
+
+
 def failure(error: Exception) -> Response:
     """Returns the answer for one of FAILURES."""
-    text, details = "; ".join([str(error), *getattr(error, "__notes__", ())]), {}
+    text, details = "; ".join([in_words(error), *getattr(error, "__notes__", ())]), {}
     if isinstance(error, Refusal):
         status, reason, details = error.status, error.reason, error.details
     elif isinstance(error, PermissionDenied):

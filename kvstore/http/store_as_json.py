@@ -40,7 +40,7 @@ from kvstore.client.history_results import Stamp
 from kvstore.client.locks.contenders import lock_of
 from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
-from kvstore.http.answers import Found, as_json, failure
+from kvstore.http.answers import Found, as_json, failure, in_words
 from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
@@ -271,7 +271,13 @@ class _Store:
             if not kept:
                 raise
             places = [[text_of(each), True] for each in kept]
-            return {"items": [], "more": False, "places": places, "refusal": str(error), "are_kept": True}
+            return {
+                "items": [],
+                "more": False,
+                "places": places,
+                "refusal": in_words(error),
+                "are_kept": True,
+            }
         items = [[text_of(child.name), child.has_value, child.has_children] for child in page.items]
         found = {"items": [*(nameless or []), *items], "more": page.more}
         return found if pathless is None else {**found, "pathless": pathless}
@@ -305,13 +311,9 @@ class _Store:
         key, reader = asked.key("key"), PastReader(self._client, reading)
         tree_revision = await reader.revision(asked.key("at"), key, "key")
         revision = asked.number("revision") or tree_revision
-        try:
-            page, below = await asyncio.gather(
-                reader.range(one_key(key), revision=revision), _count_below(reader, key, tree_revision)
-            )
-        except Compacted as error:
-            oldest = error.compact_revision
-            raise ValueError(f"revision {revision} is forgotten: {oldest} is the oldest left") from None
+        page, below = await asyncio.gather(
+            reader.range(one_key(key), revision=revision), _count_below(reader, key, tree_revision)
+        )
         if not page.items:
             return {"record": None, "below": below}
         shown = await shown_record(reader, page.items[0], is_whole=bool(asked.number("whole")))

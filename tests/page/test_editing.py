@@ -9,7 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from kvstore.client import Operation, Right
 from kvstore.process.passwords import hashed
+from kvstore.protocol_codes import KEY_RANGE, READS, WRITES
 from kvstore.recipes import Jobs, Schedule
 from tests.page.login_site import PASSWORD, Person, Site, login_site
 from tests.page.test_store import FAINT
@@ -254,6 +256,27 @@ def test_a_forced_undo_a_reverted_path_and_a_saved_key_of_a_lease(site, ann):
         ann.click("Revert 1 key")
         ann.sees("Reverted", "#result")
         assert values() == [b"1", b"down"]
+
+
+def test_a_plan_names_the_keys_that_its_user_may_only_read_and_has_no_button(site, person):
+    own = Right(READS | WRITES, KEY_RANGE, b"/mixed/a", b"/mixed/m")
+    site.root.users.add("carl", read="/mixed", rights=[own])
+    site.root.users.set_password("carl", hashed(PASSWORD))
+    both = site.root.txn().then(Operation.put("/mixed/b", "1"), Operation.put("/mixed/x", "1")).commit()
+    person.arrive(site, "carl", "#changes/mixed")
+    person.click("Undo", f"tbody td:has([aria-label='Undo revision {both.revision}'])")
+    person.sees("you may only read 1 key")
+    assert person.labels("dialog .read-only li") == ["/mixed/x"]
+    assert not [label for label in person.labels("dialog button") if label.startswith("Undo")]
+
+
+def test_a_refusal_leaves_names_as_they_are(ann):
+    said = ["ann may not operate", "a may not operate", "n1 is fenced", "a-1 is fenced", "the plan is old"]
+    code = (
+        f"import('./notices.js').then((it) => {json.dumps(said)}.map((message) => it.refusal({{message}})))"
+    )
+    shown = ann.run(f"{code}.then((all) => all.map((it) => it.textContent))")
+    assert shown == [f"{each}." for each in (*said[:-1], "The plan is old")]
 
 
 def test_a_client_without_a_user_is_named_in_a_whole_sentence(ann):

@@ -229,7 +229,7 @@ def test_whoever_may_read_a_part_sees_that_part_and_is_told_so(page):
     shown.run("document.querySelector('[role=treeitem]').click()")
     shown.wait_for("document.querySelector('[role=group]')?.innerText.startsWith('config')")
     shown.run("document.querySelector('nav [href=\"#leases\"]').click()")
-    assert text_of(shown, ".refusal").startswith("Viewer may not operate")
+    assert text_of(shown, ".refusal").startswith("viewer may not operate")
     shown.errors.clear()  # the console tells of each refusal
 
 

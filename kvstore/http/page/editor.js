@@ -115,7 +115,7 @@ class Edit {
     if (this.#name) this.#key = this.#name.fixed + this.#name.input.value;
     const [key, base, { value }] = [this.#key, this.#base, this.#field];
     if (this.#name && key.endsWith("/")) throw new Error("the key needs a name behind its last slash");
-    if (this.#name && !may.write(key)) throw new Error("you may not write this key");
+    if (this.#name && !may.write(key)) throw new Error("You may not write this key");
     if (value === base?.value) throw new Error("the value is the same as the stored one");
     const checked = await send("api/keys/check", { key, value, ...(base && { before: base.value }) });
     const [messageLabel, message] = this.#message;

@@ -2,6 +2,7 @@
 
 import { askEach } from "./server.js";
 import { clock } from "./format.js";
+import { sentence } from "./notices.js";
 
 const PERIOD_MS = 1000;
 const listeners = new Set();
@@ -33,7 +34,7 @@ function lose(error) {
     ...newest,
     level: "unknown",
     headline: "Nobody knows how the cluster is",
-    summary: `${error.message[0].toUpperCase()}${error.message.slice(1)}.${nodes ? ` Below is what was known at ${clock(at)}.` : ""}`,
+    summary: `${sentence(error)}${nodes ? ` Below is what was known at ${clock(at)}.` : ""}`,
     findings: [],
   });
 }

@@ -5,7 +5,7 @@ import { Dialog, messageField } from "./dialog.js";
 import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { atText, byAuthor, when } from "./moments.js";
-import { send } from "./session.js";
+import { may, send } from "./session.js";
 import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
 
@@ -41,16 +41,19 @@ function propose(what, title, verb, done) {
   function show(asked, plan, isRenewed) {
     const { changes, skipped } = plan;
     if (plan.message) message.placeholder = plan.message;
+    const readOnly = changes.filter(({ key }) => !may.write(key));
+    const canApply = changes.length > 0 && !readOnly.length; // the cluster would refuse the whole transaction
     const canForce = asked.action === "undo" && !asked.force && skipped.some(({ reason }) => reason.includes("since"));
     dialog.step({
       title,
       content: [
         isRenewed && make("p", { class: "refusal", role: "alert" },
           "Nothing was written: keys have changed meanwhile. This is the new plan."),
+        readOnlyView(readOnly),
         planView(plan),
-        changes.length > 0 && messageLabel,
+        canApply && messageLabel,
       ],
-      action: changes.length > 0 && `${verb} ${some(changes.length)}`,
+      action: canApply && `${verb} ${some(changes.length)}`,
       isRisky: changes.some(({ kind }) => kind === "deleted"),
       run: () => apply(asked, plan),
       others: [canForce && ["Include keys changed since", () => read({ ...asked, force: true })]],
@@ -100,6 +103,13 @@ function changeView({ key, kind, before, after, is_cut: isCut, author, changed }
         make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
         author && make("span", { class: "message" }, "last changed", byAuthor(author), changed && [", ", when(changed)])),
       body));
+}
+
+function readOnlyView(changes) {
+  return changes.length > 0 && make("section", { class: "read-only" },
+    make("p", { class: "refusal", role: "alert" },
+      `You cannot carry out this plan: you may only read ${keys(changes.length)} of it. Ask a user who may write:`),
+    make("ul", { class: "names" }, changes.map(({ key }) => make("li", {}, keyText(key)))));
 }
 
 function skippedView(skipped) {

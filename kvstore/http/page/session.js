@@ -59,9 +59,10 @@ export async function send(path, body) {
   }
 }
 
-/** A place is [path, true], [prefix, false] or [key, null]. No list at all stands for every key. */
+/** A place is [path, true], [prefix, false], [start, false, end] or [key, null]. No list at all stands for every key. */
 function covers(places, key, { withBelow = false } = {}) {
-  return !places || places.some(([place, isPath]) => {
+  return !places || places.some(([place, isPath, end]) => {
+    if (end) return place <= key && (end === "\0" || (withBelow ? key.replace(/\/?$/, "0") <= end : key < end));
     if (isPath === null) return key === place && !withBelow;
     return isPath ? key === place || key.startsWith(place.replace(/\/?$/, "/")) : key.startsWith(place);
   });

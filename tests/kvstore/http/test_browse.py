@@ -269,7 +269,7 @@ def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run,
         assert await history(revision=14, search=1) == {"versions": [], "then": "compacted", "go_on_at": 0}
         assert await history(revision=7) == {"versions": [], "then": "compacted", "go_on_at": 0}
         refusal = await page.ask("keys/value", key="/a", revision=3, status=400)
-        assert refusal["error"] == "revision 3 is forgotten: 8 is the oldest left"
+        assert refusal["error"] == "that revision is no longer in the history: the oldest revision left is 8"
 
     run(scenario)
 

@@ -108,6 +108,15 @@ def test_plans_are_bounded(world: World, ann: Browser, bound: str, monkeypatch: 
         assert "too much" in ann.ask("plan", what).body["error"]
 
 
+def test_a_revision_that_is_gone_or_not_there_yet_is_explained(world: World, ann: Browser) -> None:
+    gone = world.root.put("/app/past", "1").revision
+    world.root.compact(newest := world.root.put("/app/past", "2").revision)
+    for revision, words in ((10**9, f"the newest is {newest}"), (gone, f"revision left is {newest}")):
+        assert words in ann.ask("plan", {"action": "revert", "path": "/app", "to": revision}).body["error"]
+        for read in ("keys?path=/app", "keys/value?key=/app/past"):
+            assert words in ann.ask(f"{read}&at={revision}").body["error"]
+
+
 def test_an_admin_operates(world: World, site: Site) -> None:
     root, boss = world.root, site.browser("boss")
     leases = [root.grant_lease(600).id for _ in range(2)]
