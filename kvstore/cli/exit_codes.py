@@ -43,6 +43,7 @@ _CODES = {
     "kvstore.cli.exit_codes.KeyNotFound": KEY_NOT_FOUND,
     "kvstore.cli.exit_codes.BadKey": BAD_KEY,
     "kvstore.cli.exit_codes.AnswerCut": REFUSED,
+    "kvstore.cli.exit_codes.Purged": COMPACTED,
     "kvstore.cli.exit_codes.NameTaken": REFUSED,
     "kvstore.cli.data.child.CommandUnusable": COMMAND_UNUSABLE,
     "kvstore.cli.data.locks.HeldBy": HELD_BY_ANOTHER,
@@ -120,6 +121,12 @@ class AnswerCut(AssentError):
 
 class NameTaken(AssentError):
     """Object storage has a backup of this name."""
+
+    __slots__ = ()
+
+
+class Purged(AssentError):
+    """The history has the requested version of a key, but not its value."""
 
     __slots__ = ()
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from kvstore.cli.params import POSITIVE
+from kvstore.errors import Compacted, FutureRevision
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
@@ -87,3 +90,20 @@ def revision_of(
     if revision is not None:
         raise click.UsageError("use either --rev or --at, not both")
     return client.history.revision_at(at, path, match=match)
+
+
+@contextmanager
+def explained() -> Iterator[None]:
+    """Adds what to do to the errors about a revision, whose words are those of etcd."""
+    try:
+        yield
+    except Compacted as error:
+        advice = (
+            f"The oldest revision left is {error.compact_revision}. "
+            "`assent revert PATH --from FILE` takes a path from a backup, and "
+            "`assent history keep PATH 30d` keeps its changes from now on"
+        )
+        raise Compacted(f"{error}. {advice}", error.compact_revision) from None
+    except FutureRevision as error:
+        newest = error.current_revision
+        raise FutureRevision(f"that revision does not exist yet: the newest is {newest}", newest) from None

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import output
-from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound
-from kvstore.cli.moments import AT, MESSAGE, REV, revision_of
+from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound, Purged
+from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.cli.progress import Progress
@@ -152,7 +152,7 @@ def get(
     if raw and (is_range or invocation.write_out not in (None, "simple")):
         raise click.UsageError("--raw writes a single value: omit --prefix and --write-out")
     consistency: Consistency = "local" if local else "linearizable"
-    with invocation.client() as client:
+    with invocation.client() as client, explained():
         read_keys = b"" if from_key else key_bytes(key)
         revision = revision_of(client, revision, at, read_keys, "prefix" if is_range else "key")
         if not is_range:
@@ -176,7 +176,7 @@ def _item(client: Client, key: str, revision: int, consistency: Consistency) -> 
     if item is None:
         raise KeyNotFound(key)
     if not item.create_revision:
-        raise Compacted(f"the value that {key} had then was purged", revision)
+        raise Purged(f"the value that {key} had then was purged")
     return item
 
 

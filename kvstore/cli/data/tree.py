@@ -13,7 +13,7 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.data.kv import path_bytes
-from kvstore.cli.moments import AT, REV, revision_of
+from kvstore.cli.moments import AT, REV, explained, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.client.results import Child
@@ -32,7 +32,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
     """
     children: list[Child] = []
     last, more = b"", True
-    with invocation.client() as client, Progress("reading names"):
+    with invocation.client() as client, Progress("reading names"), explained():
         root = path_bytes(client, path)
         revision = revision_of(client, revision, at, root)
         past = client.history.as_of(revision, root) if revision else None
@@ -65,7 +65,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
 @click.pass_obj
 def tree(invocation: Invocation, path: str, values: bool, revision: int | None, at: datetime | None) -> None:
     """Show everything below PATH, with one level of indentation for each slash."""
-    with invocation.client() as client, Progress("reading keys"):
+    with invocation.client() as client, Progress("reading keys"), explained():
         root = normal_path(path_bytes(client, path))
         revision = revision_of(client, revision, at, root)
         source = client.history.as_of(revision, root) if revision else client

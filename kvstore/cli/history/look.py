@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -13,12 +11,11 @@ import click
 from kvstore.cli import escapes, output
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.history import show
-from kvstore.cli.moments import Moment
+from kvstore.cli.moments import Moment, explained
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE
 from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_time
-from kvstore.errors import Compacted, FutureRevision
 from kvstore.protocol.key_paths import SEPARATOR, is_at_or_below, normal_path
 
 if TYPE_CHECKING:
@@ -35,22 +32,6 @@ def keys_of(client: Client, path: str, prefix: bool) -> tuple[bytes, Literal["tr
     if prefix:
         return key_bytes(path), "prefix"
     return normal_path(path_bytes(client, path)) or SEPARATOR, "tree"
-
-
-@contextmanager
-def explained() -> Iterator[None]:
-    """Adds what to do to the errors about a revision, whose words are those of etcd."""
-    try:
-        yield
-    except Compacted as error:
-        advice = (
-            "`assent history list` shows how far back kept paths reach, and "
-            "`assent revert PATH --from FILE` takes a path from a backup"
-        )
-        raise Compacted(f"{error}. {advice}", error.compact_revision) from None
-    except FutureRevision as error:
-        newest = error.current_revision
-        raise FutureRevision(f"that revision does not exist yet: the newest is {newest}", newest) from None
 
 
 @click.command("log")

@@ -16,8 +16,8 @@ from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.archive import archive_at, replaying
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.history import show
-from kvstore.cli.history.look import PREFIX, explained, keys_of
-from kvstore.cli.moments import MESSAGE, Moment
+from kvstore.cli.history.look import PREFIX, keys_of
+from kvstore.cli.moments import MESSAGE, Moment, explained
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress

@@ -20,7 +20,7 @@ from kvstore.cli.exit_codes import BadKey, KeyNotFound
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import DUMPS, dump_of
 from kvstore.cli.formats.tree import Item, normal_prefix, rebuild
-from kvstore.cli.moments import AT, MESSAGE, REV, revision_of
+from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.from_file import Reading, items_of
@@ -193,7 +193,7 @@ def export_prefix(
 
     Only keys that begin with a slash are exported. `assent get --prefix` also shows others.
     """
-    with invocation.client() as client, Progress("reading keys") as progress:
+    with invocation.client() as client, Progress("reading keys") as progress, explained():
         root = normal_path(path_bytes(client, prefix))
         revision = revision_of(client, revision, at, root)
         items = _read_past(client, root, revision) if revision else _read_all(client, root)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pty
+import re
 import subprocess
 import sys
 from datetime import datetime
@@ -178,6 +179,24 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
     assert "--from FILE" in desk(f"undo {revision}", expect=exit_codes.COMPACTED).stderr
     assert "newest" in desk("revert ~ --to 99999999", expect=exit_codes.REFUSED).stderr
     desk(f"ls ~ --rev {revision}", expect=exit_codes.COMPACTED)
+
+
+@pytest.mark.parametrize("read", ["get ~/a", "get --prefix ~/", "ls ~", "tree ~", "export ~"])
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_a_read_of_a_compacted_past_names_the_oldest_revision_that_it_can_read(desk, read, is_kept):
+    desk("history release ~")
+    gone = desk.put("a", "1")
+    desk.forget()
+    if is_kept:
+        desk("history keep ~ 30d")
+    desk.put("a", "2")
+    desk.forget()
+    for moment in (f"--rev {gone}", "--at 2001-01-01T00:00Z"):
+        said = desk(f"{read} {moment}", expect=exit_codes.COMPACTED).stderr
+        oldest = int(re.search(r"oldest revision left is (\d+)", said)[1])
+        assert "assent history keep" in said and desk(f"{read} --rev {oldest}").stdout
+        desk(f"{read} --rev {oldest - 1}", expect=exit_codes.COMPACTED)
+    assert "the newest is" in desk(f"{read} --rev 99999999", expect=exit_codes.REFUSED).stderr
 
 
 @pytest.mark.parametrize(
