@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kvstore.archive.catalog import PREFIXES, Base, Catalog, Mark, Piece
@@ -56,6 +57,12 @@ class Keeper:
         elif not stored.admits(owner) and not owner.admits(stored):
             raise of_another(self._place, stored, owner)
         return read_catalog(self._place)
+
+    def is_emptied(self) -> bool:
+        """Reads one small file, so it may be asked often. Other failures are for the next round to tell."""
+        with suppress(PlaceFailed):
+            return read_owner(self._place) is None
+        return False
 
     def tell_of_loss(self) -> None:
         self._warn(

@@ -19,6 +19,7 @@ from kvstore.protocol_codes import NONCE_BYTES
 from raft.storage import StorageError
 
 LOOK_SECONDS: Final = 0.1  # how often the keeper looks whether a base is needed at once
+PROBE_WRITES: Final = 4  # the time of this many writes lies between two looks whether the place was emptied
 FIRST_RETRY_SECONDS: Final = 1.0  # after the keeper has failed; it doubles up to TIDY_SECONDS
 REPEAT_SECONDS: Final = 60  # a failure that lasts is told this often
 
@@ -69,9 +70,14 @@ class Service:
 
     def _keep_on(self) -> None:
         archiver, trouble = self._archiver, _Trouble("base backups and rotation work now", self._warn)
-        due_at, retry_seconds = 0.0, 0.0
+        due_at, probe_at, retry_seconds = 0.0, 0.0, 0.0
         try:
             while not self._is_stopping.wait(LOOK_SECONDS):
+                if archiver.owner and archiver.based_index and time.monotonic() >= probe_at:
+                    if self._keeper.is_emptied():
+                        archiver.based_index = 0  # so the nodes no longer hear of a good lag
+                        self._keeper.tell_of_loss()
+                    probe_at = time.monotonic() + PROBE_WRITES * self._place.write_every_seconds
                 is_urgent = archiver.based_index < archiver.needed_index and not retry_seconds
                 if archiver.owner and archiver.needed_index and (is_urgent or time.monotonic() >= due_at):
                     has_failed = trouble.attempt(self._keep) is not None

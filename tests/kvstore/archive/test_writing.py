@@ -1,10 +1,13 @@
 """The archiver and the keeper: interruptions, gaps, rivals, other clusters, merging and rotation."""
 
 import os
+import threading
 import time
+from contextlib import suppress
 
 import pytest
 
+from kvstore.archive import service
 from kvstore.archive.archiver import Archiver
 from kvstore.archive.errors import NoSuchMoment, PlaceFailed, WrongArchive
 from kvstore.archive.place import ABANDONED_SECONDS, Directory, read_catalog
@@ -12,6 +15,7 @@ from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
 from kvstore.errors import DeadlineExceeded, NoLeader
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
+from tests.kvstore.client.fake_server import wait_for
 
 
 def check_all_that_is_listed(world):
@@ -254,3 +258,34 @@ def test_files_that_vanish_under_the_archiver_of_an_idle_cluster_are_told_and_ma
     world.save(), world.save()
     assert len(world.warnings) == 1
     assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
+
+
+@pytest.mark.parametrize("can_write", [True, False])
+def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_write):
+    world, bases = World(), []
+    monkeypatch.setattr(service, "Feed", lambda *_: world)
+    monkeypatch.setattr(service, "TIDY_SECONDS", HOUR)
+    monkeypatch.setattr(service, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr("kvstore.archive.archiver.TELL_SECONDS", 0)
+    world.place.write_every_seconds = 0.005
+    world.place.sweep = lambda _: bases.append(world.catalog.bases)  # the end of a round
+    running = service.Service(
+        (world, world), ("n1",), world.place, world.policy, warn=world.warnings.append, on_base=lambda _: None
+    )
+
+    def run():
+        with suppress(EOFError):
+            running.run()
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        wait_for(lambda: bases and world.told[-1].age_ms, 20)
+        world.place.changes_left = None if can_write else 0
+        world.place.files = {}
+        wait_for(lambda: len(bases) > 1 if can_write else not world.told[-1].age_ms, 20)
+    finally:
+        running._fatal = EOFError()
+        thread.join()
+    assert sum("vanished" in each for each in world.warnings) == 1
+    assert bool(world.catalog.bases) == can_write
