@@ -96,8 +96,9 @@ class Queue(Recipe[Face]):
         if type(priority) is not int or not 0 <= priority <= MOST_PRIORITY:
             raise ValueError(wrong("priority", priority, f"a whole number from 0 to {MOST_PRIORITY}"))
         _check_wait("delay_seconds", delay_seconds)
+        must_move = delay_seconds or self._max_attempts < math.inf  # otherwise the limit is that of 0.2
         for size_bytes in (len(kv.to_bytes(value, "value")) for value in values):
-            if size_bytes > MOST_JOB_BYTES:  # any worker may have to move it, or it would block the queue
+            if must_move and size_bytes > MOST_JOB_BYTES:  # it would block the queue
                 remedy = "Store the data elsewhere, and put its name into the job"
                 raise TooLarge(f"the job has {size_bytes} bytes, more than {MOST_JOB_BYTES}. {remedy}")
         now = (yield from commit((), (Operation.get(self._name),))).revision

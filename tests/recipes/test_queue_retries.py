@@ -198,7 +198,9 @@ def test_the_largest_job_waits_and_dies_under_a_long_name_and_a_larger_one_is_re
     client = client.under("/" + "p" * 2000)
     name = "/" + "q" * 2000
     with pytest.raises(TooLarge, match="Store the data"):
-        Queue(client, name).put("small", bytes(MOST_JOB_BYTES + 1))
+        Queue(client, name, max_attempts=2).put("small", bytes(MOST_JOB_BYTES + 1))
+    with pytest.raises(TooLarge, match="Store the data"):
+        Queue(client, name).put(bytes(MOST_JOB_BYTES + 1), delay_seconds=1)
     queue = Queue(client, name, max_attempts=2)
     queue.put(bytes(MOST_JOB_BYTES), delay_seconds=1)
     for each in (queue, queue, queue.dead):
@@ -206,6 +208,13 @@ def test_the_largest_job_waits_and_dies_under_a_long_name_and_a_larger_one_is_re
         each.take(wait_seconds=0).fail()
     clock.now += 10
     assert len(queue.dead.take(wait_seconds=0).value) == MOST_JOB_BYTES and queue.length() == 0
+
+
+def test_a_plain_job_may_be_as_large_as_in_the_last_release(client):
+    queue = Queue(client, "/queue")
+    queue.put(bytes(1_572_000))
+    with queue.take(wait_seconds=0) as job:
+        assert len(job.value) == 1_572_000
 
 
 @pytest.mark.slow
