@@ -65,6 +65,7 @@ def test_a_user_of_one_path_edits_meets_a_conflict_deletes_and_undoes_on_a_phone
 
 
 def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site, person):
+    site.root.put("/earlier", "")  # so there is a past to look at, whichever tests ran before
     site.root.put("/shop/motd", "first")
     site.root.put("/shop/motd", "hello")
     person.arrive(site)
