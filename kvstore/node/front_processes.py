@@ -145,9 +145,8 @@ def check_certificates(settings: NodeSettings) -> None:
             try:
                 Certificate(file, key, authority, server)
             except CertificateUnusable as error:
-                flags = f"--{server}-tls-cert, --{server}-tls-key" + ", --etcd-tls-client-ca" * bool(
-                    authority
-                )
+                flags = f"--{server}-tls-cert, --{server}-tls-key"
+                flags += ", --etcd-tls-client-ca" if authority else ""
                 raise CertificateUnusable(f"{flags}: {error}") from None
 
 
