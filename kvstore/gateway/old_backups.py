@@ -35,6 +35,7 @@ SLICES_PER_OPEN: Final = 8
 class _Stream:
     opened: SnapshotOpened  # the original
     state: Downgrade | Downgraded
+    is_read: bool = False
 
 
 class OldBackups:
@@ -56,6 +57,13 @@ class OldBackups:
             self._answer(SnapshotGone(ticket))  # which also ends reading early
             return
         result = stream.state
+        if result.head and not stream.is_read:  # not before: a client opens one to compact the log, too
+            log.warning(
+                "event=backup_for_old_client index=%d it lacks times, authors, kept paths, limits and "
+                "quotas: upgrade the program that saves it",
+                stream.opened.index,
+            )
+        stream.is_read = True
         self._then[ticket] = lambda read: self._answer(
             SnapshotData(ticket, offset, result.part(offset, SLICE_BYTES, read.data))
         )
@@ -104,17 +112,10 @@ class OldBackups:
         state, index = stream.state, stream.opened.index
         if isinstance(state, Downgrade) and read.offset == state.read_bytes:  # else another OPEN was first
             try:
-                result = state.feed(read.data)
+                stream.state = state.feed(read.data) or state
             except CorruptState as error:
                 log.error("event=unusable_snapshot index=%d reason=%r", index, str(error))
                 self.close(nonce)
                 self._answer(SnapshotGone(read.ticket))
                 return
-            stream.state = result or state
-            if result is not None and result.head:
-                log.warning(
-                    "event=backup_for_old_client index=%d it lacks times, authors, kept paths, limits and "
-                    "quotas: upgrade the program that saves it",
-                    index,
-                )
         self._go_on(read.ticket, nonce, stream, slices)

@@ -43,6 +43,7 @@ def version_of(content: bytes) -> int:
 def test_each_client_gets_all_keys_in_its_format_and_the_operator_is_told(cluster, caplog):
     leader = cluster.leader()
     new = read_all(cluster, leader, open_at(cluster, leader, NEW), NEW)
+    open_at(cluster, leader, OLD)
     assert "backup_for_old_client" not in caplog.text
     old = read_all(cluster, leader, open_at(cluster, leader, OLD), OLD)
     assert (version_of(new), version_of(old)) == (7, 3) and keys_in(new) == keys_in(old) == KEYS
