@@ -21,7 +21,7 @@ from kvstore.client import AsyncClient, User, UserList
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.users import decode_limits, users_call
-from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, WRONG_PASSWORD, Refusal
+from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.seals import Seals
 from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
@@ -238,14 +238,13 @@ class Logins:
             self._genuine.clear()
         self._takes_unsealed = is_needed
 
-    def refuse_password(self, name: str, caller: Caller) -> Refusal:
+    def note_wrong_password(self, name: str, caller: Caller) -> None:
         """Notes a wrong password in the audit log: once a second at most, since anybody can send them."""
         self._wrong_passwords += 1
         if monotonic() - self._told_at >= AUDIT_SECONDS:
             told = name, self._wrong_passwords, caller.address
             log.warning("event=login_refused user=%.100r passwords=%d address=%s", *told)
             self._told_at, self._wrong_passwords = monotonic(), 0
-        return Refusal(*WRONG_PASSWORD)
 
     # -- changes -----------------------------------------------------------------------------------------
 

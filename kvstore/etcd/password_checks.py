@@ -13,6 +13,8 @@ from __future__ import annotations
 import asyncio
 import hmac
 import secrets
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from kvstore.etcd.errors import TOO_MANY_REQUESTS, Refusal
@@ -31,8 +33,11 @@ class PasswordChecks:
         self._right: dict[str, bytes] = {}  # by name: a digest of the password and its stored hash
         self._waiting: dict[str, dict[bytes, asyncio.Task[bool]]] = {}  # by name and such a digest, in order
 
-    async def is_right(self, name: str, password: str, stored: bytes) -> bool:
-        """`stored` is the user's hash, and empty for an unknown name. Raises Refusal if too many wait."""
+    async def is_right(self, name: str, password: str, stored: bytes, on_wrong: Callable[[], None]) -> bool:
+        """`stored` is the user's hash, and empty for an unknown name. Raises Refusal if too many wait.
+
+        `on_wrong` is called if this login has begun a check that fails, even if the login gave up before.
+        """
         waiting = self._waiting.get(name, {})
         if len(waiting) >= MOST_OF_NAME or sum(map(len, self._waiting.values())) >= MOST_WAITING:
             raise Refusal(*TOO_MANY_REQUESTS)
@@ -40,7 +45,7 @@ class PasswordChecks:
         digest = hmac.digest(self._secret, given, "sha256")
         if digest not in waiting:
             check = asyncio.create_task(self._check(name, password, stored, digest, [*waiting.values()]))
-            check.add_done_callback(lambda done: done.cancelled() or done.exception())
+            check.add_done_callback(partial(_tell, on_wrong))
             waiting[digest], self._waiting[name] = check, waiting
         return await asyncio.shield(waiting[digest])
 
@@ -69,3 +74,8 @@ class PasswordChecks:
         for check in checks:
             check.cancel()
         await asyncio.gather(*checks, return_exceptions=True)
+
+
+def _tell(on_wrong: Callable[[], None], check: asyncio.Task[bool]) -> None:
+    if not check.cancelled() and check.exception() is None and not check.result():
+        on_wrong()

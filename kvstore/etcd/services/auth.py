@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterator
+from functools import partial
 from typing import Final, TypeVar
 
 from kvstore import client as assent
 from kvstore.client import Right, User
-from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NO_NAME, Refusal
+from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NO_NAME, WRONG_PASSWORD, Refusal
 from kvstore.etcd.front import Front
 from kvstore.etcd.identity import FRESH_SECONDS, ROLE, ROOT
 from kvstore.etcd.method import Answer, Caller, Method
@@ -95,11 +96,10 @@ async def authenticate(
     if not front.logins.must_log_in:
         raise Refusal(*NOT_ENABLED)
     password_hash = b"" if user is None else user.password
-    if (
-        not await front.password_checks.is_right(request.name, request.password, password_hash)
-        or user is None
-    ):
-        raise front.logins.refuse_password(request.name, caller)
+    on_wrong = partial(front.logins.note_wrong_password, request.name, caller)
+    is_right = await front.password_checks.is_right(request.name, request.password, password_hash, on_wrong)
+    if not is_right or user is None:
+        raise Refusal(*WRONG_PASSWORD)
     return messages.AuthenticateResponse(header=front.header(), token=front.logins.token_for(user))
 
 

@@ -18,6 +18,7 @@ class Desk:
 
     def __init__(self, monkeypatch):
         self.hashed = []
+        self.wrong = []
         self.may_end = threading.Event()
         self.may_end.set()
         self.threads = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS))
@@ -30,7 +31,9 @@ class Desk:
         return password.encode() == stored
 
     def log_in(self, name, password, stored=b"right"):
-        return asyncio.ensure_future(self.checks.is_right(name, password, stored))
+        return asyncio.ensure_future(
+            self.checks.is_right(name, password, stored, lambda: self.wrong.append(name))
+        )
 
     def run(self, scenario):
         async def main():
@@ -73,6 +76,18 @@ def test_the_hash_of_a_login_that_gave_up_serves_its_next_try(desk):
         await let_others_run()
         desk.may_end.set()
         assert await desk.log_in("ann", "right") and desk.hashed == ["right"]
+
+    desk.run(scenario)
+
+
+def test_a_wrong_password_is_told_even_if_its_login_gave_up(desk):
+    async def scenario():
+        desk.may_end.clear()
+        guess = desk.log_in("ann", "wrong")
+        await let_others_run()
+        guess.cancel()
+        desk.may_end.set()
+        assert await desk.log_in("ann", "right") and desk.wrong == ["ann"]
 
     desk.run(scenario)
 
