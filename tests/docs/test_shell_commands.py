@@ -11,18 +11,21 @@ import os
 import re
 import shlex
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any
 
 import click
 import pytest
 
-from kvstore.cli import CommandMissing, cli
+from kvstore.cli import CommandMissing, cli, times
 from tests.docs.markdown import blocks
 from tests.docs.test_readme import PAGES
 from tests.kvstore.client.fake_server import FakeCluster
 
 # For words in capitals that the command itself would refuse.
 PLACEHOLDERS = {"REV": "3", "ENDPOINT": "tcp://10.0.0.4:7101"}
+# Examples are typed at this moment, in UTC. Each time of the day is then in the future, and is refused.
+JUST_AFTER_MIDNIGHT = datetime(2030, 1, 15, 0, 0, 30, tzinfo=UTC)
 
 
 def typed() -> Iterator[Any]:
@@ -70,6 +73,11 @@ def parse(monkeypatch):
         cli.main(words, prog_name="assent", standalone_mode=False)
         assert [context.args for context in reached] == [[]], "it takes fewer arguments"
 
+    def at_night(text: str, _: datetime, **options: Any) -> datetime:
+        return parse_time(text, JUST_AFTER_MIDNIGHT, **options | {"zone": UTC})
+
+    parse_time = times.parse_time
+    monkeypatch.setattr(times, "parse_time", at_night)
     monkeypatch.setattr(click.Command, "invoke", stop)
     monkeypatch.setattr(click.Path, "convert", lambda self, value, parameter, context: value)  # may not exist
     return parse

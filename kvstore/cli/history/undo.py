@@ -94,7 +94,7 @@ def revert(
     This takes back all later changes, and deletes newer keys. The command shows its plan, with who changed
     each key last, and asks. Keys of leases are left out and named. If the command is interrupted, repeat it.
 
-    Example: assent revert /app --to 14:00
+    Example: assent revert /app --to '2h ago'
     """
     place = None if backup is None else archive_at(backup)
     if place is None and (when is None) == (backup is None):
