@@ -47,6 +47,9 @@ class PeerKeys:
         connections[0].monitor(endpoint, _FAILURES)
         self._reports = context.socket(zmq.PAIR)
         self._reports.set(zmq.LINGER, 0)
+        # Unlimited, because a full queue would block the I/O thread, and close() with it. Reports gather only
+        # during one turn of the loop: the first one that is read ends the attempts.
+        self._reports.set(zmq.RCVHWM, 0)
         self._reports.connect(endpoint)
         self._reports.get(_EVENTS)  # its descriptor signals only after this call has found no report
         self._use(guard.pair, guard.peer_keys[0])

@@ -55,7 +55,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     type=click.IntRange(1, MOST_PROCESSES),
     default=1,
     metavar="N",
-    help="How many processes share the port.  [default: 1]",
+    help="How many processes share the port. Only Linux spreads the connections over them.  [default: 1]",
 )
 @click.option("--tls-cert", type=_FILE, help="Encrypt, with the certificate in this file.")
 @click.option("--tls-key", type=_FILE, help="The key of the certificate.")

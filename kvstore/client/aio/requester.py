@@ -149,6 +149,12 @@ class AsyncRequester:
     def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
         """Asks the node at this endpoint and no other."""
         self._running_loop()  # first, because a forked child gets other links
+        now = monotonic()
+        if now - self._engine.looked_at > HELD_UP_SECONDS and not self._is_closed:
+            # A connection that ended while the loop stood still would end this call, too.
+            self._engine.looked_at = now
+            self._engine.connections.touch_all()
+            self._engine.connections.drain()
         call.pinned = self._engine.core.links.pin(endpoint)
         return self._ask(call, timeout_seconds)
 

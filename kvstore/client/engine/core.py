@@ -13,6 +13,7 @@ methods report what happened to connections. on_time() is called when next_deadl
 from __future__ import annotations
 
 import random
+from bisect import insort
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from itertools import takewhile
@@ -51,6 +52,7 @@ MAX_PAUSE_SECONDS: Final = 0.05
 MOST_HOLD_SECONDS: Final = 1.0
 FAR_SECONDS: Final = 0.05  # if the cluster takes longer to open a session, nobody waits until it is closed
 READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
+RESTED_SECONDS: Final = 60.0  # without a write; the cluster may have closed the session to make room
 
 _sequence_of = attrgetter("sequence")
 
@@ -73,6 +75,8 @@ class ClientCore:
         self._rng = rng
         self._session = Session(rng.randbytes(protocol.NONCE_BYTES))
         self._opening: Call | None = None  # the call that opens the session, while it has no answer
+        self._wrote_at = float("inf")  # when writes last left their queue
+        self._woke_at = float("-inf")  # when the first ones did after a rest
         self.is_far = False  # the session took long to open
         # Calls to be sent, by kind; no queue is empty. Calls that were sent before come first.
         self._queues: defaultdict[int, deque[Call]] = defaultdict(deque)
@@ -137,9 +141,8 @@ class ClientCore:
             self.start(now)
 
     def _submit_pinned(self, call: Call, link: Link, now: float) -> None:
-        if link.state is LinkState.OPENING and link.refused:
-            self._finish(call, error=self.links.unreachable(link.endpoint))
-            return
+        if link.state is LinkState.OPENING and link.refused and link.connected_at is None:
+            self.links.close(link)  # the refusal may be hours old, so a new attempt decides
         self._pending_calls.queue(call, link.waiting)
         self._has_pinned = True
         if link.state is LinkState.CLOSED:
@@ -216,6 +219,10 @@ class ClientCore:
             else:
                 calls.append(call)
         if calls:
+            if kind == protocol.WRITE:
+                if now - self._wrote_at > RESTED_SECONDS:
+                    self._woke_at = now
+                self._wrote_at = now
             self._send(link, kind, calls, now)
 
     def _open_session(self, now: float) -> bool:
@@ -337,7 +344,19 @@ class ClientCore:
         if type(error) is errors.SessionExpired and call.session_id == self._session.session_id != 0:
             self._session.expired = True
             self._set_state(State.LOST)
+            if call.sent_at - self._woke_at < RESTED_SECONDS and not call.may_be_applied and not call.pinned:
+                self._write_in_next_session(call)
+                return
         self._finish(call, error=error)
+
+    def _write_in_next_session(self, call: Call) -> None:
+        """Begins a write anew, whose session ended while the client was idle. No attempt was applied.
+
+        Writes of the old session stay in front: the next one opens only when they have ended.
+        """
+        self._session.answered(call.sequence)
+        call.session_id = call.sequence = 0
+        insort(self._queues[protocol.WRITE], call, key=lambda each: (each.sequence == 0, each.serial))
 
     def _on_refusal(self, link: Link, refusal: protocol.Refusal, now: float) -> None:
         first, count, code = refusal[:3]
@@ -420,10 +439,11 @@ class ClientCore:
             self._check_at = self._check_at or now + CHECK_SECONDS
 
     def on_refused(self, connection: int, now: float) -> None:
-        """An attempt to connect failed. The wire goes on trying."""
+        """An attempt to connect failed. The wire goes on trying, but drops what was sent."""
         link = self.links.by_connection.get(connection)
         if link is None:
             return
+        link.open_probes = []
         link.key_refusal = None
         if not link.refused:
             link.refused = True

@@ -83,7 +83,7 @@ class Engine:
             if self.connections.reported == self._reports_seen:
                 due_at = self._next_deadline()
                 if due_at > now:
-                    return due_at
+                    return min(due_at, self.connections.retry_at)
                 self.core.on_time(now)
             self.send(now)
         self.core.on_time(now)  # deadlines are kept even if something arrives in each round

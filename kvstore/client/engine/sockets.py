@@ -4,15 +4,20 @@ May know: ZeroMQ; nothing of what the bytes say. One thread at a time uses them,
 
 The descriptor of a ZeroMQ socket signals only changes. So after a socket was sent to or received from, it
 must be drained before anybody waits for its descriptor again. Such a socket is called touched.
+
+A program may leave its client alone for months. So libzmq makes one attempt to connect, and only drain()
+makes further ones. Each attempt adds reports to a monitor, and a full monitor stops libzmq's I/O thread,
+which all clients of the process share.
 """
 
 from __future__ import annotations
 
+import os
 import struct
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 import zmq
 
@@ -36,6 +41,7 @@ _CLOSED: Final = int(zmq.EVENT_CLOSED)
 _LOST: Final = int(zmq.EVENT_DISCONNECTED)
 _OPENED: Final = int(zmq.EVENT_CONNECTED)  # before the handshake; its detail is the descriptor
 _CONNECTED: Final = int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
+_NEVER: Final = float("inf")
 _MOST_RECEIVED_AT_ONCE: Final = 1000  # from one socket, before the others have their turn
 _MAX_REPLY_BYTES: Final = 256 << 20
 # From a node's watch plane; none is larger than 64 KiB. Further messages wait at the node. If it has no room
@@ -47,6 +53,8 @@ _MESSAGES_PER_LOOK: Final = 16  # of a watch; see _drain_messages()
 # them apart if a round trip takes less than 0.35 s.
 AT_ONCE_SECONDS: Final = 1.75
 GREETING_PAUSE_SECONDS: Final = 0.5  # until an endpoint is asked again for its mechanism
+FIRST_RETRY_SECONDS: Final = 0.02  # after a refused attempt to connect; the pause doubles
+LONGEST_RETRY_SECONDS: Final = 0.25
 MOST_SOCKETS: Final = 32_768  # in this process; libzmq's default is 1023
 
 _OPTIONS: Final = {
@@ -54,8 +62,8 @@ _OPTIONS: Final = {
     zmq.SNDHWM: 1000,
     zmq.RCVHWM: 0,  # no limit: a node sends only what it was asked for
     zmq.MAXMSGSIZE: _MAX_REPLY_BYTES,
-    zmq.RECONNECT_IVL: 20,  # milliseconds; until the first connection, after which the core decides
-    zmq.RECONNECT_IVL_MAX: 250,
+    # Milliseconds: twelve days. With -1 for "never", libzmq would drop the answers that came before the end.
+    zmq.RECONNECT_IVL: 1 << 30,
     zmq.HANDSHAKE_IVL: 10_000,  # longer than a node gives it: with thousands of new clients, each has to wait
     # The kernel finds a half-open connection within 3 to 4 seconds, even while nothing is sent. The core and
     # the watches find out sooner if an answer or an event is missing. Heartbeats of ZMTP stay off: if a
@@ -97,9 +105,11 @@ class _Connection:
     """One socket with its monitor. Owned by Connections."""
 
     __slots__ = (
+        "__weakref__",
         "attempt",
         "awaits_handshake",
         "descriptor",
+        "end_reports",
         "endpoint",
         "is_subscriber",
         "keys",
@@ -110,6 +120,7 @@ class _Connection:
         "opened_at",
         "receive",
         "report",
+        "retry_seconds",
         "send",
         "socket",
     )
@@ -133,6 +144,7 @@ class _Connection:
         self.keys = keys
         self.opened_at = time.monotonic()
         self.attempt = 1  # see KeyRing.next_attempt()
+        self.retry_seconds = FIRST_RETRY_SECONDS
         self.awaits_handshake = (
             keys is not None
         )  # another socket may have to take its place, and frames would be lost
@@ -147,12 +159,21 @@ class _Connection:
             _REFUSED | _LOST | _CONNECTED | HANDSHAKE_FAILED | (_OPENED if is_subscriber else 0)
         )
         self.monitor.setsockopt(zmq.LINGER, 0)
+        # A report to a closed monitor stops the I/O thread, too. So the reports must end first, also if a
+        # program drops its client without closing it.
+        self.end_reports = finalize(self, _end_reports, socket, os.getpid())
+        self.end_reports.atexit = False
         self.descriptor: int = socket.getsockopt(zmq.FD)  # type: ignore[assignment]
         self.monitor_descriptor: int = self.monitor.getsockopt(zmq.FD)  # type: ignore[assignment]
 
     def has_broken_link(self) -> bool:
         """Tells whether the connection of a watch has ended, though libzmq may not have reported it."""
         return self.link >= 0 and bool(zmq.zmq_poll([(self.link, _POLLERR)], 0))
+
+
+def _end_reports(socket: zmq.Socket[bytes], process_id: int) -> None:
+    if process_id == os.getpid() and not socket.closed:  # a forked child must not touch its parent's sockets
+        socket.disable_monitor()
 
 
 class Connections:
@@ -175,6 +196,7 @@ class Connections:
         self._missing: dict[int, str] = {}  # numbers without a socket, and why, to be reported
         # By the number of the connection whose node hung up and is asked why.
         self._greetings: dict[int, Greeting] = {}
+        self._retries: dict[int, tuple[float, bytes]] = {}  # by number: when, and the address that refused
         self._greeted_at: dict[str, float] = {}  # by endpoint
         # Called for each new descriptor to wait for (True), and for each one that is closed (False).
         self.on_descriptor: Callable[[int, bool], None] = _ignore
@@ -232,6 +254,7 @@ class Connections:
 
     def close(self, connection: int) -> None:
         self._missing.pop(connection, None)
+        self._retries.pop(connection, None)
         greeting = self._greetings.pop(connection, None)
         if greeting is not None:
             self.on_descriptor(greeting.descriptor, False)
@@ -246,7 +269,7 @@ class Connections:
         del self._by_monitor[closed.monitor_descriptor]
         self.on_descriptor(closed.descriptor, False)
         self.on_descriptor(closed.monitor_descriptor, False)
-        closed.socket.disable_monitor()
+        closed.end_reports()
         closed.monitor.close(0)
         closed.socket.close(int(self.linger_seconds * 1000))
 
@@ -311,6 +334,8 @@ class Connections:
             self._take_greetings()
         if self._noticed or self._missing or self._unusable:
             self._report_changes()
+        if self._retries:
+            self._retry()
         if self._touched:
             touched, self._touched = self._touched, set()
             for found in touched:
@@ -319,6 +344,25 @@ class Connections:
                     self._drain_messages(found)
                 else:
                     self._drain_frames(found)
+
+    @property
+    def retry_at(self) -> float:
+        """When drain() has to make the next attempt to connect, by the monotonic clock, or infinity."""
+        return min(self._retries.values())[0] if self._retries else _NEVER
+
+    def _retry(self) -> None:
+        """Connects again where that is due. Frames that waited for the former attempt are dropped."""
+        now = time.monotonic()
+        for number, (due_at, address) in list(self._retries.items()):
+            if due_at > now:
+                continue
+            del self._retries[number]
+            found = self._connections[number]
+            if found.socket.getsockopt(zmq.LAST_ENDPOINT) == address:  # otherwise its host has moved
+                found.socket.disconnect(address.decode())
+                found.socket.connect(address.decode())
+                found.opened_at = now
+                self._touched.add(found)
 
     def _report_changes(self) -> None:
         """Reports connections that were made, refused or lost."""
@@ -340,12 +384,14 @@ class Connections:
     def _drain_events(self, found: _Connection) -> None:
         monitor = found.monitor
         while not monitor.closed and has_input(monitor):
-            event, detail = _EVENT.unpack_from(monitor.recv_multipart(_DONTWAIT)[0])
+            report, address = monitor.recv_multipart(_DONTWAIT)
+            event, detail = _EVENT.unpack_from(report)
             self.reported += 1
             if event == _OPENED:
                 found.link = detail
             elif event == _CONNECTED:
                 found.awaits_handshake = False
+                self._retries.pop(found.number, None)
                 self._named_hosts.end(found.number)
                 self._sink.on_connected(found.number)
             elif event & HANDSHAKE_FAILED:
@@ -357,6 +403,9 @@ class Connections:
             elif event == _CLOSED and found.number in self._named_hosts:
                 pass  # it moved to another address; for a refusal the other event comes as well
             elif event & _REFUSED:
+                if event != _CLOSED:
+                    self._retries[found.number] = time.monotonic() + found.retry_seconds, address
+                    found.retry_seconds = min(2 * found.retry_seconds, LONGEST_RETRY_SECONDS)
                 self._sink.on_refused(found.number)
 
     def _on_handshake_failed(self, found: _Connection, event: int, detail: int) -> None:

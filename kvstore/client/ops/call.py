@@ -54,7 +54,7 @@ class Call:
     is_internal: bool = False  # the client's own, and not counted against the limit of outstanding calls
     is_paced: bool = False  # its maker backs off by itself: the call ends if a node is overloaded
     session_id: int = 0
-    sequence: int = 0  # 0 until the first attempt; never changes after it
+    sequence: int = 0  # 0 until the first attempt; never changes while one may have been applied
     link: Link | None = None  # of the attempt in flight; None: there is none
     request_id: int = -1  # of the attempt in flight; a later attempt has a higher one
     sent_at: float = 0.0  # of the attempt in flight

@@ -106,6 +106,7 @@ def reconnect() -> None:
     """The far end says much and then nothing more, and libzmq makes another connection to the same node."""
     # Clients have no heartbeats of ZMTP. Here they make libzmq give a connection up.
     sockets._OPTIONS[zmq.HEARTBEAT_IVL] = 50  # milliseconds
+    sockets._OPTIONS[zmq.RECONNECT_IVL] = 20  # in place of twelve days
     heard = Heard()
     with socket.create_server(("127.0.0.1", 0)) as node:
         end = open_connection(heard.connections, 2, node)

@@ -7,6 +7,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import State
+from kvstore.client.engine.core import RESTED_SECONDS
 from kvstore.client.engine.session import WINDOW
 from kvstore.client.ops.call import Call
 from kvstore.protocol import OK
@@ -352,6 +353,31 @@ def test_an_opening_is_retried_with_its_nonce() -> None:
     desk.leader, desk.term = "b", 2
     desk.join("b")
     assert desk.take_one().bodies == first.bodies
+
+
+def test_writes_after_a_rest_go_to_a_new_session_in_their_order() -> None:
+    desk = Desk().started()
+    desk.pass_time(RESTED_SECONDS + 1)
+    calls = [desk.put("k1"), desk.put("k2")]
+    desk.flush()
+    sent = desk.take_one()
+    calls.append(desk.put("k3"))
+    desk.reply(sent, [protocol.SESSION_EXPIRED, "m"], [protocol.SESSION_EXPIRED, "m"])
+    desk.reply(desk.take_one(), [OK, 2, 8])
+    again = desk.take_one()
+    assert [(body[0], body[1], body[4]) for body in again.bodies] == [(8, n, b"k%d" % n) for n in (1, 2, 3)]
+    desk.reply(again, [OK, 3, None], [OK, 4, None], [OK, 5, None])
+    assert [call.value.revision for call in calls] == [3, 4, 5]
+
+
+def test_a_write_after_a_rest_that_may_be_applied_goes_to_no_new_session() -> None:
+    desk = Desk().started()
+    desk.pass_time(RESTED_SECONDS + 1)
+    call = desk.put()
+    desk.flush()
+    call.may_be_applied = True
+    desk.reply(desk.take_one(), [protocol.SESSION_EXPIRED, "m"])
+    assert error_of(call) is errors.SessionExpired
 
 
 def test_an_expired_session_is_replaced_only_when_nothing_of_it_is_open() -> None:
