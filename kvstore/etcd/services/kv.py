@@ -1,7 +1,7 @@
 """The service KV: Range, Put, DeleteRange and Compact. Each is one call of the client. Txn is in `txn.py`.
 
-Only a Range may become several calls, because a node cuts its answer at 4 MiB and etcd does not. The rest is
-read page by page, as of the revision of the first one.
+Only a Range may become several calls, because a node cuts its answer at 4 MiB and etcd does not. A page also
+has a bound on its records. The rest is read page by page, as of the revision of the first one.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Iterator
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 from time import monotonic
 from typing import Any, Final, TypeVar
@@ -46,6 +47,9 @@ from kvstore.etcd.services.checks import check_key, check_put
 from kvstore.protocol_codes import MAX_RANGE_REPLY_BYTES
 
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
+# A page is decoded when it arrives, and encoded in one piece, while all other calls wait. That work grows with
+# its records, of which 4 MiB can hold a hundred thousand.
+PAGE_RECORDS: Final = 4096
 
 # Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
 _SORTED_BY: Final[tuple[kv.SortTarget, ...]] = ("key", "version", "create", "mod", "value")
@@ -88,11 +92,23 @@ async def _range_of_many(
         try:
             if request.sort_target:
                 found = await _read_sorted(front, request, caller)
-                return _response_in_parts(front, found, record_parts(_taken(found.items)))
+                return _response_in_parts(front, found, await _encode_in_turns(front, found.items))
             return await repeated.read(front, request, caller) or await _read_by_key(front, request, caller)
         except (client.Compacted, client.FutureRevision):
             if not attempts:
                 raise
+
+
+async def _encode_in_turns(front: Front, items: list[client.KeyValue]) -> list[bytes]:
+    """Encodes a list of any length while emptying it. Other calls pass between its pages."""
+    pages = range(0, len(items), PAGE_RECORDS)
+    parts: list[bytes] = []
+    left = _taken(items)
+    for first in pages:
+        if first:
+            await front.turns.give_way()
+        parts += record_parts(islice(left, PAGE_RECORDS))
+    return parts
 
 
 async def _read_by_key(
@@ -209,6 +225,8 @@ def _first_page(request: RangeRequest, *, uncounted: bool = False) -> Call:
     end = request.range_end
     span = kv.key_range(request.key, end) if end else kv.one_key(request.key)
     options = range_options(request)
+    if end and not request.count_only:
+        options["limit"] = min(options.get("limit", PAGE_RECORDS), PAGE_RECORDS)
     if uncounted:
         options["uncounted"] = True
     return kv.range_call(span, _consistency(request), **options)

@@ -8,9 +8,11 @@ from collections.abc import Awaitable
 
 import pytest
 
-from kvstore.etcd.proto.messages import RangeRequest, SortTarget
+from kvstore.etcd.proto.messages import RangeRequest, SortOrder, SortTarget
 from kvstore.etcd.server.server import Server
+from kvstore.etcd.services import kv
 from kvstore.etcd.services.kv import LONG_ANSWER_BYTES
+from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,
@@ -98,3 +100,36 @@ def test_a_long_list_takes_little_memory_unless_it_has_to_be_sorted():
         assert await most_bytes(read_by_json(port)) < LONG_ANSWER_BYTES + MARGIN_BYTES
 
     with_server(scenario)
+
+
+@pytest.mark.parametrize(
+    ("options", "wanted"),
+    [
+        ({}, range(25)),
+        ({"limit": 13}, range(13)),
+        ({"limit": 20, "sort_order": SortOrder.DESCEND}, range(24, 4, -1)),
+        ({"sort_target": SortTarget.VALUE}, range(24, -1, -1)),
+        ({"sort_target": SortTarget.VALUE, "limit": 11}, range(24, 13, -1)),
+    ],
+)
+def test_many_small_keys_are_handled_a_few_at_a_time(monkeypatch, options, wanted):
+    """Renewals of other clients wait while a page is decoded or encoded."""
+    monkeypatch.setattr(kv, "PAGE_RECORDS", 10)
+    pages = []
+
+    async def scenario(called: CalledFront) -> None:
+        ask_page = called.front.ask_page
+
+        async def counted(*arguments):
+            page = await ask_page(*arguments)
+            pages.append(len(page.items))
+            return page
+
+        monkeypatch.setattr(called.front, "ask_page", counted)
+        await asyncio.gather(*(called.front.client.put(f"a{n:02}", f"{99 - n}") for n in range(25)))
+        found = await called.call("KV/Range", RangeRequest(key=b"a", range_end=b"b", **options))
+        assert [each.key for each in found.kvs] == [b"a%02d" % n for n in wanted]
+        assert (found.count, found.more) == (25, len(wanted) < 25)
+
+    with_front(scenario)
+    assert max(pages) == 10
