@@ -18,6 +18,23 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND: Final = timedelta(milliseconds=1)
 _LATEST_MS: Final = (datetime(9999, 1, 1, tzinfo=UTC) - EPOCH) // MILLISECOND
 _CAUSES: Final[dict[int, Cause]] = {history.BY_EXPIRY: "lease expired", history.BY_REVOKE: "lease revoked"}
+_OTHER_AUTHORS: Final = ("lease expired", "lease revoked", "calls itself ")
+
+# Why a plan leaves a key as it is.
+CHANGED_SINCE: Final = "changed since"
+LEASED: Final = "belongs to a lease"
+JOB: Final = "is the state of a job"
+PURGED: Final = "its value was purged"
+FORGOTTEN: Final = "its earlier value is no longer known"
+TOO_LARGE: Final = "too large for a transaction"
+_CODES: Final = {
+    CHANGED_SINCE: "changed_since",
+    LEASED: "leased",
+    JOB: "job",
+    PURGED: "purged",
+    FORGOTTEN: "forgotten",
+    TOO_LARGE: "too_large",
+}
 
 
 class Stamp(NamedTuple):
@@ -44,7 +61,9 @@ class Stamp(NamedTuple):
         claim = f"calls itself {self.client!r}" if self.client else ""
         claim += f" on {self.host}" if claim and self.host else ""
         details = ", ".join(filter(None, (self.key and f"key {self.key}", claim)))
-        who = f"{self.user} ({details})" if self.user and details else self.user or details or "unknown"
+        # A user must not pass for the end of a lease, or for a client without a user.
+        user = f"user {self.user!r}" if self.user.startswith(_OTHER_AUTHORS) else self.user
+        who = f"{user} ({details})" if user and details else user or details or "unknown"
         return who if self.cause == "write" else f"lease revoked, {who}"
 
 
@@ -90,6 +109,11 @@ class Skipped(NamedTuple):
 
     key: bytes
     reason: str
+
+    @property
+    def code(self) -> str:
+        """The reason for programs: changed_since, leased, job, purged, forgotten or too_large."""
+        return _CODES.get(self.reason, "other")
 
 
 class Plan(NamedTuple):

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvstore.cli import output
+from kvstore.cli import escapes, output
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound, Purged
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
@@ -245,6 +246,9 @@ def _write_pages(
     invocation: Invocation, pages: Iterator[RangeResult], *, limit: int, keys_only: bool
 ) -> None:
     """Writes all pages, which share one revision. In the format `simple`, each page is written at once."""
+    left_out: list[bytes] = []
+    if not keys_only:
+        pages = (_without_purged(page, left_out) for page in pages)
     first = page = next(pages)
     count = len(first.items)
     is_simple = invocation.write_out in (None, "simple")
@@ -260,13 +264,32 @@ def _write_pages(
     if invocation.write_out == "json":
         items = [item_json(item, keys_only=keys_only) for item in kept]
         output.write_json(
-            {"revision": first.revision, "count": first.count, "more": page.more, "items": items}
+            {
+                "revision": first.revision,
+                "count": first.count - len(left_out),
+                "more": page.more,
+                "items": items,
+            }
         )
     elif invocation.write_out == "table":
         _write_items(invocation, kept, keys_only=keys_only)
-    if page.more and not 0 < limit <= count:
-        output.flush()
+    output.flush()
+    for key in left_out:
+        say_purged(key)
+    if page.more and not 0 < limit <= count + len(left_out):
         raise AnswerCut(count)
+
+
+def _without_purged(page: RangeResult, left_out: list[bytes]) -> RangeResult:
+    """A purged version has no create_revision, and a placeholder for its value."""
+    if all(item.create_revision for item in page.items):
+        return page
+    left_out += [item.key for item in page.items if not item.create_revision]
+    return replace(page, items=[item for item in page.items if item.create_revision])
+
+
+def say_purged(key: bytes) -> None:
+    output.say(f"left out the value of {escapes.in_one_line(key)}: it was purged")
 
 
 @click.command("del")

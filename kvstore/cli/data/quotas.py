@@ -77,7 +77,7 @@ def quota() -> None:
 @click.option("--keys", type=POSITIVE, help="The most keys.")
 @click.pass_obj
 def set_quota(invocation: Invocation, path: str, size_bytes: int | None, keys: int | None) -> None:
-    """Set the quota of PATH, in place of the one that it has.
+    """Set the quota of PATH, in place of the one that it has. A bound that you do not name is removed.
 
     Example: assent quota set /billing --bytes 100MiB --keys 50000
     """
@@ -85,8 +85,15 @@ def set_quota(invocation: Invocation, path: str, size_bytes: int | None, keys: i
         raise click.UsageError("name a bound: --bytes SIZE, --keys N, or both.")
     with invocation.client() as client:
         root = normal_path(path_bytes(client, path)) or SEPARATOR
+        former = [each for each in client.quotas.list() if each.path == root]
         client.quotas.set(root, size_bytes=size_bytes or 0, keys=keys or 0)
         _show(invocation, [each for each in client.quotas.list() if each.path == root])
+    output.flush()
+    for each in former:
+        for name, had, has in (("bytes", each.max_bytes, size_bytes), ("keys", each.max_keys, keys)):
+            if had and not has:
+                remedy = f"To have both bounds, repeat this with --{name} {had}"
+                output.say(f"assent: the bound of {had} {name} is removed, since it was not named. {remedy}")
 
 
 @quota.command("list")

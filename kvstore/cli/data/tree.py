@@ -12,7 +12,7 @@ from datetime import datetime
 import click
 
 from kvstore.cli import output
-from kvstore.cli.data.kv import path_bytes
+from kvstore.cli.data.kv import path_bytes, say_purged
 from kvstore.cli.moments import AT, REV, explained, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
@@ -69,21 +69,30 @@ def tree(invocation: Invocation, path: str, values: bool, revision: int | None, 
         root = normal_path(path_bytes(client, path))
         revision = revision_of(client, revision, at, root)
         source = client.history.as_of(revision, root) if revision else client
-        found = {item.key: item.value for item in source.walk(root, keys_only=not values)}
+        records = list(source.walk(root, keys_only=not values))
+    found = {item.key: item.value for item in records}
+    purged = {item.key for item in records if values and not item.create_revision}
+    for key in sorted(purged):
+        say_purged(key)
     rows = _rows(root, found)
     if invocation.write_out == "json":
         items = []
         for depth, key, _ in rows:
             shown: dict[str, object] = {"path": output.json_bytes(key), "depth": depth}
             shown["has_value"] = key in found
-            if values and key in found:
+            if key in purged:
+                shown["is_purged"] = True
+            elif values and key in found:
                 shown["value"] = output.json_bytes(found[key])
             items.append(shown)
         output.write_json({"path": output.json_bytes(root or SEPARATOR), "items": items})
         return
     for depth, key, name in rows:
         line = b"  " * depth + name
-        output.write_line(line, found[key]) if values and key in found else output.write_line(line)
+        if values and key in found and key not in purged:
+            output.write_line(line, found[key])
+        else:
+            output.write_line(line)
 
 
 def _rows(root: bytes, keys: dict[bytes, bytes]) -> Iterator[tuple[int, bytes, bytes]]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS, PUT
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_PUT_BYTES
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Operation
@@ -27,17 +28,24 @@ def replace_tree(
 ) -> None:
     """Puts what is new or different, and deletes what is not wanted.
 
-    Calls `on_put` for each wanted key once it is stored, or if it already was.
+    Calls `on_put` for each wanted key once it is stored, or if it already was. Several revisions are checked
+    against rights and quotas before the first.
     """
     from kvstore.client import Operation
+    from kvstore.client.history.checks import growth, rights_steps, room_steps
 
     present = {item.key: item.value for item in client.walk(path)}
     changed = {key: value for key, value in wanted.items() if present.get(key) != value}
     for _ in range(len(wanted) - len(changed)):
         on_put()
-    deletes = [Operation.delete(key) for key in present if key not in wanted]
-    puts = [Operation.put(key, value) for key, value in changed.items()]
-    commit_all(client, [*deletes, *puts], on_put, message)
+    keys = [*changed, *(key for key in present if key not in wanted)]
+    growths = {key: growth(key, present.get(key), wanted.get(key)) for key in keys}
+    keys.sort(key=growths.__getitem__)
+    operations = [Operation.put(key, wanted[key]) if key in wanted else Operation.delete(key) for key in keys]
+    if len(revisions := [*_revisions(operations)]) > 1:
+        client.lowlevel.run(rights_steps(keys))
+        client.lowlevel.run(room_steps([[growths[each.item[1]] for each in some] for some in revisions]))
+    commit_all(client, operations, on_put, message)
 
 
 def commit_all(
@@ -47,6 +55,12 @@ def commit_all(
     from kvstore.client import Operation
 
     for some in _revisions(operations):
+        if _size_of(some[0]) > _MOST_BYTES:  # only a plain put has room for the largest values
+            _, key, value, lease, *_ = some[0].item
+            has_room = _size_of(some[0]) + MAX_MESSAGE_BYTES < MAX_PUT_BYTES
+            client.put(key, value, lease=lease, message=message if has_room else "")
+            on_put()
+            continue
         nested = some
         for width in _WIDTHS:
             starts = range(0, len(nested), width)
@@ -57,12 +71,16 @@ def commit_all(
                 on_put()
 
 
+def _size_of(operation: Operation) -> int:
+    return _OPERATION_BYTES + sum(len(part) for part in operation.item if isinstance(part, bytes))
+
+
 def _revisions(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
     """Splits operations into lists that fit into one transaction each."""
     chosen: list[Operation] = []
     size_bytes = 0
     for operation in operations:
-        bytes_here = _OPERATION_BYTES + sum(len(part) for part in operation.item if isinstance(part, bytes))
+        bytes_here = _size_of(operation)
         if chosen and (size_bytes + bytes_here > _MOST_BYTES or len(chosen) == _MOST_OPERATIONS):
             yield chosen
             chosen, size_bytes = [], 0

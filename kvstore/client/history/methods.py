@@ -160,18 +160,28 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
     # -- taking back -------------------------------------------------------------------------------------
 
     def plan_undo(
-        self, revision: int, *, force: bool = False, timeout_seconds: float | None = None
+        self, revision: int, *, force: bool = False, jobs: bool = False, timeout_seconds: float | None = None
     ) -> Planned:
-        """Returns the writes that take one revision back. Keys that were changed since need `force`."""
-        plan: Planned = self._carry_out(_undo_plan(revision, force), timeout_seconds)
+        """Returns the writes that take one revision back. Keys that were changed since need `force`.
+
+        Every plan leaves the state of schedules and queues alone, unless `jobs` is true: workers would do
+        jobs again, or lose them. Only queued jobs that were put, or deleted by hand, are undone without it.
+        """
+        plan: Planned = self._carry_out(_undo_plan(revision, force, jobs), timeout_seconds)
         return plan
 
     def plan_revert(
-        self, path: str | bytes, when: When, *, match: Match = "tree", timeout_seconds: float | None = None
+        self,
+        path: str | bytes,
+        when: When,
+        *,
+        match: Match = "tree",
+        jobs: bool = False,
+        timeout_seconds: float | None = None,
     ) -> Planned:
         """Returns the writes that make a path as it was, whoever has changed it since."""
         check_when("when", when)
-        steps = undo.revert_plan_steps(keys_of(path, match), when)
+        steps = undo.revert_plan_steps(keys_of(path, match), when, jobs=jobs)
         plan: Planned = self._run(path, match, steps, timeout_seconds)
         return plan
 
@@ -181,22 +191,38 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         records: Iterable[KeyValue],
         *,
         match: Match = "tree",
+        jobs: bool = False,
         timeout_seconds: float | None = None,
     ) -> Planned:
         """Returns the writes that leave exactly these records in a path. Records outside it do not count."""
-        steps = undo.restore_plan_steps(keys_of(path, match), records)
+        steps = undo.restore_plan_steps(keys_of(path, match), records, jobs=jobs)
         plan: Planned = self._run(path, match, steps, timeout_seconds)
         return plan
+
+    def plan_rest(self, plan: Plan, *, force: bool = False, timeout_seconds: float | None = None) -> Planned:
+        """Returns what is left to do of a plan, and needs no history for that.
+
+        Keys that somebody has changed since the plan was made need `force`.
+        """
+        rest: Planned = self._carry_out(undo.rest_plan_steps(_checked(plan), force=force), timeout_seconds)
+        return rest
+
+    def check(self, plan: Plan, *, timeout_seconds: float | None = None) -> Planned:
+        """Returns the plan, or raises PermissionDenied or QuotaExceeded as apply() would. Changes nothing.
+
+        It knows only the quotas that quotas.list() shows to this client.
+        """
+        same: Planned = self._carry_out(undo.check_steps(_checked(plan)), timeout_seconds)
+        return same
 
     def apply(self, plan: Plan, *, message: str | None = None, timeout_seconds: float | None = None) -> Done:
         """Carries out a plan, and skips each key that has changed after the plan was made.
 
-        More than 2700 keys or 1.4 MB take several revisions. After an error, what was written stays written,
-        and a new plan has the rest.
+        More than 2700 keys or 1.4 MB take several revisions. Such a plan is checked first, and the nodes keep
+        its history until it is done. After an error, what was written stays written: apply the same plan
+        again, or repeat undo() or revert().
         """
-        if not isinstance(plan, Plan):
-            raise TypeError(wrong("plan", plan, "a Plan"))
-        check_message(message or plan.message)
+        check_message(_checked(plan).message if message is None else message)
         done: Done = self._carry_out(undo.apply_steps(plan, message), timeout_seconds)
         return done
 
@@ -205,12 +231,13 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         revision: int,
         *,
         force: bool = False,
+        jobs: bool = False,
         message: str | None = None,
         timeout_seconds: float | None = None,
     ) -> Done:
         """Takes one revision back: plan_undo(), and then apply()."""
         check_message(message or "")
-        done: Done = self._carry_out(_applied(_undo_plan(revision, force), message), timeout_seconds)
+        done: Done = self._carry_out(_applied(_undo_plan(revision, force, jobs), message), timeout_seconds)
         return done
 
     def revert(
@@ -219,13 +246,14 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         when: When,
         *,
         match: Match = "tree",
+        jobs: bool = False,
         message: str | None = None,
         timeout_seconds: float | None = None,
     ) -> Done:
         """Makes a path as it was: plan_revert(), and then apply()."""
         check_when("when", when)
         check_message(message or "")
-        steps = _applied(undo.revert_plan_steps(keys_of(path, match), when), message)
+        steps = _applied(undo.revert_plan_steps(keys_of(path, match), when, jobs=jobs), message)
         done: Done = self._run(path, match, steps, timeout_seconds)
         return done
 
@@ -275,10 +303,16 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         return dropped
 
 
-def _undo_plan(revision: int, force: bool) -> Steps[Plan]:
+def _checked(plan: Plan) -> Plan:
+    if not isinstance(plan, Plan):
+        raise TypeError(wrong("plan", plan, "a Plan"))
+    return plan
+
+
+def _undo_plan(revision: int, force: bool, jobs: bool) -> Steps[Plan]:
     if not (is_integer(revision) and revision):
         raise ValueError(wrong("revision", revision, "a whole number from 1 on"))
-    return undo.undo_plan_steps(revision, force=force)
+    return undo.undo_plan_steps(revision, force=force, jobs=jobs)
 
 
 def _applied(planning: Steps[Plan], message: str | None) -> Steps[Applied]:

@@ -7,39 +7,51 @@ a key that has changed since stays as it is, and the others are written all the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
+from itertools import compress
 from typing import Final
 
+from kvstore.client.history import job_keys
+from kvstore.client.history.checks import Growth, growth, rights_steps, room_steps
 from kvstore.client.history.log import last_changes_steps, revision_rows_steps
 from kvstore.client.history.past import differences, is_same, records_steps, revision_steps
 from kvstore.client.history.spans import Keys, When
 from kvstore.client.history.stamps import stamps_steps
-from kvstore.client.history_results import Applied, KeyChange, Plan, Skipped, Stamp, change_of
+from kvstore.client.history_results import (
+    CHANGED_SINCE,
+    FORGOTTEN,
+    JOB,
+    LEASED,
+    PURGED,
+    TOO_LARGE,
+    Applied,
+    KeyChange,
+    Plan,
+    Skipped,
+    Stamp,
+    change_of,
+)
+from kvstore.client.ops import kv
 from kvstore.client.ops.messages import noted_steps
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
-from kvstore.client.results import KeyValue
+from kvstore.client.results import KeyValue, PutResult
 from kvstore.client.steps import Steps
-from kvstore.errors import AssentError, TooLarge, UpgradeNeeded
+from kvstore.errors import AssentError, QuotaExceeded, TooLarge, UpgradeNeeded
 from kvstore.protocol.history import is_purged
-from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_TXN_OPERATIONS
-
-CHANGED_SINCE: Final = "changed since"
-LEASED: Final = "belongs to a lease"
-PURGED: Final = "its value was purged"
-FORGOTTEN: Final = "its earlier value is no longer known"
-TOO_LARGE: Final = "too large for a transaction"
+from kvstore.protocol_codes import MAX_BODY_BYTES, MAX_MESSAGE_BYTES, MAX_TXN_OPERATIONS
 
 # A key takes three of a transaction's MAX_TXN_ITEMS, and the lists of all levels share MAX_TXN_OPERATIONS.
 KEYS_AT_ONCE: Final = 2700
 _KEYS_IN_GROUP: Final = 60
 _BYTES_AT_ONCE: Final = 1_400_000
 _OVERHEAD_BYTES: Final = 48  # of a key's compare and write
+_NOTED_BYTES: Final = MAX_BODY_BYTES - MAX_MESSAGE_BYTES - 256  # a larger write has no room for a message
 
 # ---------------------------------------------------------------- plans
 
 
-def undo_plan_steps(revision: int, *, force: bool) -> Steps[Plan]:
+def undo_plan_steps(revision: int, *, force: bool, jobs: bool = False) -> Steps[Plan]:
     known = yield from revision_rows_steps(revision)
     undone = [change for _, change in known.rows]
     now = yield from _current_steps([change.key for change in undone])
@@ -50,30 +62,64 @@ def undo_plan_steps(revision: int, *, force: bool) -> Steps[Plan]:
         elif not is_same(now[change.key], change.before):
             changes.append(change_of(change.key, now[change.key], change.before))
     last = yield from _last_steps(changes, revision + 1)
+    # Whoever names the revision in which a queue was deleted by hand wants its jobs back.
+    of_jobs = set() if jobs else job_keys.of_schedules(changes) | job_keys.moved_by_workers(undone)
     wanted = []
     for change in changes:
-        if change.key in last and last[change.key][0] > revision and not force:
+        is_changed = change.key in last and last[change.key][0] > revision
+        if is_changed and not force and change.key not in of_jobs:
             skipped.append(Skipped(change.key, CHANGED_SINCE))
         else:
             wanted.append(change)
-    plan = _plan(wanted, skipped, {each.key: (revision, known.stamp) for each in changes} | last)
+    plan = _plan(wanted, skipped, {each.key: (revision, known.stamp) for each in changes} | last, of_jobs)
     unseen = known.total - len(undone)
     return plan._replace(revision=revision, stamp=known.stamp, unseen=unseen, message=f"undo {revision}")
 
 
-def revert_plan_steps(keys: Keys, when: When) -> Steps[Plan]:
+def revert_plan_steps(keys: Keys, when: When, *, jobs: bool = False) -> Steps[Plan]:
     revision = yield from revision_steps(keys, when)
-    plan = yield from restore_plan_steps(keys, (yield from records_steps(keys, revision)), revision)
+    plan = yield from restore_plan_steps(
+        keys, (yield from records_steps(keys, revision)), revision, jobs=jobs
+    )
     return plan._replace(revision=revision, message=_short("revert {} to " + str(revision), keys))
 
 
-def restore_plan_steps(keys: Keys, records: Iterable[KeyValue], revision: int = 0) -> Steps[Plan]:
+def restore_plan_steps(
+    keys: Keys, records: Iterable[KeyValue], revision: int = 0, *, jobs: bool = False
+) -> Steps[Plan]:
     now = yield from records_steps(keys, 0)
     changes = differences(now, (record for record in records if keys.has(record.key)))
     last: dict[bytes, tuple[int, Stamp | None]] = {}
     with suppress(UpgradeNeeded):  # beside a node of version 0.2, no revision has an author
         last = yield from _last_steps(changes, revision + 1)
-    return _plan(changes, [], last)._replace(message=_short("restore {}", keys))
+    of_jobs = set() if jobs else job_keys.of_schedules(changes) | job_keys.of_queues(changes)
+    return _plan(changes, [], last, of_jobs)._replace(message=_short("restore {}", keys))
+
+
+def rest_plan_steps(plan: Plan, *, force: bool = False) -> Steps[Plan]:
+    """Reads only the present, so it works when the history from which the plan was made is gone."""
+    now = yield from _current_steps([change.key for change in plan.changes])
+    wanted, changed = [], []
+    for change in plan.changes:
+        current = now[change.key]
+        if not is_same(current, change.after):
+            is_as_seen = _revision_of(current) == _revision_of(change.before)
+            if is_as_seen or force:
+                wanted.append(change_of(change.key, current, change.after))
+            if not is_as_seen:
+                changed.append(change_of(change.key, current, change.after))
+    last: dict[bytes, tuple[int, Stamp | None]] = {}
+    with suppress(UpgradeNeeded):
+        last = yield from _last_steps(changed, plan.revision + 1)
+    late = [] if force else [Skipped(change.key, CHANGED_SINCE) for change in changed]
+    rest = _plan(wanted, [*plan.skipped, *late], last, ())
+    return plan._replace(
+        changes=rest.changes, skipped=rest.skipped, last_changes=plan.last_changes | rest.last_changes
+    )
+
+
+def _revision_of(record: KeyValue | None) -> int:
+    return 0 if record is None else record.mod_revision
 
 
 def _short(form: str, keys: Keys) -> str:
@@ -82,12 +128,17 @@ def _short(form: str, keys: Keys) -> str:
 
 
 def _plan(
-    wanted: list[KeyChange], skipped: list[Skipped], last: dict[bytes, tuple[int, Stamp | None]]
+    wanted: list[KeyChange],
+    skipped: list[Skipped],
+    last: dict[bytes, tuple[int, Stamp | None]],
+    of_jobs: Container[bytes],
 ) -> Plan:
     changes = []
     for change in wanted:
         if any(each is not None and each.lease for each in (change.before, change.after)):
             skipped.append(Skipped(change.key, LEASED))
+        elif change.key in of_jobs:
+            skipped.append(Skipped(change.key, JOB))
         elif change.after is not None and is_purged(change.after):
             skipped.append(Skipped(change.key, PURGED))
         else:
@@ -122,21 +173,37 @@ def _last_steps(changes: list[KeyChange], oldest: int) -> Steps[dict[bytes, tupl
 # ---------------------------------------------------------------- writes
 
 
+def revisions_of(plan: Plan) -> list[list[KeyChange]]:
+    """Returns the writes of each revision that the plan takes, in their order."""
+    return [*_batches(sorted(plan.changes, key=_growth))]
+
+
+def check_steps(plan: Plan) -> Steps[Plan]:
+    yield from rights_steps([change.key for change in plan.changes])
+    revisions = revisions_of(plan)
+    try:
+        yield from room_steps([[*map(_growth, batch)] for batch in revisions])
+    except QuotaExceeded:  # unless an earlier attempt has written keys, which then count twice
+        rest = {change.key for change in (yield from rest_plan_steps(plan)).changes}
+        yield from room_steps([[_growth(each) for each in batch if each.key in rest] for batch in revisions])
+    return plan
+
+
 def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
     applied = Applied([], [], list(plan.skipped), plan.unseen)
-    # Deletes come first, since they make room under a quota.
-    batches = [*_batches(sorted(plan.changes, key=lambda change: change.after is not None))][::-1]
+    batches = revisions_of(plan)[::-1]
+    if len(batches) > 1:  # one revision is written whole, or not at all
+        yield from check_steps(plan)
     said = plan.message if message is None else message
     while batches:
         batch = batches.pop()
         try:
-            revision, outcomes = yield from _write_steps(batch, said)
+            yield from _batch_steps(batch, said, applied)
         except TooLarge:
             if len(batch) == 1:
                 applied.skipped.append(Skipped(batch[0].key, TOO_LARGE))
             else:
                 batches += batch[len(batch) // 2 :], batch[: len(batch) // 2]
-            continue
         except AssentError as error:
             if isinstance(error, UpgradeNeeded) and said and message is None:
                 said = ""  # nobody asked for it, and nodes of version 0.2 do not take it
@@ -144,30 +211,67 @@ def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
                 continue
             if applied.done:
                 done = f"{len(applied.done)} of {len(plan.changes)} keys"
-                error.add_note(f"{done} were written before this error: a new plan has the rest")
+                error.add_note(f"{done} were written before this error: repeat this to write the rest")
             raise
-        if any(outcomes):
-            applied.revisions.append(revision)
-        for change, is_written in zip(batch, outcomes, strict=True):
-            if is_written:
-                applied.done.append(change.key)
-            else:
-                applied.skipped.append(Skipped(change.key, CHANGED_SINCE))
     applied.done.sort()
     applied.skipped.sort()
     return applied
+
+
+def _batch_steps(batch: list[KeyChange], message: str, applied: Applied) -> Steps[None]:
+    """Writes one revision, and notes in `applied` what became of each key."""
+    has_room = _size_of(batch[0]) <= _NOTED_BYTES
+    try:
+        revision, outcomes = yield from _write_steps(batch, message if has_room else "")
+    except TooLarge:
+        if len(batch) > 1 or batch[0].after is None:
+            raise
+        revision, outcomes = yield from _unguarded_steps(batch[0], batch[0].after.value)
+    if any(outcomes):
+        applied.revisions.append(revision)
+    applied.done.extend(compress((change.key for change in batch), outcomes))
+    unwritten = [change for change, is_written in zip(batch, outcomes, strict=True) if not is_written]
+    now = yield from _current_steps([change.key for change in unwritten])
+    # A key that an earlier attempt has brought back is no conflict.
+    conflicts = (change for change in unwritten if not is_same(now[change.key], change.after))
+    applied.skipped.extend(Skipped(change.key, CHANGED_SINCE) for change in conflicts)
+
+
+def _unguarded_steps(change: KeyChange, value: bytes) -> Steps[tuple[int, list[bool]]]:
+    """Writes a value that leaves no room for a compare in its request.
+
+    The put returns what it has replaced. If somebody wrote that after the look before it, it is put back.
+    """
+    key, seen = change.key, _revision_of(change.before)
+    if _revision_of((yield kv.get_call(key, "linearizable"))) != seen:
+        return 0, [False]
+    put: PutResult = yield kv.put_call(key, value, True)
+    if _revision_of(theirs := put.previous) == seen:
+        return put.revision, [True]
+    if theirs is None:
+        yield kv.delete_call(key, b"", False)
+    else:
+        yield kv.put_call(key, theirs.value, False, lease=theirs.lease)
+    return 0, [False]
+
+
+def _growth(change: KeyChange) -> Growth:
+    return growth(change.key, change.before and change.before.value, change.after and change.after.value)
+
+
+def _size_of(change: KeyChange) -> int:
+    return 2 * len(change.key) + len(change.after.value if change.after else b"") + _OVERHEAD_BYTES
 
 
 def _batches(changes: list[KeyChange]) -> Iterator[list[KeyChange]]:
     batch: list[KeyChange] = []
     size_bytes = 0
     for change in changes:
-        own_bytes = 2 * len(change.key) + len(change.after.value if change.after else b"") + _OVERHEAD_BYTES
-        if batch and (len(batch) == KEYS_AT_ONCE or size_bytes + own_bytes > _BYTES_AT_ONCE):
+        if batch and (len(batch) == KEYS_AT_ONCE or size_bytes + _size_of(change) > _BYTES_AT_ONCE):
             yield batch
             batch, size_bytes = [], 0
         batch.append(change)
-        size_bytes += own_bytes
+        size_bytes += _size_of(change)
     if batch:
         yield batch
 

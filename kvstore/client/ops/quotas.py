@@ -83,7 +83,7 @@ class Quotas(Generic[Changed, Listed]):
 
     def list(self, *, timeout_seconds: float | None = None) -> Listed:
         """Returns the quotas of all paths that the user may read; for an operator, all quotas."""
-        steps = _read_steps(limits.quotas_body(), "linearizable", _decode_quotas)
+        steps = _read_steps(limits.quotas_body(), "linearizable", decode_quotas)
         listed: Listed = self._carry_out(steps, timeout_seconds)
         return listed
 
@@ -140,7 +140,7 @@ def _decode_changed(result: list[Any]) -> bool:
     return bool(_fields(result, int, int, int)[2])
 
 
-def _decode_quotas(result: list[Any]) -> list[Quota]:
+def decode_quotas(result: list[Any]) -> list[Quota]:
     rows = (_fields(item, bytes, int, int, int, int, bool) for item in _fields(result, int, int, list)[2])
     return [Quota(path or b"/", *figures) for path, *figures in rows]
 

@@ -16,8 +16,9 @@ from click.testing import CliRunner
 from kvstore import protocol
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import wal
-from kvstore.cli.history import undo
+from kvstore.cli.history import saved_plans, undo
 from kvstore.client import Client
+from kvstore.client.history import undo as plans
 from kvstore.protocol import history
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.test_terminal import TRICKS, WAIT_SECONDS, assert_is_text
@@ -65,7 +66,8 @@ def node(tmp_path_factory):
 
 
 @pytest.fixture
-def desk(node, tmp_path) -> Desk:
+def desk(node, tmp_path, monkeypatch) -> Desk:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     desk = Desk(*node, f"/{tmp_path.name}")
     desk("history keep ~ 30d")
     return desk
@@ -258,6 +260,75 @@ def test_a_key_that_changes_while_the_question_is_open_stays_and_is_named(desk, 
     assert desk.values == {"a": b"meanwhile"}
 
 
+def interrupted(desk, monkeypatch, typed):
+    """Deletes six keys, and presses Ctrl-C when the command has brought two of them back."""
+    write = plans._write_steps
+
+    def until_two(batch, message):
+        if desk.values:
+            raise KeyboardInterrupt
+        return write(batch, message)
+
+    for name in "abcdef":
+        desk.put(name, name.encode() + b"\xff")
+    wanted, stamp = desk.values, desk.client.history.log(desk.path).entries[0].stamp
+    while (
+        desk.client.history.log("/tick", until=desk.client.put("/tick", "").revision).entries[0].stamp.time
+        <= stamp.time
+    ):
+        pass
+    deleted = desk.client.delete_tree(desk.path).revision
+    typed = typed.format(deleted=deleted, before=deleted - 1, time=stamp.time.isoformat())
+    monkeypatch.setattr(plans, "KEYS_AT_ONCE", 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(plans, "_write_steps", until_two)
+        said = desk(typed, expect=exit_codes.INTERRUPTED).stderr
+    [file] = saved_plans.directory().iterdir()
+    assert str(file) in said and file.stat().st_mode & 0o077 == 0 and len(desk.values) == 2
+    desk.client.history.release(desk.path)
+    desk.forget()
+    return typed, wanted, file
+
+
+@pytest.mark.parametrize(
+    "typed", ["undo {deleted} -y", "revert ~ --to {before} -y", "revert ~ --to {time} -y"]
+)
+def test_an_interrupted_repair_is_finished_from_its_file_when_its_history_is_gone(desk, monkeypatch, typed):
+    typed, wanted, file = interrupted(desk, monkeypatch, typed)
+    assert len(desk.json(f"{typed} --dry-run")["changes"]) == 4 and file.exists()
+    assert desk.json(typed)["skipped"] == []
+    assert desk.values == wanted and not file.exists()
+
+
+def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, monkeypatch):
+    typed, wanted, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
+    for name in "def":
+        desk.put(name, "later")
+    assert str(file) in desk(typed).stderr
+    assert desk.values == wanted | dict.fromkeys("def", b"later")
+    desk(f"{typed} --force")
+    assert desk.values == wanted and not file.exists()
+
+
+def test_the_same_words_for_a_time_mean_the_same_moment_only_for_a_while(desk, monkeypatch):
+    _, wanted, file = interrupted(desk, monkeypatch, "revert ~ --to {time} -y")
+    file.write_bytes(saved_plans.encode(saved_plans.decode(file.read_bytes())._replace(typed="now")))
+    os.utime(file, (0, 0))
+    assert str(file) in desk("revert ~ --to now -y").stderr and len(desk.values) == 2
+    file.touch()
+    desk("revert ~ --to now -y")
+    assert desk.values == wanted
+
+
+def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):
+    desk.put("a", "1")
+    desk.put("b", "2")
+    deleted = desk.client.delete_tree(desk.path).revision
+    desk("quota set ~ --keys 1 --bytes 1000")
+    assert "would be refused: quota" in desk(f"undo {deleted} --dry-run").stderr
+    assert "--keys 1" in desk("quota set ~ --bytes 2000").stderr
+
+
 def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
     large = {f"large{number}": bytes([number]) * 900_000 for number in range(6)}  # more than a page
     for name, value in (large | {"z": b"1"}).items():
@@ -284,7 +355,13 @@ def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
     desk(f"get ~/oops --rev {revision}", expect=exit_codes.COMPACTED)
     assert json.loads(desk(f"export ~ --rev {revision}").stdout) == {"a": 1}
     desk("import - --format json", data=desk(f"get --prefix ~/ --rev {revision} -w json").stdout)
+    for read in ("get --prefix ~/", "get --prefix ~/ -w json", "tree ~ --values", "tree ~ --values -w json"):
+        shown = desk(f"{read} --rev {revision}")
+        assert "(purged)" not in shown.stdout and "/oops: it was purged" in shown.stderr
     desk(f"undo {revision + 1} --yes")
+    desk(f"undo {revision + 1} --yes --strict", expect=exit_codes.REFUSED)
+    left = desk.json(f"revert ~ --to {revision} --yes", expect=exit_codes.REFUSED)["skipped"]
+    assert [each["code"] for each in left] == ["purged"]
     assert desk.values == {"a": b"1"}
 
 

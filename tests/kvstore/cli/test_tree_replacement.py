@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from kvstore.cli.transfer.replace import replace_tree
-from kvstore.client import Client
+from kvstore.client import Client, QuotaExceeded
+from kvstore.protocol import MAX_PUT_BYTES
 from tests.harness.process_cluster import ProcessCluster
 
 
@@ -50,3 +51,19 @@ def test_one_revision_has_as_much_as_the_protocol_allows(
     wanted = {f"{path}/{number}".encode(): b"v" * size_bytes for number in range(count)}
     assert replace(client, path, wanted) == revisions
     assert replace(client, path, {}) == -(-count // 8104)
+
+
+@pytest.mark.slow
+def test_a_tree_that_fits_its_quota_is_reached_and_one_that_does_not_is_not_begun(client: Client) -> None:
+    large = b"v" * 1_000_000
+    client.quotas.set("/quota", size_bytes=2_500_000)
+    replace(client, "/quota", {b"/quota/a": b"", b"/quota/b": b"", b"/quota/y": large, b"/quota/z": large})
+    fitting = {b"/quota/a": large, b"/quota/b": large, b"/quota/y": b"", b"/quota/z": b""}
+    replace(client, "/quota", fitting)
+    with pytest.raises(QuotaExceeded):
+        replace(client, "/quota", {b"/quota/%d" % number: large for number in range(3)})
+    assert {item.key: item.value for item in client.walk("/quota")} == fitting
+
+
+def test_the_largest_value_is_stored(client: Client) -> None:
+    assert replace(client, "/max", {b"/max/a": b"v" * (MAX_PUT_BYTES - 6), b"/max/b": b""}) == 2

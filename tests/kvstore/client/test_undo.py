@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import random
+from datetime import UTC, datetime
 
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client, KeyValue, Operation
+from kvstore.client import AsyncClient, Client, KeyValue, Operation, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import log, undo
+from kvstore.client.ops.call import each_call
+from kvstore.recipes import Jobs, Queue, Schedule
 from tests.kvstore.client.fake_server import FakeCluster
 
 SECONDS = 1_900_000_000
@@ -180,32 +183,138 @@ def test_as_many_keys_as_a_transaction_allows_come_back_in_one_revision(client):
 
 
 @pytest.mark.slow
-def test_large_values_take_several_revisions_and_the_largest_is_named(client):
-    for name in "abcdef":
+def test_large_values_take_several_revisions_and_the_largest_come_back_too(client):
+    for name in "ab":
         client.put(f"/app/{name}", name * 900_000)
+    for key, short_bytes in (("/app/z", 0), ("/app/y", 200), ("/app/" + "x" * 4000, 2000)):
+        client.put(key, "z" * (protocol.MAX_PUT_BYTES - len(key) - short_bytes))
     before = state(client)
-    client.put("/app/z", "z" * (protocol.MAX_PUT_BYTES - 6))
-    deleted = client.delete_tree("/app").revision
-    applied = client.history.undo(deleted)
-    assert (len(applied.revisions), applied.skipped) == (6, [(b"/app/z", undo.TOO_LARGE)])
+    applied = client.history.undo(client.delete_tree("/app").revision)
+    assert (len(applied.revisions), applied.skipped) == (5, [])
     assert state(client) == before
-    assert [each.key for each in client.history.plan_undo(deleted).changes] == [b"/app/z"]
 
 
-@pytest.mark.parametrize("method", ["undo", "revert"])
-def test_running_it_again_finishes_what_was_interrupted(cluster, client, monkeypatch, method):
+@pytest.mark.parametrize("is_between_look_and_put", [False, True])
+def test_the_largest_value_replaces_nothing_that_was_written_after_the_plan(client, is_between_look_and_put):
+    def meddling(call):
+        if call.key == b"/a" and len(call.argument) > 100:
+            client.put("/a", "theirs")
+        return (yield call)
+
+    client.put("/a", "z" * (protocol.MAX_PUT_BYTES - 2))
+    plan = client.history.plan_undo(client.delete("/a").revision)
+    if not is_between_look_and_put:
+        client.put("/a", "theirs")
+    applied = client.lowlevel.run(each_call(undo.apply_steps(plan, None), meddling))
+    assert [each.code for each in applied.skipped] == ["changed_since"]
+    assert state(client) == {b"/a": b"theirs"}
+
+
+def interrupt(client, plan, revisions):
+    """Applies a plan, whose connection is lost after so many revisions."""
+    last = client.status().revision + revisions
+
+    def failing(call):
+        if client.status().revision >= last:
+            raise errors.DeadlineExceeded("the connection is lost")
+        return (yield call)
+
+    with pytest.raises(errors.DeadlineExceeded) as raised:
+        client.lowlevel.run(each_call(undo.apply_steps(plan, None), failing))
+    return raised.value
+
+
+@pytest.mark.parametrize("method", ["undo", "revert", "apply"])
+def test_running_it_again_finishes_what_was_interrupted(client, monkeypatch, method):
     monkeypatch.setattr(undo, "KEYS_AT_ONCE", 4)
     before = fill(client, 10)
+    client.quotas.set("/app", keys=10)
     deleted = client.delete_tree("/app").revision
-    arguments = (deleted,) if method == "undo" else ("/app", deleted - 1)
-    cluster.nodes["n1"].plan.extend([None, protocol.BAD_FRAME])
-    with pytest.raises(errors.AssentError) as raised:
-        getattr(client.history, method)(*arguments)
-    assert "4 of 10 keys" in raised.value.__notes__[0]
-    assert len(state(client)) == 4
+    plan = client.history.plan_undo(deleted)
+    assert "4 of 10 keys" in interrupt(client, plan, 1).__notes__[0]
+    assert len(state(client)) == 4 and len(client.history.plan_rest(plan).changes) == 6
+    arguments = {"undo": [deleted], "revert": ["/app", deleted - 1], "apply": [plan]}[method]
     applied = getattr(client.history, method)(*arguments)
     assert (len(applied.revisions), len(applied.done), applied.skipped) == (2, 6, [])
     assert state(client) == before
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_revert_reaches_any_state_that_fits_the_quotas_and_begins_no_other(client, monkeypatch, seed):
+    def scramble():
+        client.delete_tree("/app")
+        for key in chance.sample([f"/app/{part}/{number}" for part in "ab" for number in range(6)], 8):
+            revision = client.put(key, "v" * chance.choice((0, 5, 300))).revision
+        return revision
+
+    chance = random.Random(seed)
+    monkeypatch.setattr(undo, "KEYS_AT_ONCE", 2)
+    then, wanted = scramble(), state(client)
+    needs = {path: client.usage(path) for path in ("/app", "/app/a", "/app/b")}
+    scramble()
+    now, has = state(client), {path: client.usage(path) for path in needs}
+    path = chance.choice([*needs])
+    client.quotas.set(path, size_bytes=needs[path].size_bytes - 1)
+    if needs[path].size_bytes > has[path].size_bytes:
+        with pytest.raises(errors.QuotaExceeded):
+            client.history.revert("/app", then)
+        assert state(client) == now
+    for path, need in needs.items():
+        client.quotas.set(path, size_bytes=need.size_bytes, keys=need.keys)
+    assert len(client.history.revert("/app", then).revisions) > 1
+    assert state(client) == wanted
+
+
+def test_a_plan_with_a_key_that_its_user_may_not_write_is_not_begun(cluster, client, monkeypatch):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as root, asyncio.timeout(10):
+            added = await root.users.add("half", read="/app", write_prefix="/app/0000")
+            with pytest.raises(errors.PermissionDenied, match="00010"):
+                await ActingClient(root, added.number).history.undo(deleted)
+
+    monkeypatch.setattr(undo, "KEYS_AT_ONCE", 4)
+    fill(client, 11)
+    deleted = client.delete_tree("/app").revision
+    asyncio.run(main())
+    assert state(client) == {}
+
+
+def test_plans_leave_the_state_of_a_schedule_alone_but_not_a_setting_of_that_name(client):
+    job = Schedule(client, "bill", "30 3 1 1 *")
+    job.claim()
+    client.put("/app/schedule", '{"plan": "daily"}')
+    then = client.put("/app/clock", "").revision
+    Jobs(client).run_now("bill")
+    job.claim().finish()
+    ran = client.get("/jobs/bill/schedule")
+    client.delete_tree("/app")
+    for applied in client.history.undo(ran.mod_revision, force=True), client.history.revert("/", then):
+        assert [(each.key, each.code) for each in applied.skipped] == [(ran.key, "job")]
+    assert applied.done == [b"/app/clock", b"/app/schedule"] and client.get(ran.key) == ran
+    assert client.history.revert("/", then, jobs=True).done == [ran.key]
+
+
+def test_no_plan_repeats_or_loses_a_queued_job_but_a_deleted_queue_comes_back(client):
+    queue = Queue(client, "/mail")
+    queue.put("done")
+    then = client.put("/setting", "good").revision
+    with queue.take():
+        pass
+    finished = client.history.log("/mail/jobs").entries
+    queue.put("new")
+    queue.put("later", delay_seconds=3600)
+    waiting = state(client, "/mail")
+    client.put("/setting", "bad")
+    assert client.history.revert("/", then).done == [b"/setting"]
+    assert not any(client.history.undo(each.revision, force=True).done for each in finished[:-1])
+    assert state(client, "/mail") == waiting
+    assert client.history.undo(client.delete_tree("/mail").revision).skipped == []
+    assert state(client, "/mail") == waiting
+
+
+@pytest.mark.parametrize("name", ["lease expired", "calls itself 'x'"])
+def test_a_user_does_not_pass_for_another_kind_of_author(name):
+    assert Stamp(2, datetime.fromtimestamp(SECONDS, UTC), name).author == f"user {name!r}"
 
 
 def test_a_user_takes_back_only_what_it_may_read_and_write_and_is_told_of_the_rest(cluster):

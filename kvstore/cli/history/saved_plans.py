@@ -1,0 +1,153 @@
+"""Plans of several revisions, each saved in a private file from before its first write until it is done.
+
+The writes of a plan can push its source out of the history. The nodes hold that source only for a while, and
+those of version 0.3 not at all. With the file, the same command finishes the plan at any later time.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import tempfile
+import time
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvstore.cli import output
+
+if TYPE_CHECKING:
+    from kvstore.client import Client, Plan
+
+FORMAT: Final = 1
+# For so long after a plan was saved, the same words for a time, such as "2h ago", mean the same moment.
+SAME_WORDS_SECONDS: Final = 3600
+
+
+class Saved(NamedTuple):
+    """A plan, and the moment that its command named: as it was `typed`, and as a `time` in ISO 8601."""
+
+    plan: Plan
+    title: str
+    typed: str = ""
+    time: str = ""
+
+
+def directory() -> Path:
+    state = os.environ.get("XDG_STATE_HOME", "")
+    return Path(state if os.path.isabs(state) else os.path.expanduser("~/.local/state"), "assent", "plans")
+
+
+class SavedPlans:
+    """The plans of one user in one cluster for one `subject`: all undos, or the reverts of one path."""
+
+    def __init__(self, client: Client, user: str, subject: bytes) -> None:
+        self._client, self._user, self._subject = client, user, subject
+
+    @cached_property
+    def _beginning(self) -> str:
+        owner = f"{self._client.status().cluster_id} {self._user!r} ".encode()
+        return hashlib.sha256(owner + self._subject).hexdigest()[:16]
+
+    def file(self, revision: int) -> Path:
+        return directory() / f"{self._beginning}-{revision}.json"
+
+    def revisions(self) -> list[int]:
+        """Returns the revision of each plan that is unfinished."""
+        names = []
+        with suppress(OSError):
+            names = [name.removesuffix(".json").partition("-") for name in os.listdir(directory())]
+        return sorted(int(end) for start, _, end in names if end.isdecimal() and start == self._beginning)
+
+    def load(self, revision: int) -> Saved | None:
+        if revision not in self.revisions():
+            return None
+        try:
+            return decode(self.file(revision).read_bytes())
+        except (OSError, ValueError) as error:
+            output.say(f"assent: the saved plan {self.file(revision)} cannot be used: {error}")
+            return None
+
+    def revision_meant(self, typed: str, moment: str) -> int:
+        """Returns the revision of the unfinished plan whose command named this time, or 0."""
+        for revision in self.revisions():
+            if saved := self.load(revision):
+                is_recent = 0 <= time.time() - self.file(revision).stat().st_mtime < SAME_WORDS_SECONDS
+                if saved.time == moment or (saved.typed == typed and is_recent):
+                    return revision
+        return 0
+
+    def save(self, saved: Saved) -> Path:
+        """Raises OSError. The file is whole, or as it was before."""
+        file = self.file(saved.plan.revision)
+        file.parent.mkdir(0o700, parents=True, exist_ok=True)
+        descriptor, unfinished = tempfile.mkstemp(".part", file.name, file.parent)  # only its owner reads it
+        try:
+            with open(descriptor, "wb") as written:
+                written.write(encode(saved))
+                written.flush()
+                os.fsync(descriptor)
+            os.replace(unfinished, file)
+        finally:
+            Path(unfinished).unlink(missing_ok=True)
+        return file
+
+    def delete(self, revision: int) -> None:
+        """Also deletes what a command left that was killed while it saved this plan."""
+        try:
+            for file in directory().glob(f"{self.file(revision).name}*"):
+                file.unlink(missing_ok=True)
+        except OSError as error:
+            output.say(f"assent: the plan is done, but its file cannot be deleted: {error}")
+
+
+def encode(saved: Saved) -> bytes:
+    """Of a key as it is now, only the revision is saved: the rest is read again."""
+    plan = saved.plan
+    fields = saved._asdict() | {"revision": plan.revision, "unseen": plan.unseen, "message": plan.message}
+    del fields["plan"]
+    fields["skipped"] = [[_text(key), reason] for key, reason in plan.skipped]
+    fields["changes"] = [
+        [_text(key), before.mod_revision if before else 0, after and _text(after.value)]
+        for key, before, after, *_ in plan.changes
+    ]
+    return json.dumps({"assent_plan": FORMAT, **fields}).encode() + b"\n"
+
+
+def decode(data: bytes) -> Saved:
+    """Raises ValueError."""
+    from kvstore.client import KeyValue, Plan, Skipped
+    from kvstore.client.history_results import change_of
+
+    try:
+        fields = json.loads(data)
+        if fields["assent_plan"] != FORMAT:
+            raise ValueError(f"it has format {fields['assent_plan']!r}, which needs a later version")
+        changes = []
+        for name, seen, value in fields["changes"]:
+            key = _bytes(name)
+            before = KeyValue(key, b"", 1, seen, 1, 0) if _typed(seen, int) else None
+            after = None if value is None else KeyValue(key, _bytes(value), 1, 1, 1, 0)
+            changes.append(change_of(key, before, after))
+        skipped = [Skipped(_bytes(key), _typed(reason, str)) for key, reason in fields["skipped"]]
+        revision, unseen = (_typed(fields[name], int) for name in ("revision", "unseen"))
+        message, *words = (_typed(fields[name], str) for name in ("message", "title", "typed", "time"))
+        return Saved(Plan(changes, skipped, {}, revision, None, unseen, message), *words)
+    except (KeyError, TypeError, RecursionError) as error:
+        raise ValueError(f"a field is missing or wrong: {error}") from None
+
+
+def _typed(value: Any, kind: type) -> Any:
+    if type(value) is not kind:
+        raise TypeError(f"expected {kind.__name__}")
+    return value
+
+
+def _text(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
+
+
+def _bytes(text: Any) -> bytes:
+    return str.encode(text, "utf-8", "surrogateescape")

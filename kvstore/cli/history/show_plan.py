@@ -1,0 +1,78 @@
+"""Writes a plan and its result, for people and as JSON."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
+
+from kvstore.cli import escapes, output
+from kvstore.cli.history import show
+
+if TYPE_CHECKING:
+    from kvstore.client import Applied, KeyChange, Plan
+
+_HINTS: Final = {
+    "changed_since": "--force takes changed keys, too",
+    "job": "--jobs takes the state of jobs, too, which can repeat or lose their work",
+}
+
+
+def write_plan(plan: Plan, title: str, values: bool) -> None:
+    """Groups the keys by their last change, the newest last, so that it stands next to the question."""
+
+    def last(key: bytes) -> str:
+        stamp = plan.last_changes.get(key)
+        if stamp == plan.stamp:
+            return ""
+        return f"revision {stamp.revision}  {show.when_and_who(stamp)}" if stamp else "an unknown revision"
+
+    def age(change: KeyChange) -> int:
+        stamp = plan.last_changes.get(change.key)
+        return stamp.revision if stamp else 0
+
+    show.write(title, "yellow")
+    if plan.stamp and plan.stamp.message:
+        show.write(f"  message: {plan.stamp.message}")
+    by_age = sorted(plan.changes, key=lambda change: (bool(last(change.key)), age(change)))
+    for heading, changes in groupby(by_age, lambda change: last(change.key)):
+        if heading:
+            show.write(f"last changed in {heading}", "yellow")
+        for change in changes:
+            show.write_change(change, values=values, is_planned=True)
+    for each in plan.skipped:
+        who = f", in {last(each.key)}" if each.code == "changed_since" and last(each.key) else ""
+        show.write(f"  left out  {escapes.in_one_line(each.key)}: {each.reason}{who}", "yellow")
+    if plan.unseen:
+        unseen = output.counted(plan.unseen, "more key")
+        show.write(f"  left out  {unseen}, which you may not read, or the history no longer has", "yellow")
+    left_out = len(plan.skipped) + plan.unseen
+    total = f"plan: {show.summary(plan.changes, is_planned=True)}" if plan.changes else "nothing to change"
+    if left_out:
+        total += f"; {left_out} left out"
+    codes = {each.code for each in plan.skipped}
+    show.write(total + "".join(f" ({hint})" for code, hint in _HINTS.items() if code in codes))
+
+
+def result(applied: Applied) -> str:
+    if not applied.revisions:
+        return "nothing was changed"
+    numbers = ", ".join(map(str, applied.revisions))
+    where = f"revision{'s' * (len(applied.revisions) > 1)} {numbers}"
+    return f"done: {output.counted(len(applied.done), 'key')} in {where}"
+
+
+def as_json(plan: Plan, applied: Applied | None, values: bool) -> dict[str, object]:
+    def last(key: bytes) -> dict[str, object]:
+        return {"last_change": show.stamp_json(plan.last_changes.get(key))}
+
+    skipped = (applied or plan).skipped
+    return {
+        "changes": [show.change_json(each, values=values) | last(each.key) for each in plan.changes],
+        "skipped": [
+            {"key": output.json_bytes(each.key), "reason": each.reason, "code": each.code} | last(each.key)
+            for each in skipped
+        ],
+        "unseen": plan.unseen,
+        "done": [output.json_bytes(key) for key in applied.done] if applied else [],
+        "revisions": applied.revisions if applied else [],
+    }

@@ -1,0 +1,61 @@
+"""Recognises the keys in which schedules and queues note which work is done.
+
+May know: the keys that docs/recipes/keys.md describes, but not the recipes, which are built on the client.
+An earlier value of such a key makes workers do a job again, or lose one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from kvstore.client.history_results import KeyChange
+from kvstore.client.results import KeyValue
+
+STATE: Final = b"/schedule"
+CLOCK: Final = b"/clock"
+_STATE_MARK: Final = re.compile(rb'\s*\{.*?"assent_schedule"\s*:\s*\d', re.DOTALL)
+_QUEUED: Final = re.compile(
+    rb"/(?:jobs/|jobs-tried/|jobs-later/\d{15}-)(?P<id>\d{3}-[0-9a-f]{16}-[0-9a-f]{4}-[0-9a-f]{16})"
+    rb"(?P<claim>/claim)?\Z"
+)
+
+
+def is_state(record: KeyValue | None) -> bool:
+    """Tells whether this is the state of a scheduled job. The name alone could be that of a setting."""
+    return record is not None and record.key.endswith(STATE) and bool(_STATE_MARK.match(record.value))
+
+
+def state_key(key: bytes) -> bytes:
+    """Returns the key of the job's state, if `key` has the name of a state or of a job's clock."""
+    return key.rpartition(b"/")[0] + STATE if key.endswith((STATE, CLOCK)) else b""
+
+
+def of_schedules(changes: list[KeyChange]) -> set[bytes]:
+    """Returns the keys that are the state of a scheduled job before or after, and the clocks beside them."""
+    states = {each.key for each in changes if is_state(each.before) or is_state(each.after)}
+    return {each.key for each in changes if state_key(each.key) in states}
+
+
+def of_queues(changes: Iterable[KeyChange]) -> set[bytes]:
+    return {each.key for each in changes if _QUEUED.search(each.key)}
+
+
+def moved_by_workers(changes: Iterable[KeyChange]) -> set[bytes]:
+    """Returns the keys of the queued jobs that one revision has claimed, finished or moved.
+
+    The others were put by a producer, or deleted by hand.
+    """
+    by_job: dict[bytes, list[tuple[KeyChange, bool]]] = {}
+    for change in changes:
+        if found := _QUEUED.search(change.key):
+            by_job.setdefault(found["id"], []).append((change, bool(found["claim"])))
+    keys: set[bytes] = set()
+    for rows in by_job.values():
+        is_moved = len({change.kind == "deleted" for change, _ in rows}) == 2
+        # A claim puts the job again, and a worker finishes one job at a time.
+        is_done = len(by_job) == 1 and any(change.before and change.before.version > 1 for change, _ in rows)
+        if is_moved or is_done or any(is_claim for _, is_claim in rows):
+            keys.update(change.key for change, _ in rows)
+    return keys
