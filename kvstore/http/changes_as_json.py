@@ -6,13 +6,15 @@ May know: the client, and how a request asks. Keys are text, as in `store_as_jso
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from starlette.routing import Route
 
-from kvstore.client import AsyncClient, PermissionDenied, Right
-from kvstore.client.history_results import LogEntry
+from kvstore.client import AsyncClient, Compacted, PermissionDenied, Right
+from kvstore.client.history import job_keys
+from kvstore.client.history_results import KeyChange, LogEntry
 from kvstore.client.ops.tree import tree_path
 from kvstore.http.answers import Found
 from kvstore.http.lease_listing import Reading
@@ -20,7 +22,8 @@ from kvstore.http.past_reader import PastReader
 from kvstore.http.store_as_json import Question, places_of, route, text_of, told
 
 PAGE_REVISIONS: Final = 25
-SEARCHED_REVISIONS: Final = 2000  # for the deletions of one answer
+SEARCHED_REVISIONS: Final = 2000  # for one answer that leaves some out
+MOST_JOBS: Final = 500  # that one answer looks up
 SHOWN_KEYS: Final = 20  # of one revision
 
 
@@ -33,28 +36,75 @@ async def _changes(
 ) -> Found:
     """The revisions up to `until` that changed `path`; with `deleted` 1, those that deleted keys there.
 
-    `go_on_at` is the `until` of the next page, or 0 at the end. Every change after revision `floor` is known.
+    `user` selects an author. With `hide` 1, the routine of jobs and leases is left out, and `hidden` counts
+    its revisions. `go_on_at` is the `until` of the next page, or 0 at the end. Every change after revision
+    `floor` is known.
     """
-    path, only_deleted = tree_path(asked.key("path")), bool(asked.number("deleted"))
-    limit = SEARCHED_REVISIONS if only_deleted else PAGE_REVISIONS
-    history = PastReader(client, reading).history
-    try:
-        log = await history.log(path, until=asked.number("until") or None, limit=limit, values=False)
-    except PermissionDenied as error:
-        if path or not (places := await places_of(client, user, rights, reading)):
-            raise
-        return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
-    entries = log.entries
-    if only_deleted:
-        entries = [each for each in map(_deletions, entries) if each.changes]
-    is_cut = len(entries) > PAGE_REVISIONS
-    last = entries[PAGE_REVISIONS - 1] if is_cut else log.entries[-1] if log.more else None
+    path, only_deleted, hides = tree_path(asked.key("path")), asked.number("deleted"), asked.number("hide")
+    reader, author = PastReader(client, reading), asked.key("user").decode(errors="replace")
+    routine, until = Routine(reader), asked.number("until")
+    entries: list[LogEntry] = []
+    hidden = 0
+    # Most lists fill their page at once, and are read again every few seconds.
+    for limit in (PAGE_REVISIONS, SEARCHED_REVISIONS):
+        try:
+            log = await reader.history.log(path, until=until or None, user=author, limit=limit, values=False)
+        except PermissionDenied as error:
+            if path or not (places := await places_of(client, user, rights, reading)):
+                raise
+            return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
+        for entry in log.entries:
+            until = entry.revision - 1 if log.more or entry is not log.entries[-1] else 0
+            shown = _deletions(entry) if only_deleted else entry
+            if shown.changes and hides and await routine.has(entry):
+                hidden += 1
+            elif shown.changes:
+                entries.append(shown)
+            if len(entries) == PAGE_REVISIONS:
+                break
+        if len(entries) == PAGE_REVISIONS or not log.more:
+            break
     return {
-        "entries": [*map(_entry, entries[:PAGE_REVISIONS])],
-        "go_on_at": last.revision - 1 if last else 0,
+        "entries": [*map(_entry, entries)],
+        "hidden": hidden,
+        "go_on_at": until if log.entries else 0,
         "floor": log.floor,
         "floor_time": log.floor_time and log.floor_time.timestamp(),
     }
+
+
+class Routine:
+    """Recognises the revisions that programs make all the time: those of nothing but leases and jobs."""
+
+    def __init__(self, reader: PastReader) -> None:
+        self._reader = reader
+        self._is_job: dict[bytes, bool] = {}  # by the key that would have the state
+
+    async def has(self, entry: LogEntry) -> bool:
+        if entry.stamp and entry.stamp.cause != "write":
+            return True
+        if entry.stamp and entry.stamp.message:  # somebody had something to say
+            return False
+        lasting = [each for each in entry.changes if each.kind != "deleted"]
+        queued = job_keys.of_queues(lasting) | job_keys.moved_by_workers(entry.changes)
+        for change in entry.changes:
+            is_leased = any(each and each.lease for each in (change.before, change.after))
+            if not (is_leased or change.key in queued or await self._is_of_schedule(change, entry.revision)):
+                return False
+        return True
+
+    async def _is_of_schedule(self, change: KeyChange, revision: int) -> bool:
+        """The log has no values here, and only its value tells a job's state from a setting of that name."""
+        key = job_keys.state_key(change.key)
+        if not key or change.kind == "deleted":  # no worker deletes them
+            return False
+        if key not in self._is_job and len(self._is_job) < MOST_JOBS:
+            self._is_job[key] = False
+            with suppress(Compacted, PermissionDenied):
+                found = (await self._reader.range((key, b""))).items
+                found = found or (await self._reader.range((key, b""), revision=revision)).items
+                self._is_job[key] = any(map(job_keys.is_state, found))
+        return self._is_job.get(key, False)
 
 
 def _deletions(entry: LogEntry) -> LogEntry:

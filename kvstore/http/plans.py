@@ -11,7 +11,15 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
-from kvstore.client import AsyncClient, KeyValue, Plan, RangeResult, TxnResult
+from kvstore.client import (
+    AsyncClient,
+    KeyValue,
+    PermissionDenied,
+    Plan,
+    QuotaExceeded,
+    RangeResult,
+    TxnResult,
+)
 from kvstore.client.history.methods import AsyncHistory, History
 from kvstore.client.history.spans import Match
 from kvstore.client.history_results import Skipped
@@ -33,7 +41,14 @@ def plan_actions(client: AsyncClient) -> dict[str, Action]:
 
 
 async def _show(client: AsyncClient, given: Given) -> Found:
-    return _described(await _plan(client, given))
+    plan = await _plan(client, given)
+    try:
+        await client.history.check(plan)
+    except QuotaExceeded as error:
+        return _described(plan) | {"refusal": str(error)}
+    except PermissionDenied:  # the page names the keys that its user may only read
+        pass
+    return _described(plan)
 
 
 async def _apply(client: AsyncClient, given: Given) -> Found:
@@ -48,11 +63,14 @@ async def _apply(client: AsyncClient, given: Given) -> Found:
 
 async def _plan(client: AsyncClient, given: Given) -> Plan:
     action, history = given.get("action", str), _bounded_history(client)
+    jobs = given.get("jobs", bool, False)
     if action == "undo":
-        plan = await history.plan_undo(given.get("revision", int), force=given.get("force", bool, False))
+        plan = await history.plan_undo(
+            given.get("revision", int), force=given.get("force", bool, False), jobs=jobs
+        )
     elif action == "revert":
         path, match = _keys(given)
-        plan = await history.plan_revert(path, when_of(given.moment("to"), "to"), match=match)
+        plan = await history.plan_revert(path, when_of(given.moment("to"), "to"), match=match, jobs=jobs)
     elif action == "delete":
         path, match = _keys(given)
         plan = await history.plan_restore(path, [], match=match, jobs=True)  # who deletes a job means it
@@ -134,4 +152,4 @@ def _described(plan: Plan) -> Found:
 
 
 def _skipped(skipped: list[Skipped]) -> list[Found]:
-    return [{"key": text_of(key), "reason": reason} for key, reason in skipped]
+    return [{"key": text_of(each.key), "reason": each.reason, "code": each.code} for each in skipped]

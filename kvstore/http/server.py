@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import socket
 from collections.abc import Sequence
 from functools import partial
@@ -88,6 +89,13 @@ class Handshake(asyncio.Protocol):
             transport.abort()
 
 
+def _forms_of(address: str) -> set[str]:
+    """A socket for both families reports an IPv4 peer in its mapped form, and one for IPv4 does not."""
+    parsed = ipaddress.ip_address(address)
+    plain = parsed if isinstance(parsed, ipaddress.IPv4Address) else parsed.ipv4_mapped
+    return {address} if plain is None else {str(plain), f"::ffff:{plain}"}
+
+
 async def serve(
     app: ASGIApp,
     listener: socket.socket,
@@ -108,7 +116,7 @@ async def serve(
         log_level="error",
         access_log=False,
         proxy_headers=bool(proxies),
-        forwarded_allow_ips=list(proxies),
+        forwarded_allow_ips=[form for each in proxies for form in _forms_of(each)],
         server_header=False,
         backlog=MOST_CONNECTIONS,  # asyncio accepts this many at once, before any of them can be refused
         timeout_keep_alive=IDLE_SECONDS,

@@ -16,6 +16,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol, TypeAlias
 from urllib.parse import unquote_to_bytes
 
@@ -42,6 +43,7 @@ from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
 from kvstore.http.answers import Found, as_json, failure, in_words
 from kvstore.http.key_history import last_deletion, past_versions
+from kvstore.http.key_search import ALL_KEYS, keys_containing, readable_spans
 from kvstore.http.lease_listing import Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
@@ -162,19 +164,33 @@ def told(stamp: Stamp | None) -> Found:
     """Describes a revision. Its time is [Unix time, whether it is exact]. What is not known is null."""
     if stamp is None:
         return {"changed": None, "author": None, "message": None}
-    return {"changed": Moment(stamp.time.timestamp(), True), "author": stamp.author, "message": stamp.message}
+    found: Found = {
+        "changed": Moment(stamp.time.timestamp(), True),
+        "author": stamp.author,
+        "message": stamp.message,
+    }
+    if stamp.client and not stamp.user and stamp.cause == "write":
+        found["is_self_named"] = True  # the author is only what a client says of itself
+    return found
+
+
+async def _rights_of(
+    client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
+) -> Sequence[Right]:
+    """Asks for the rights of a user, unless they are given."""
+    if name and not rights:
+        with suppress(AssentError):
+            return (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
+    return rights
 
 
 async def places_of(
     client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
 ) -> list[list[object]]:
-    """Returns what a user may read: [path, True] or [prefix, False]. Asks for rights that are not given."""
-    if name and not rights:
-        with suppress(AssentError):
-            rights = (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
+    """Returns what a user may read: [path, True] or [prefix, False]."""
     places = [  # a path has True, a prefix False, and a single key None
         (right.key, right.scope == TREE or (False if right.range_end else None))
-        for right in rights
+        for right in await _rights_of(client, name, rights, reading)
         if right.allows & READS
     ]
     return [[text_of(key), is_path] for key, is_path in dict.fromkeys(places)]
@@ -298,13 +314,30 @@ class _Store:
         return {"keys": keys[:PAGE], "more": more or len(keys) > PAGE}
 
     async def search(self, asked: Question, reading: Reading) -> Found:
-        """The keys that begin with `prefix`, after the key `after`."""
+        """The keys that begin with `prefix`, after the key `after`. With `name`, those that contain it."""
         after, reader = asked.key("after"), PastReader(self._client, reading)
+        if asked.key("name"):
+            return await self._search_within(asked, reading)
         start, end = key_prefix(asked.key("prefix"))
         revision = await reader.revision(asked.key("at"), asked.key("prefix"), "prefix")
         span = key_range(after + b"\0" if after else start, end)
         page = await reader.range(span, limit=PAGE, revision=revision, keys_only=True)
         return {"keys": [text_of(item.key) for item in page.items], "more": page.more, "count": page.count}
+
+    async def _search_within(self, asked: Question, reading: Reading) -> Found:
+        reader = PastReader(self._client, reading)
+        revision = await reader.revision(asked.key("at"), b"", "prefix")
+        search = partial(
+            keys_containing, reader, asked.key("name"), after=asked.key("after"), revision=revision, most=PAGE
+        )
+        try:
+            keys, go_on_after = await search([ALL_KEYS])
+        except PermissionDenied:
+            spans = [*readable_spans(await _rights_of(self._client, self._user, self._rights, reading))]
+            if not spans:
+                raise
+            keys, go_on_after = await search(spans)
+        return {"keys": [*map(text_of, keys)], "more": bool(go_on_after), "go_on_after": text_of(go_on_after)}
 
     async def value(self, asked: Question, reading: Reading) -> Found:
         """A key as it is, or as it was at `revision`. A long value is cut, unless `whole` is 1."""

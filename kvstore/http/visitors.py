@@ -13,6 +13,7 @@ from starlette.responses import Response
 from kvstore.client import AsyncClient, Right
 from kvstore.http.answers import Action
 from kvstore.http.changes_as_json import changes_routes
+from kvstore.http.download import download_routes
 from kvstore.http.editing import editing_actions
 from kvstore.http.jobs import jobs_routes
 from kvstore.http.operating import operating_actions, users_routes
@@ -31,6 +32,7 @@ class Visitor:
         routes = [
             *store_routes(client, observer, user=user, rights=rights),
             *changes_routes(client, user=user, rights=rights),
+            *download_routes(client),
             *jobs_routes(client),
             *usage_routes(client, observer),
             *users_routes(client, user, rights),

@@ -81,6 +81,14 @@ class Person(Browser):
         if user:
             self.log_in(user)
 
+    def load_anew(self, site: Site, part: str) -> None:
+        """Keeps the session, and nothing else of what was on the page."""
+        self.open("about:blank")
+        self.wait_for("location.href == 'about:blank'")
+        self.errors.clear()
+        self.open(site.address + part)
+        self.wait_for("!!document.querySelector('#account bdi') && !!document.querySelector('main h2')")
+
     def log_in(self, user: str) -> None:
         self.type("user", user)
         self.type("password", PASSWORD)

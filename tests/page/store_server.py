@@ -18,6 +18,7 @@ from starlette.staticfiles import StaticFiles
 from kvstore.client import AsyncClient
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.http.changes_as_json import changes_routes
+from kvstore.http.download import download_routes
 from kvstore.http.jobs import jobs_routes
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.overview_data import overview
@@ -94,6 +95,7 @@ class StoreServer:
             Route("/api/session", lambda _: JSONResponse(NO_LOGIN)),
             *store_routes(client, self, user=user),
             *changes_routes(client, user=user),
+            *download_routes(client),
             *jobs_routes(client),
             *usage_routes(client, self),
             page,

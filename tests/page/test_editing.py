@@ -11,7 +11,7 @@ import pytest
 
 from kvstore.client import Operation, Right
 from kvstore.process.passwords import hashed
-from kvstore.protocol_codes import KEY_RANGE, READS, WRITES
+from kvstore.protocol_codes import KEY_RANGE, MAX_BODY_BYTES, READS, WRITES
 from kvstore.recipes import Jobs, Schedule
 from tests.page.login_site import PASSWORD, Person, Site, login_site
 from tests.page.test_store import FAINT
@@ -25,6 +25,7 @@ TYPED = "document.querySelector('textarea').value"
 @pytest.fixture(scope="module")
 def site(tmp_path_factory) -> Iterator[Site]:
     with login_site(tmp_path_factory.mktemp("site")) as served:
+        served.root.put("/earlier", "")  # so each key has a past to look at, whichever tests ran before
         yield served
 
 
@@ -36,8 +37,10 @@ def person() -> Iterator[Person]:
 
 @pytest.fixture
 def ann(site, person) -> Iterator[Person]:
-    """A login is slow on purpose, so a session serves several tests."""
-    if person.labels("#account bdi, dialog") != ["ann"]:
+    """A login is slow on purpose, so a session serves several tests. Each gets a new page."""
+    if person.labels("#account bdi") == ["ann"] and not person.run("!!document.querySelector('dialog')"):
+        person.load_anew(site, "#keys/shop")
+    else:
         person.arrive(site, "ann")
     yield person
     assert person.faults(401, 409) == []
@@ -65,7 +68,6 @@ def test_a_user_of_one_path_edits_meets_a_conflict_deletes_and_undoes_on_a_phone
 
 
 def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site, person):
-    site.root.put("/earlier", "")  # so there is a past to look at, whichever tests ran before
     site.root.put("/shop/motd", "first")
     site.root.put("/shop/motd", "hello")
     person.arrive(site)
@@ -209,7 +211,8 @@ def test_keys_of_leases_and_locks_are_safe_from_slips_and_a_plan_from_changes(si
         root.put("/shop/run/plain", "1")
         open_key(ann, root.prefix("/shop/run/lock").items[0].key.decode())
         ann.sees("belongs to the lock", "article")
-        assert set(ann.labels("article button")) <= {"JSON", "Text", "Hex"}
+        ann.sees("Look further back", "article")
+        assert set(ann.labels("article button")) <= {"JSON", "Text", "Hex", "Look further back"}
         open_key(ann, "/shop/run/web")
         ann.click("Delete the key")
         ann.sees("ends with lease")
@@ -271,6 +274,72 @@ def test_a_plan_names_the_keys_that_its_user_may_only_read_and_has_no_button(sit
     assert not [label for label in person.labels("dialog button") if label.startswith("Undo")]
 
 
+def test_a_new_key_in_a_new_folder_is_marked_in_the_tree(ann):
+    ann.click("New key")
+    ann.type("key", "/shop/fresh/deep/leaf")
+    ann.type("value", "1")
+    ann.save()
+    ann.sees("leaf", "[role=tree] [aria-current]")
+
+
+def test_a_value_that_is_too_large_is_refused_at_the_review_and_the_largest_is_saved(site, ann, tmp_path):
+    def load(size_bytes: int) -> None:
+        file = tmp_path / str(size_bytes)
+        file.write_bytes(b"v" * size_bytes)
+        field = ann.call("Runtime.evaluate", expression="document.querySelector('[type=file]')")["result"]
+        ann.call("DOM.setFileInputFiles", files=[str(file)], objectId=field["objectId"])
+        ann.wait_for(f"{TYPED}.length == {size_bytes}")
+        ann.click("Review")
+
+    ann.click("New key")
+    ann.type("key", "/shop/large")
+    load(MAX_BODY_BYTES)
+    most = int(re.sub(r"\D", "", ann.sees("at most", "dialog .refusal").partition("at most")[2]))
+    load(most)
+    ann.type("message", "m" * 256)
+    ann.click("Save")
+    ann.sees("Saved", "#result")
+    assert len(site.root.delete("/shop/large", previous=True).previous[0].value) == most
+
+
+def test_a_bare_413_is_put_down_to_a_proxy(ann):
+    code = """import('./server.js').then(async ({post}) => {
+        const real = fetch;
+        window.fetch = async () => new Response('<html>', {status: 413});
+        const refused = post('api/keys/put', {}).catch((error) => error.message);
+        window.fetch = real;
+        return refused;
+    })"""
+    assert "client_max_body_size" in ann.run(code)
+
+
+def test_a_revert_names_the_job_that_it_leaves_alone_and_the_quota_that_would_refuse_it(site, ann):
+    root = site.root
+    job = Schedule(root, "/shop/bills/job", "30 3 1 1 *")
+    job.claim()
+    then = root.put("/shop/bills/rate", "1" * 100).revision
+    Jobs(root).run_now("/shop/bills/job")
+    job.claim().finish()
+    root.put("/shop/bills/rate", "2")
+    root.quotas.set("/shop/bills/rate", size_bytes=50)
+    ann.go("changes/shop/bills")
+    ann.sees("of jobs and leases are hidden", "main")
+    assert len(ann.labels("tbody tr")) == 2
+    for is_refused in (True, False):
+        ann.click("Revert to this", f"tbody tr[data-key='{then}']")
+        assert ("quota exceeded" in ann.sees("is the state of a job")) == is_refused
+        assert ("Revert 1 key" in ann.labels("dialog button")) != is_refused
+        ann.click("Close" if is_refused else "Revert 1 key")
+        root.quotas.remove("/shop/bills/rate")
+    ann.sees("Reverted", "#result")
+    assert job.claim() is None
+    ann.click("Show them")
+    ann.sees("/shop/bills/job/schedule", "main")
+    ann.type("author", "ann")
+    ann.press("Enter")
+    ann.wait_for("document.querySelectorAll('tbody tr').length == 1")
+
+
 def test_a_refusal_leaves_names_as_they_are(ann):
     said = ["ann may not operate", "a may not operate", "n1 is fenced", "a-1 is fenced", "the plan is old"]
     code = (
@@ -281,7 +350,7 @@ def test_a_refusal_leaves_names_as_they_are(ann):
 
 
 def test_a_client_without_a_user_is_named_in_a_whole_sentence(ann):
-    words = """import('./moments.js').then(({byAuthor}) => byAuthor("calls itself 'a.py'")[0])"""
+    words = """import('./moments.js').then(({byAuthor}) => byAuthor({author: 'a', is_self_named: true})[0])"""
     assert ann.run(words) == " by a client that "
 
 

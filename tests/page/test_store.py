@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.page.browser import Browser
+from tests.kvstore.client.fake_server import wait_for
+from tests.page.browser import WAIT_SECONDS, Browser
 from tests.page.store_server import MANY, ODD_NAMES, StoreServer
 
 FAINT = (Path(__file__).parent / "faint_texts.js").read_text()
@@ -205,6 +206,57 @@ def test_a_search_stays_beside_the_keys_that_it_found(page):
     shown.run("[...document.querySelectorAll('.names a')].at(-1).click()")
     assert "- line 20" in text_of(shown, ".difference")
     assert shown.run("document.querySelector('.names [aria-current]').innerText") == "/app/motd"
+
+
+def test_a_search_finds_any_part_of_a_name(page):
+    shown = page("#keys")
+    shown.wait_for("!!document.querySelector('[type=search]')")
+    shown.run("document.querySelector('[type=search]').focus()")
+    shown.call("Input.insertText", text="Icon.png")
+    assert text_of(shown, ".names") == "/app/icon.png"
+    shown.run("document.querySelector('.names a').click()")
+    assert text_of(shown, ".names [aria-current]") == "/app/icon.png"
+    shown.run("location.hash = 'keys/?prefix=/motd'")
+    shown.wait_for("document.querySelector('.finder p a')?.click() || location.hash.includes('name=')")
+    shown.wait_for("document.querySelector('.names')?.innerText == '/app/motd'")
+
+
+def test_a_value_is_downloaded_whole_and_exact(page, tmp_path):
+    for name, value in (("icon.png", bytes(range(256))), ("log", "é".encode() * 100_000)):
+        shown = page(f"#keys/app/{name}")
+        shown.call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
+        text_of(shown, "[download]")
+        shown.run("document.querySelector('[download]').click()")
+        wait_for((tmp_path / name).exists, WAIT_SECONDS)
+        assert (tmp_path / name).read_bytes() == value
+
+
+def test_the_tree_shows_what_another_program_has_made_and_keeps_its_pages(page, server):
+    server.put("/grows/first", "")
+    shown = page("#keys/grows/first")
+    shown.wait_for(f"{CURRENT}?.innerText == 'first'")
+    shown.run("document.querySelector('[id=\"key-/orders\"] .twist').click()")
+    text_of(shown, '[id="after-/orders"]')
+    shown.run("document.getElementById('after-/orders').click()")
+    text_of(shown, '[id="key-/orders/0399"]')
+    server.put("/grows/second", "")
+    text_of(shown, '[id="key-/grows/second"]')
+    assert shown.run("!!document.getElementById('key-/orders/0399')")
+
+
+def test_a_part_that_was_opened_while_the_server_was_away_is_shown_when_it_is_back(page):
+    shown = page("#keys")
+    shown.call("Network.enable")
+    shown.call("Network.setBlockedURLs", urls=["*"])
+    try:
+        shown.wait_for("document.querySelector('#state').dataset.level == 'unknown'")
+        shown.run("location.hash = 'leases'")
+        shown.wait_for("document.querySelector('main').innerText.includes('cannot be loaded')")
+    finally:
+        shown.call("Network.setBlockedURLs", urls=[])
+        shown.call("Network.disable")
+    assert "/services/web" in text_of(shown, "table")
+    shown.errors.clear()  # the console tells of each request that has failed
 
 
 def test_leases_lead_to_their_keys_and_locks_to_those_who_wait(page):

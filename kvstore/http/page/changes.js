@@ -1,4 +1,5 @@
-/* The part "Changes": who changed a path, when and why. #changes/app shows one path, ?deleted=1 its deleted keys. */
+/* The part "Changes": who changed a path, when and why. #changes/app shows one path, ?deleted=1 its deleted keys,
+ * and ?user=ann the changes of one author. Only with ?all=1 does it show the routine of jobs and leases. */
 
 import { make, table, update } from "./elements.js";
 import { count, dated } from "./format.js";
@@ -7,7 +8,7 @@ import { refusal, stale } from "./notices.js";
 import { revertButton, undoButton } from "./plans.js";
 import { ask, askEach } from "./server.js";
 import { may, onlyThese } from "./session.js";
-import { addressOf, keyText, parseAddress, query, searchAddress } from "./text.js";
+import { addressOf, keyText, nameText, parseAddress, query, searchAddress } from "./text.js";
 
 const PERIOD_MS = 5000;
 const COLUMNS = [["Revision"], ["When"], ["Who", "words"], ["Keys", "keys"], ["Tree"]];
@@ -16,21 +17,24 @@ let shown = null;
 
 export function show(element, argument) {
   hide();
-  const { key: path, parameters: { deleted } } = parseAddress(argument);
-  const own = { path, deleted, list: make("div", {}), answer: null };
-  const input = make("input", {
-    name: "path", value: path, autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: "/",
-  });
+  const { key: path, parameters: { deleted, user, all } } = parseAddress(argument);
+  const filter = { deleted, user, all };
+  const own = { path, filter, list: make("div", {}), answer: null };
+  const field = (name, value, placeholder) =>
+    make("input", { name, value, placeholder, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const [input, author] = [field("path", path, "/"), field("author", user, "A user or a client")];
   const submit = (event) => {
     event.preventDefault();
-    location.hash = address(input.value.replace(/^\/*/, "/").replace(/\/+$/, ""), deleted);
+    const typed = input.value.replace(/^\/*/, "/").replace(/\/+$/, "");
+    location.hash = address(typed, { ...filter, user: author.value.trim() });
   };
   const choice = (text, only) =>
-    make("a", { href: address(path, only), "aria-current": !only === !deleted && "true" }, text);
+    make("a", { href: address(path, { ...filter, deleted: only }), "aria-current": !only === !deleted && "true" }, text);
   element.replaceChildren(
-    make("h2", {}, deleted ? "Deleted keys" : "Recent changes", path && [" of ", keyText(path)]),
+    make("h2", {}, deleted ? "Deleted keys" : "Recent changes", path && [" of ", keyText(path)], user && [" by ", nameText(user)]),
     make("form", { class: "bar", onsubmit: submit },
-      make("label", {}, "Path", input), make("button", {}, "Show"), choice("All changes"), choice("Deleted keys", 1)),
+      make("label", {}, "Path", input), make("label", {}, "Author", author), make("button", {}, "Show"),
+      choice("All changes"), choice("Deleted keys", 1)),
     own.list);
   shown = own;
   refresh();
@@ -38,10 +42,13 @@ export function show(element, argument) {
 
 export function refresh() {
   const own = shown;
-  const { path, deleted } = own;
   const fail = (error) => update(own.list, refusal(error));
   own.asking?.stop();
-  own.asking = askEach(PERIOD_MS, () => `api/changes${query({ path, deleted })}`, (answer) => render(own, answer), fail);
+  own.asking = askEach(PERIOD_MS, () => question(own), (answer) => render(own, answer), fail);
+}
+
+function question({ path, filter: { deleted, user, all } }, until) {
+  return `api/changes${query({ path, deleted, user, hide: !all && 1, until })}`;
 }
 
 export function hide() {
@@ -49,24 +56,27 @@ export function hide() {
   shown = null;
 }
 
-function address(path, deleted) {
-  return path ? addressOf(path, { deleted }, "changes") : `#changes/${query({ deleted })}`;
+function address(path, filter) {
+  return path ? addressOf(path, filter, "changes") : `#changes/${query(filter)}`;
 }
 
 /** From here on the list stands still, so that nothing moves under the reader. */
 async function readEarlier(own) {
-  const { path, deleted, answer: { entries, go_on_at: until } } = own;
+  const { entries, hidden, go_on_at: until } = own.answer;
   own.asking.stop();
-  const earlier = await ask(`api/changes${query({ path, deleted, until })}`).catch((error) => ({ error }));
-  render(own, earlier.error ? own.answer : { ...earlier, entries: [...entries, ...earlier.entries] }, earlier.error);
+  const earlier = await ask(question(own, until)).catch((error) => ({ error }));
+  if (earlier.error) render(own, own.answer, earlier.error);
+  else render(own, { ...earlier, entries: [...entries, ...earlier.entries], hidden: hidden + earlier.hidden });
 }
 
 function render(own, answer, error) {
   own.answer = answer;
   const { entries, go_on_at, places } = answer;
-  const none = `No ${own.deleted ? "deletion" : "change"} is known${go_on_at ? ` after revision ${go_on_at}` : ""}.`;
+  const { deleted, user, all } = own.filter;
+  const mayBeNewest = !deleted && !user && !answer.hidden;
+  const none = `No ${user || answer.hidden ? "such " : ""}${deleted ? "deletion" : "change"} is known${go_on_at ? ` after revision ${go_on_at}` : ""}.`;
   const place = ([key, isPath]) =>
-    make("li", {}, make("a", { href: isPath ? address(key, own.deleted) : isPath === null ? addressOf(key) : searchAddress(key) }, keyText(key)));
+    make("li", {}, make("a", { href: isPath ? address(key, own.filter) : isPath === null ? addressOf(key) : searchAddress(key) }, keyText(key)));
   if (places) {
     update(own.list, make("p", {}, onlyThese()), make("ul", { class: "names" }, places.map(place)));
     return;
@@ -74,10 +84,18 @@ function render(own, answer, error) {
   const columns = may.writeSomewhere() ? [...COLUMNS, ["Take back"]] : COLUMNS;
   update(own.list,
     stale(answer),
-    entries.length ? table("Changes", columns, entries.map((entry, at) => row(own.path, entry, !at && !own.deleted))) : make("p", {}, none),
+    (answer.hidden > 0 || Boolean(all)) && routineView(own, answer.hidden),
+    entries.length ? table("Changes", columns, entries.map((entry, at) => row(own.path, entry, !at && mayBeNewest))) : make("p", {}, none),
     error && refusal(error),
     go_on_at > 0 && make("p", {}, make("button", { type: "button", onclick: () => readEarlier(own) }, "Earlier revisions")),
     make("p", { class: "quiet" }, reach(answer)));
+}
+
+function routineView({ path, filter }, hidden) {
+  const some = hidden === 1 ? "1 revision of jobs and leases is" : `${count(hidden)} revisions of jobs and leases are`;
+  return make("p", { class: "quiet routine" },
+    filter.all ? "The revisions of jobs and leases are included. " : `${some} hidden. `,
+    make("a", { href: address(path, { ...filter, all: !filter.all && 1 }) }, filter.all ? "Hide them" : "Show them"));
 }
 
 function reach({ floor, floor_time }) {

@@ -3,16 +3,19 @@
 
 import { Dialog, messageField } from "./dialog.js";
 import { make } from "./elements.js";
-import { bytes } from "./format.js";
+import { bytes, count } from "./format.js";
 import { byAuthor, when } from "./moments.js";
 import { undoButton } from "./plans.js";
 import { ask } from "./server.js";
 import { may, send } from "./session.js";
-import { addressOf, bytesOf, keyText, nameText, query } from "./text.js";
+import { addressOf, bytesOf, isText, keyText, nameText, query } from "./text.js";
 import { ValueField } from "./value_field.js";
 import { differenceView, valueView } from "./values.js";
 
 const LOCK = "this key belongs to a lock, so it cannot be changed here";
+// A request has at most 1.5 MiB. That of an edit names its key twice, and has a message.
+const MOST_BYTES = 1_572_864 - 512;
+const MOST_BEFORE = 100_000; // characters of a former value that is sent only to tell the format
 
 export function editKey(key) {
   const edit = new Edit();
@@ -117,9 +120,13 @@ class Edit {
     if (this.#name && key.endsWith("/")) throw new Error("the key needs a name behind its last slash");
     if (this.#name && !may.write(key)) throw new Error("You may not write this key");
     if (value === base?.value) throw new Error("the value is the same as the stored one");
-    const checked = await send("api/keys/check", { key, value, ...(base && { before: base.value }) });
+    const { length } = bytesOf(value);
+    const most = MOST_BYTES - 2 * bytesOf(key).length;
+    if (length > most) throw new Error(`the value has ${count(length)} bytes, and can have at most ${count(most)} here`);
+    const before = base && base.value.length <= MOST_BEFORE ? base.value : null;
+    const checked = isText(value) || length <= MOST_BEFORE ? await send("api/keys/check", { key, value, before }) : {};
     const [messageLabel, message] = this.#message;
-    const size = bytes(bytesOf(value).length);
+    const size = bytes(length);
     this.dialog.step({
       title: [base ? "Save " : "Create ", keyText(key)],
       content: [
@@ -138,7 +145,7 @@ class Edit {
 
   async #save(value) {
     const [key, base] = [this.#key, this.#base];
-    const body = { key, value, revision: base?.revision ?? 0, message: this.#message[1].value, force: Boolean(base?.lease) };
+    const body = { key, ...encoded(value), revision: base?.revision ?? 0, message: this.#message[1].value, force: Boolean(base?.lease) };
     const answer = await unlessConflict(send("api/keys/put", body));
     // The same value is there if an earlier attempt was stored and its answer was lost.
     if (answer.isConflict && answer.theirs?.value !== value) {
@@ -177,6 +184,12 @@ class Edit {
   }
 }
 
+/** JSON takes six bytes for each byte that is no text, which is more than many proxies allow. */
+function encoded(value) {
+  if (isText(value)) return { value };
+  return { base64: btoa(Array.from(bytesOf(value), (byte) => String.fromCharCode(byte)).join("")) };
+}
+
 function version(title, view) {
   return make("section", {}, make("h3", {}, title), view);
 }
@@ -185,9 +198,10 @@ function warning(...words) {
   return make("p", { class: "refusal", role: "alert" }, words);
 }
 
-function lastChange({ revision, author, changed, message }) {
+function lastChange(record) {
+  const { revision, author, changed, message } = record;
   return [
-    `Revision ${revision} was written`, author && byAuthor(author), changed && [", ", when(changed)],
+    `Revision ${revision} was written`, author && byAuthor(record), changed && [", ", when(changed)],
     message ? [": ", make("q", {}, nameText(message))] : ".",
   ];
 }

@@ -22,7 +22,7 @@ export class KeyView {
   #revision = ""; // empty: the newest
   #at = ""; // the revision or the time of the tree; empty: now
   #against = ""; // the revision to compare with; empty: the one before
-  #prefix = undefined; // of the search that found the key; its result stays beside it
+  #sought = null; // of the search that found the key; its result stays beside it
   #isWhole = false; // a long value is shown whole
   #form = ""; // as the reader chose it
   #answer = null;
@@ -34,7 +34,7 @@ export class KeyView {
     this.#element = element;
   }
 
-  show(key, { revision = "", against = "", at = "", prefix }) {
+  show(key, { revision = "", against = "", at = "" }, sought) {
     if (key !== this.#key) {
       this.hide();
       this.#key = key;
@@ -42,7 +42,7 @@ export class KeyView {
     this.#revision = revision;
     this.#against = against;
     this.#at = at;
-    this.#prefix = prefix;
+    this.#sought = sought;
     if (this.#asking) {
       this.#asking.now();
     } else {
@@ -69,7 +69,7 @@ export class KeyView {
   }
 
   #address(parameters = {}) {
-    return addressOf(this.#key, { at: this.#at, ...parameters, prefix: this.#prefix });
+    return addressOf(this.#key, { at: this.#at, ...parameters, ...this.#sought });
   }
 
   #path(revision = this.#revision) {
@@ -208,9 +208,11 @@ export class KeyView {
     const form = forms[this.#form] ? this.#form : Object.keys(forms)[0];
     const choice = (name) =>
       make("button", { type: "button", "aria-pressed": String(name === form), onclick: () => this.#choose(name) }, name);
+    const file = `api/keys/download${query({ key: this.#key, revision: this.#revision, at: this.#at })}`;
     const content = [
-      make("div", { class: "choices", role: "group", "aria-label": "Show the value as" },
-        Object.keys(forms).map(choice)),
+      make("div", { class: "choices" },
+        make("div", { class: "choices", role: "group", "aria-label": "Show the value as" }, Object.keys(forms).map(choice)),
+        make("a", { href: file, download: true }, "Download")),
       make("pre", { class: form === "Hex" ? "" : "value", tabindex: "0", "aria-label": "Value" }, forms[form]()),
     ];
     return make("section", { "data-key": "value" },

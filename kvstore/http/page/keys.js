@@ -1,7 +1,7 @@
 /* The part "Keys": a tree, or what a search found, and beside it one key.
  *
  * #keys/app/config shows a key, ?revision=12 its past, and #keys/?prefix=/app all keys that begin like this.
- * With ?at=, a revision or a time, all keys are shown as they were then. */
+ * #keys/?name=db shows all keys that contain this. With ?at=, a revision or a time, all keys are shown as they were then. */
 
 import { createKey } from "./editor.js";
 import { button, make, update } from "./elements.js";
@@ -11,43 +11,59 @@ import { atText, parseAt } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { ask } from "./server.js";
 import { may, session } from "./session.js";
-import { addressOf, keyText, parseAddress, query, searchAddress } from "./text.js";
+import { addressOf, keyText, parseAddress, query } from "./text.js";
 import { KeyTree } from "./tree.js";
 
 const PAUSE_MS = 250; // in typing, before a search begins
+const PERIOD_MS = 3000; // between two readings of the tree
 
 let shown = null; // the element that was filled last, with all that is in it
 
 export function show(element, argument) {
-  if (shown?.element !== element) shown = fill(element);
+  if (shown?.element !== element) {
+    shown = fill(element);
+    followTree(shown);
+  }
   const { key, parameters } = parseAddress(argument);
   const { input, list, found, tree, view } = shown;
-  const isSearch = parameters.prefix !== undefined;
+  const { prefix, name } = parameters;
+  const isSearch = prefix !== undefined || Boolean(name);
   shown.key = key;
-  shown.prefix = parameters.prefix;
+  shown.sought = isSearch ? (name ? { name } : { prefix }) : null;
   showMoment(parameters.at ?? "");
   list.hidden = isSearch;
   found.hidden = !isSearch;
-  if (document.activeElement !== input) input.value = parameters.prefix ?? "";
+  if (document.activeElement !== input) input.value = textOf(shown.sought);
   if (isSearch) {
-    search(parameters.prefix);
+    search(shown.sought);
   } else {
     shown.results = null;
     tree.reveal(key, shown.at);
   }
   shown.create.hidden = !may.writeSomewhere() || shown.at !== "";
   shown.hint.hidden = key !== "";
-  if (key) view.show(key, parameters);
+  if (key) view.show(key, parameters, shown.sought);
   else view.hide();
 }
 
-/** The tree and a search are read once, so they must be told when the user has changed something. */
+function textOf(sought) {
+  return sought?.name ?? sought?.prefix ?? "";
+}
+
+async function followTree(own) {
+  while (shown === own) {
+    if (!document.hidden && !own.sought) await own.tree.follow();
+    await new Promise((resolve) => setTimeout(resolve, PERIOD_MS));
+  }
+}
+
+/** A search is read once, so it must be told when the user has changed something. */
 export function refresh() {
-  const { prefix, tree, view } = shown;
+  const { sought, tree, view } = shown;
   view.refresh();
   shown.results = null;
-  if (prefix === undefined) tree.refresh();
-  else search(prefix);
+  if (sought) search(sought);
+  else tree.refresh();
 }
 
 /** How the name of a new key begins: beside the key that is shown, or where the user may write.
@@ -68,7 +84,7 @@ export function hide() {
 function fill(element) {
   const input = make("input", {
     type: "search", name: "prefix", autocomplete: "off", autocapitalize: "off", spellcheck: "false",
-    placeholder: "Keys that begin with …", "aria-label": "Keys that begin with",
+    placeholder: "Part of a name, or /beginning", "aria-label": "Search for a part of a name, or for a beginning with a slash",
     oninput: () => {
       clearTimeout(shown.typing);
       shown.typing = setTimeout(go, PAUSE_MS);
@@ -97,11 +113,11 @@ function fill(element) {
   const parts = {
     element, input, moment, past, create, list, found, hint, tree: new KeyTree(list), view: new KeyView(article),
   };
-  return { ...parts, key: "", at: "", prefix: undefined, results: null, typing: 0 };
+  return { ...parts, key: "", at: "", sought: null, results: null, typing: 0 };
 }
 
 function addressAt(at) {
-  const parameters = { prefix: shown.prefix, at };
+  const parameters = { ...shown.sought, at };
   return shown.key ? addressOf(shown.key, parameters) : `#keys/${query(parameters)}`;
 }
 
@@ -128,46 +144,56 @@ function go() {
   if (!shown) return;
   clearTimeout(shown.typing);
   const { value } = shown.input;
-  if (value === (shown.prefix ?? "")) return;
-  const address = value || shown.at ? searchAddress(value, shown.at) : "#keys";
-  if (shown.prefix === undefined) location.hash = address;
-  else location.replace(address);
+  if (value === textOf(shown.sought)) return;
+  const asked = query({ [value.startsWith("/") ? "prefix" : "name"]: value, at: shown.at });
+  const address = asked ? `#keys/${asked}` : "#keys";
+  if (shown.sought) location.replace(address);
+  else location.hash = address;
 }
 
-/** Shows the keys that begin with the prefix: those that were read before, or the first ones. */
-async function search(prefix) {
-  if (shown.results?.prefix !== prefix) {
-    shown.results = { prefix, keys: [], size: 0, more: false };
-    await readMore(shown.results);
-  } else {
+/** Shows the keys for a {prefix} or a {name}: those that were read before, or the first ones. */
+async function search(sought) {
+  if (shown.results && query(shown.results.sought) === query(sought)) {
     render(shown.results);
+  } else {
+    shown.results = { sought, keys: [], size: 0, more: false, after: "", isReading: false };
+    await readMore(shown.results);
   }
 }
 
+/** A search within names reads all names, some at a time. It goes on by itself until it has found one. */
 async function readMore(results) {
-  const { prefix, keys } = results;
-  const asked = query({ prefix, at: shown.at, after: keys.at(-1) });
-  const answer = await ask(`api/keys/search${asked}`).catch((error) => ({ error }));
+  if (results.isReading) return;
+  const { sought, keys, after } = results;
+  results.isReading = true;
+  const answer = await ask(`api/keys/search${query({ ...sought, at: shown.at, after })}`).catch((error) => ({ error }));
+  results.isReading = false;
   if (results !== shown?.results) return;
   if (answer.error) {
     update(shown.found, refusal(answer.error));
     shown.results = null;
     return;
   }
-  Object.assign(results, { size: keys.length + answer.count, more: answer.more, stale: stale(answer) });
+  const size = keys.length + (answer.count ?? answer.keys.length);
   keys.push(...answer.keys);
+  Object.assign(results, { size, more: answer.more, after: answer.go_on_after ?? keys.at(-1), stale: stale(answer) });
   render(results);
+  if (answer.more && !answer.keys.length) await readMore(results);
 }
 
 function render(results) {
-  const { prefix, keys, size, more } = results;
+  const { sought, keys, size, more } = results;
   const row = (key) =>
     make("li", { "data-key": key },
-      make("a", { href: addressOf(key, { prefix, at: shown.at }), "aria-current": key === shown.key && "true" },
+      make("a", { href: addressOf(key, { ...sought, at: shown.at }), "aria-current": key === shown.key && "true" },
         keyText(key)));
+  const [one, many] = sought.name ? ["contains", "contain"] : ["begins with", "begin with"];
+  const within = `#keys/${query({ name: sought.prefix, at: shown.at })}`;
   update(shown.found,
     results.stale,
-    make("p", { role: "status" }, size === 1 ? "1 key begins" : `${count(size)} keys begin`, " with ", keyText(prefix)),
+    make("p", { role: "status" },
+      size === 1 ? `1 key ${one} ` : `${count(size)} keys ${many} `, keyText(textOf(sought)), sought.name && more && ", so far"),
+    size === 0 && Boolean(sought.prefix) && make("p", {}, make("a", { href: within }, "Search within names")),
     make("ul", { class: "names" }, keys.map(row)),
     more && make("button", { type: "button", onclick: () => readMore(results) }, "More keys"));
 }

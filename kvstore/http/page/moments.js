@@ -18,8 +18,8 @@ export function who({ author, message }) {
 }
 
 /** The author inside a sentence. On a cluster without users, it is only what a client says of itself. */
-export function byAuthor(author) {
-  return [author.startsWith("calls itself ") ? " by a client that " : " by ", nameText(author)];
+export function byAuthor({ author, is_self_named: isSelfNamed }) {
+  return [isSelfNamed ? " by a client that " : " by ", nameText(author)];
 }
 
 /** Returns the `at` of an address: a revision, or a time in UTC. Returns null for what is neither.

@@ -32,6 +32,7 @@ function lose(error) {
   const { at, nodes } = newest ?? {};
   take({
     ...newest,
+    is_lost: true,
     level: "unknown",
     headline: "Nobody knows how the cluster is",
     summary: `${sentence(error)}${nodes ? ` Below is what was known at ${clock(at)}.` : ""}`,

@@ -108,12 +108,27 @@ async function go() {
       if (shown !== part) return;
       part.module = module;
     } catch (error) {
-      if (shown === part) part.element.replaceChildren(make("p", {}, `This part cannot be loaded: ${error.message}`));
+      part.hasFailed = true;
+      part.element.replaceChildren(make("p", {}, `This part cannot be loaded: ${error.message}`));
       return;
     }
   }
   // While a module was loading, the argument may have changed.
   shown.module?.show(shown.element, place()[1], endedUser);
+}
+
+/** A browser may remember that a module has failed, and then only a new page helps. That would lose an edit. */
+async function loadAgain() {
+  const part = shown;
+  part.hasFailed = false;
+  const [loaded] = await Promise.allSettled([PARTS[part.name]()]);
+  if (shown !== part) return;
+  if (loaded.status === "fulfilled") {
+    shown.name = "";
+    go();
+  } else if (!document.querySelector("dialog")) {
+    part.element.append(make("p", {}, button("Load the page again", () => location.reload())));
+  }
 }
 
 /** Changes the text only if it is new, because a screen reader reads out each change. */
@@ -131,6 +146,7 @@ function showHint(text) {
 }
 
 follow((overview) => {
+  if (shown.hasFailed && !overview.is_lost) loadAgain();
   state.dataset.level = overview.level;
   say(state.querySelector("h1"), overview.headline);
   say(state.querySelector("#summary"), overview.summary);

@@ -5,6 +5,7 @@ import { Dialog, messageField } from "./dialog.js";
 import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { atText, byAuthor, when } from "./moments.js";
+import { refusal } from "./notices.js";
 import { may, send } from "./session.js";
 import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
@@ -37,26 +38,35 @@ function propose(what, title, verb, done) {
   const [messageLabel, message] = messageField();
   const some = (number) => (what.action === "undo" ? keys(number).replace("key", "change") : keys(number));
   const read = async (asked) => show(asked, await send("api/plan", asked), false);
+  let hasBegun = false; // an attempt has failed, perhaps after some of its revisions
 
   function show(asked, plan, isRenewed) {
     const { changes, skipped } = plan;
     if (plan.message) message.placeholder = plan.message;
     const readOnly = changes.filter(({ key }) => !may.write(key));
-    const canApply = changes.length > 0 && !readOnly.length; // the cluster would refuse the whole transaction
-    const canForce = asked.action === "undo" && !asked.force && skipped.some(({ reason }) => reason.includes("since"));
+    const canApply = changes.length > 0 && !readOnly.length && !plan.refusal; // the cluster would refuse it
+    const leaves = (why) => skipped.some(({ code }) => code === why);
+    const canForce = asked.action === "undo" && !asked.force && leaves("changed_since");
     dialog.step({
       title,
       content: [
         isRenewed && make("p", { class: "refusal", role: "alert" },
-          "Nothing was written: keys have changed meanwhile. This is the new plan."),
+          hasBegun
+            ? "Your last attempt was interrupted. This is the plan for the rest."
+            : "Nothing was written: keys have changed meanwhile. This is the new plan."),
         readOnlyView(readOnly),
+        plan.refusal && refusal({ message: `this plan cannot be carried out: ${plan.refusal}` }),
+        asked.jobs && refusal({ message: "this plan includes the state of jobs, so workers may repeat or lose work" }),
         planView(plan),
         canApply && messageLabel,
       ],
       action: canApply && `${verb} ${some(changes.length)}`,
       isRisky: changes.some(({ kind }) => kind === "deleted"),
       run: () => apply(asked, plan),
-      others: [canForce && ["Include keys changed since", () => read({ ...asked, force: true })]],
+      others: [
+        canForce && ["Include keys changed since", () => read({ ...asked, force: true })],
+        leaves("job") && ["Include the state of jobs", () => read({ ...asked, jobs: true })],
+      ],
     });
   }
 
@@ -65,6 +75,7 @@ function propose(what, title, verb, done) {
     try {
       applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) });
     } catch (error) {
+      hasBegun ||= error.reason !== "plan_changed" && error.reason !== "login";
       if (error.reason !== "plan_changed") throw error;
       show(asked, error.answer.plan, true);
       return;
@@ -91,7 +102,8 @@ function planView({ changes, skipped, unseen }) {
   ];
 }
 
-function changeView({ key, kind, before, after, is_cut: isCut, author, changed }, isOpen) {
+function changeView(change, isOpen) {
+  const { key, kind, before, after, is_cut: isCut, author, changed } = change;
   const body = make("div", {});
   const fill = () => update(body,
     !(isCut && before === after) && differenceView(before, after, { isExact: true }),
@@ -101,7 +113,7 @@ function changeView({ key, kind, before, after, is_cut: isCut, author, changed }
     make("details", { open: isOpen, ontoggle: fill },
       make("summary", {},
         make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
-        author && make("span", { class: "message" }, "last changed", byAuthor(author), changed && [", ", when(changed)])),
+        author && make("span", { class: "message" }, "last changed", byAuthor(change), changed && [", ", when(changed)])),
       body));
 }
 

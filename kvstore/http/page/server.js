@@ -3,6 +3,9 @@
 const TIMEOUT_MS = 5000;
 const POST_MS = 20_000; // longer than the server waits for the cluster
 const HIDDEN_MS = 10_000; // between two questions while nobody sees the page
+// This server explains its own refusals, so a bare 413 comes from a proxy.
+const TOO_LARGE = "a proxy before this server refuses a request of this size, so nothing was changed. " +
+  "Its operator can allow 10 MiB: in nginx, with client_max_body_size 10m";
 let onLoginAsked = async () => {};
 
 /** The function is awaited before a request fails for want of a login. */
@@ -34,7 +37,8 @@ async function request(path, options, silence) {
   const answer = await response.json().catch(() => null);
   if (response.ok && answer !== null) return answer;
   if (answer?.reason === "login") await onLoginAsked();
-  const error = new Error(answer?.error ?? `the server of this page answers with status ${response.status}`);
+  const plain = response.status === 413 ? TOO_LARGE : `the server of this page answers with status ${response.status}`;
+  const error = new Error(answer?.error ?? plain);
   throw Object.assign(error, { reason: answer?.reason, answer });
 }
 

@@ -17,6 +17,7 @@ class Folder {
   more = false; // there are names behind the entries
   isCut = false; // there may be names before them
   note = ""; // what to say before the entries
+  #reading = Promise.resolve(); // the last read that was asked for
 
   /** `read` gets {from} or {after}, which are names, and returns {entries, more}, and perhaps {last, note}. */
   constructor(path, read) {
@@ -25,37 +26,44 @@ class Folder {
   }
 
   /** Reads it anew, from its beginning or from a name on. Folders in it that are open stay so. */
-  async open(from = "") {
+  open(from = "") {
     this.isOpen = true;
-    const former = new Map([...this.entries, ...this.last].map(({ key, folder }) => [key, folder]));
-    await this.#take({ from }, ({ entries, last = this.last }) => {
-      for (const entry of [...entries, ...last]) entry.folder &&= former.get(entry.key) ?? entry.folder;
-      this.isCut = from !== "";
-      this.entries = entries;
-      this.last = last;
-    });
+    return this.#inTurn(() => this.#replace(from, 0));
   }
 
-  /** Reads it and its open folders anew. */
+  /** Reads it and its open folders anew, as far as they were read. */
   async refresh() {
     if (!this.isOpen) return;
-    await this.open(this.isCut ? this.entries[0]?.name : "");
+    await this.#inTurn(() => this.#replace(this.isCut ? (this.entries[0]?.name ?? "") : "", this.entries.length));
     await Promise.all([...this.entries, ...this.last].map(({ folder }) => folder?.refresh()));
   }
 
-  async continue() {
-    await this.#take({ after: this.entries.at(-1).name }, ({ entries }) => this.entries.push(...entries));
+  continue() {
+    return this.#inTurn(async () => {
+      const { entries, more } = await this.read({ after: this.entries.at(-1).name });
+      this.entries.push(...entries);
+      Object.assign(this, { more, note: "" });
+    });
   }
 
-  async #take(place, put) {
-    try {
-      const answer = await this.read(place);
-      put(answer);
-      this.more = answer.more;
-      this.note = answer.note;
-    } catch (error) {
-      this.note = refusal(error);
+  /** Reads wait for each other. Otherwise a late answer would replace what an earlier one has opened. */
+  #inTurn(read) {
+    this.#reading = this.#reading.then(read).catch((error) => (this.note = refusal(error)));
+    return this.#reading;
+  }
+
+  async #replace(from, least) {
+    const first = await this.read({ from });
+    const { entries, note, last = this.last } = first;
+    let { more } = first;
+    while (more && entries.length < least) {
+      const page = await this.read({ after: entries.at(-1).name });
+      entries.push(...page.entries);
+      more = page.more;
     }
+    const former = new Map([...this.entries, ...this.last].map(({ key, folder }) => [key, folder]));
+    for (const entry of [...entries, ...last]) entry.folder &&= former.get(entry.key) ?? entry.folder;
+    Object.assign(this, { entries, last, more, note, isCut: from !== "" });
   }
 
   /** The entry of a key, or that of the folder which leads to it. */
@@ -153,6 +161,13 @@ export class KeyTree {
   async refresh() {
     await this.#root.refresh();
     await this.reveal(this.#shown, this.#at);
+  }
+
+  /** Shows what other programs have changed, and moves nothing. The past does not change. */
+  async follow() {
+    if (this.#at) return;
+    await this.#root.refresh();
+    this.#render();
   }
 
   /** Scrolls the tree alone. scrollIntoView() would also scroll the page, and hide what is above the tree. */

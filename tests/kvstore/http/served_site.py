@@ -82,9 +82,10 @@ class Site:
         keys: ClientKeys,
         certificate: Certificate | None = None,
         proxies: Sequence[str] = (),
+        listener: socket.socket | None = None,
         **policy: Any,
     ) -> None:
-        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener = listener or socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         self._has_tls = certificate is not None
         self._is_ready = threading.Event()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -54,7 +55,7 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
     digest = site.browser("boss").ok("plan", plan)["digest"]
     queries = {
         **dict.fromkeys(("keys", "changes", "space"), "path=/top"),
-        **dict.fromkeys(("keys/value", "keys/history"), "key=/top/key"),
+        **dict.fromkeys(("keys/value", "keys/history", "keys/download"), "key=/top/key"),
         **dict.fromkeys(("keys/pathless", "leases", "watches", "jobs", "clients", "users"), ""),
         "keys/search": "prefix=/top",
         "leases/keys": f"id={holder}",
@@ -121,6 +122,28 @@ def test_without_the_right(world: World, site: Site, requests: Requests) -> None
     seen = {path: ann.ok(*requests[path]) for path in FOR_ANY_USER}
     assert SECRET not in repr(seen) and "boss" not in repr(seen)
     assert "may not" in seen["clients"]["lacking"]["n1"] and "may not" in seen["space"]["usage"]["error"]
+
+
+def test_a_search_within_names_finds_what_its_user_may_read(
+    world: World, site: Site, requests: Requests
+) -> None:
+    world.root.put(f"/app/{SECRET.upper()}", "")
+    search = f"keys/search?name={SECRET}"
+    assert site.browser("ann").ok(search)["keys"] == [f"/app/{SECRET.upper()}"]
+    assert {f"/top/{SECRET}", f"pathless-{SECRET}"} < set(site.browser("boss").ok(search)["keys"])
+
+
+def test_a_download_is_never_a_page(world: World, site: Site) -> None:
+    value = b"<!doctype html><script>alert(1)</script>\xff\r\n"
+    world.root.put('/app/a"\r\n\u202e.html', value)
+    ann = site.browser("ann")
+    with closing(ann.connect()) as connection:
+        connection.request("GET", "/api/keys/download?key=/app/a%22%0d%0a%e2%80%ae.html", headers=ann.headers)
+        response = connection.getresponse()
+        assert response.read() == value
+    told = [*map(response.getheader, ("content-type", "content-disposition", "x-content-type-options"))]
+    assert told == ["application/octet-stream", "attachment; filename*=UTF-8''a%22___.html", "nosniff"]
+    assert ann.ask("keys/download?key=/app/none").refusal == (404, "gone")
 
 
 def test_with_the_right_to_read_alone(world: World, site: Site, requests: Requests) -> None:

@@ -92,6 +92,16 @@ def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> Non
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("proxy", ["127.0.0.1", "::ffff:7f00:1"])
+def test_a_proxy_is_known_at_a_socket_for_both_families(world: World, proxy: str) -> None:
+    try:
+        listener = socket.create_server(("::ffff:127.0.0.1", 0), family=socket.AF_INET6, dualstack_ipv6=True)
+    except (OSError, ValueError):  # without IPv6, the mapped form must name the same proxy
+        listener = socket.create_server(("127.0.0.1", 0))
+    with world.site(proxies=[proxy], needs_https=True, listener=listener) as site:
+        assert site.browser(headers={"x-forwarded-proto": "https"}).log_in("ann").status == 200
+
+
 def test_passwords_are_taken_only_from_the_https_of_the_stated_proxy(world: World) -> None:
     forwarded = {"x-forwarded-proto": "https", "x-forwarded-for": "192.0.2.1"}
     with world.site(proxies=["127.0.0.2"], needs_https=True) as site:

@@ -8,7 +8,8 @@ import pytest
 
 from kvstore.client import AsyncClient
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.http import changes_as_json, store_as_json
+from kvstore.http import changes_as_json, key_search, store_as_json
+from kvstore.recipes import Jobs, Queue, Schedule
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.http.test_browse import Page
 
@@ -50,6 +51,49 @@ def test_changes_come_in_pages_with_authors_and_say_how_far_they_reach(run, monk
         assert (await page.ask("changes"))["floor"] == 7
         assert ["/app", True] in (await limited.ask("changes"))["places"]
         await limited.ask("changes", path="/other", status=403)
+
+    run(scenario)
+
+
+def test_changes_hide_the_routine_of_jobs_and_leases_and_select_an_author(run, monkeypatch):
+    monkeypatch.setattr(changes_as_json, "PAGE_REVISIONS", 2)
+
+    async def scenario(page, limited, _):
+        client = page.client
+        setting = (await client.put("/w/app/schedule", "daily")).revision
+        job, queue = Schedule(client, "/w/bill", "30 3 1 1 *"), Queue(client, "/w/mail")
+        await job.claim()
+        await Jobs(client).run_now("/w/bill")
+        await (await job.claim()).finish()
+        await queue.put("done")
+        async with await queue.take(), client.lock("/w/lock"):
+            await queue.put("waits")
+        by_hand = (await client.delete_tree("/w/mail")).revision
+        shown = await page.ask("changes", path="/w", hide=1)
+        assert [each["revision"] for each in shown["entries"]] == [by_hand, setting]
+        assert (shown["hidden"], shown["go_on_at"]) == (by_hand - setting - 1, 0)
+        assert (await page.ask("changes", path="/w"))["hidden"] == 0
+        found = await limited.ask("changes", path="/app", user="deploy")
+        assert [each["revision"] for each in found["entries"]] == [6]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("seconds", [0, 60])
+def test_a_search_within_names_comes_in_pages_and_misses_nothing(run, monkeypatch, seconds):
+    monkeypatch.setattr(store_as_json, "PAGE", 2)
+    monkeypatch.setattr(key_search, "PAGE_NAMES", 3)
+    monkeypatch.setattr(key_search, "SEARCH_SECONDS", seconds)
+    wanted = ["/a/Db.json", "/a/b/db.json", "/a/db.json.old", "/z/DB.JSON", "db.json"]
+
+    async def scenario(page, *_):
+        for key in (*wanted, *(f"/m/{number}" for number in range(9))):
+            await page.client.put(key, "")
+        found, answer = [], {"more": True, "go_on_after": ""}
+        while answer["more"]:
+            answer = await page.ask("keys/search", name="db.json", after=answer["go_on_after"])
+            found += answer["keys"]
+        assert found == wanted
 
     run(scenario)
 
