@@ -34,6 +34,7 @@ _KEY_CHARACTERS: Final = 40  # 32 bytes in Z85, as all ZeroMQ libraries write th
 
 _CLUSTER: Final = "cluster"
 _CLIENT: Final = "client"
+_ENCRYPTION: Final = "encryption"  # of backups and archives
 _SECRETS: Final = ("secret", "next_secret", "former_secret")  # of a cluster
 _FIELDS: Final = {
     _CLUSTER: ("kind", "version", *_SECRETS, "endpoints"),
@@ -179,12 +180,31 @@ def read_keys(path: Place) -> ClusterKeys | ClientKeys:
     return _parse(path, _read_bytes(path))
 
 
-def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
-    table: dict[str, Any] = {}
+def read_encryption_key(path: Place) -> bytes:
+    """Returns the secret with which backups are encrypted. Raises KeyFileUnusable."""
+    maker = "`assent snapshot new-key` makes one for new backups"
+    table = _table(_read_bytes(path, maker))
+    if table.get("kind") != _ENCRYPTION or type(table.get("version")) is not int:
+        raise KeyFileUnusable(path, f"is no encryption key for backups, or is damaged. {maker}")
+    if table["version"] > VERSION:
+        raise KeyFileUnusable(path, "is of a later version of Assent. Install that version here, too")
+    if (secret := key_of(table.get("secret"))) is None:
+        raise _damaged(path, "its secret is no key")
+    return secret
+
+
+def _table(data: bytes) -> dict[str, Any]:
     # Python's errors carry the whole text, so they must not become the context of another error.
     with suppress(ValueError, RecursionError):
-        table = tomllib.loads(data.decode("utf-8-sig"))  # some editors write a byte order mark
+        return tomllib.loads(data.decode("utf-8-sig"))  # some editors write a byte order mark
+    return {}
+
+
+def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
+    table = _table(data)
     kind, version = table.get("kind"), table.get("version")
+    if kind == _ENCRYPTION:
+        raise KeyFileUnusable(path, "is an encryption key for backups: name it with --encryption-key")
     if not isinstance(kind, str) or kind not in _FIELDS or type(version) is not int:
         raise KeyFileUnusable(path, f"is no key file, or is damaged. {_REMEDY}")
     if version > VERSION:
@@ -197,7 +217,7 @@ def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
     return _client_keys(path, table, endpoints)
 
 
-def _read_bytes(path: Place) -> bytes:
+def _read_bytes(path: Place, maker: str = "`assent keys new` makes the keys of a cluster") -> bytes:
     try:
         with open(path, "rb") as file:
             if os.fstat(file.fileno()).st_mode & stat.S_IROTH:
@@ -207,7 +227,7 @@ def _read_bytes(path: Place) -> bytes:
                 return os.pread(file.fileno(), _MOST_BYTES, 0)
             return file.read(_MOST_BYTES)
     except FileNotFoundError:
-        raise KeyFileUnusable(path, "does not exist. `assent keys new` makes the keys of a cluster") from None
+        raise KeyFileUnusable(path, f"does not exist. {maker}") from None
     except OSError as error:
         raise KeyFileUnusable(path, f"cannot be read: {error.strerror or error}") from None
 
@@ -278,6 +298,17 @@ def write_cluster_keys(path: Place, keys: ClusterKeys, *, overwrite: bool = Fals
 def write_client_keys(path: Place, keys: ClientKeys, *, overwrite: bool = False) -> None:
     """Writes the file of a client. Raises KeyFileUnusable, also if there is a file and no `overwrite`."""
     _write(path, client_keys_lines(keys), overwrite=overwrite)
+
+
+def write_encryption_key(path: Place, secret: bytes) -> None:
+    """Never replaces a file: the backups of its key would be lost. Raises KeyFileUnusable."""
+    lines = [
+        "# Encrypts backups of Assent. They cannot be restored without it: keep a copy, but not with them.",
+        f'kind = "{_ENCRYPTION}"',
+        f"version = {VERSION}",
+        f"secret = {_string(key_text(secret))}",
+    ]
+    _write(path, lines, overwrite=False)
 
 
 def is_writable(path: Place) -> bool:

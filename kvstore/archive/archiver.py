@@ -1,7 +1,7 @@
 """Copies committed log entries from the nodes into an archive. `keeper.py` adds the bases.
 
 It applies no entry, and holds one piece at most. Its only state is how far the archive is, which it reads
-from the names of the files. So it may be killed at any moment.
+from the files. So it may be killed at any moment.
 """
 
 from __future__ import annotations
@@ -11,24 +11,44 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from kvstore.archive.catalog import Gap, Mark, Piece
+from kvstore.archive.catalog import FORKED_NAME, Catalog, Gap, Mark, Piece
 from kvstore.archive.errors import PlaceFailed, WrongArchive
-from kvstore.archive.feed import Feed, Saved
+from kvstore.archive.feed import Feed, Fetched, Saved
+from kvstore.archive.fork import Tail, forked, read_tail
+from kvstore.archive.keeper import store_piece
 from kvstore.archive.owner import NEW_ARCHIVE, Owner, of_another, read_owner, write_owner
-from kvstore.archive.piece import Content, block_of, encode_piece
+from kvstore.archive.piece import Content, block_of
 from kvstore.archive.place import Place, read_catalog
+from kvstore.backup.encryption import WrongKey
 from kvstore.client import ClusterMismatch, NodeStatus
-from kvstore.errors import AssentError, PermissionDenied, Unreachable
+from kvstore.errors import AssentError, NoLeader, PermissionDenied, Unreachable
 
 PIECE_BYTES: Final = 4 << 20  # and one block more
+FIRST_ENTRIES: Final = 4  # from before the first base
 ATTEMPT_SECONDS: Final = 0.7  # for a node, while there are others to try
 TELL_SECONDS: Final = 2.0
+SURE_SECONDS: Final = 30.0  # in less time than this, no nodes are set back and overtake the archive unnoticed
 # Another try, or another node, would meet these again.
-LASTING: Final = (WrongArchive, PermissionDenied, ClusterMismatch)
+LASTING: Final = (WrongArchive, WrongKey, PermissionDenied, ClusterMismatch)
+
+
+class _Draft:
+    """The entries behind `index` on their way into a piece, and the archive's tail once it has them."""
+
+    def __init__(self, index: int, tail: Tail) -> None:
+        self.first_index, self.last_index, self.tail = index + 1, index, tail
+        self.blocks: list[bytes] = []
+        self.rules = self.size_bytes = 0
+
+    def add(self, fetched: Fetched) -> None:
+        self.blocks.append(block_of(fetched.batch.encode()))
+        self.size_bytes += len(self.blocks[-1])
+        self.last_index, self.rules = fetched.batch.last_index, fetched.rules
+        self.tail = self.tail.then(fetched.batch)
 
 
 class Archiver:
-    """Owned by one thread. The keeper's thread reads its fields, and sets `needed_index` and
+    """Owned by one thread. Other threads read its fields, and the keeper's sets `needed_index` and
     `based_index`."""
 
     def __init__(
@@ -62,6 +82,10 @@ class Archiver:
         self.based_index = catalog.restorable_index
         self._complete_at: float | None = None  # all that was acknowledged before is saved
         self._tell_at = 0.0
+        self._tail, self._has_met_fork = read_tail(place, catalog), catalog.has_met_fork
+        self._last_base = max(catalog.bases, default=None)
+        self._sure_until = 0.0  # for this long, the nodes' log is known to continue the archive
+        self.doubted_index = 0  # a base must be newer: the log up to here could not be compared
 
     def catch_up(self) -> None:
         """Saves all that was acknowledged before this call. Raises the error of a node, and PlaceFailed."""
@@ -72,7 +96,10 @@ class Archiver:
             raise
         except AssentError:
             self._attempt_seconds = self._timeout_seconds
-            self._drain()
+            try:
+                self._drain()
+            finally:
+                self._sure_until = 0.0
             raise
         self._attempt_seconds = min(ATTEMPT_SECONDS, self._timeout_seconds)
         self._complete_at = began_at
@@ -87,6 +114,7 @@ class Archiver:
     def _from_any_node(self) -> None:
         errors: list[AssentError] = []
         ahead: NodeStatus | None = None  # a node that has compacted what the archive needs next
+        ahead_endpoint = ""
         asked: set[str] = set()
         while endpoint := next((each for each in self._endpoints if each not in asked), ""):
             asked.add(endpoint)
@@ -96,10 +124,11 @@ class Archiver:
                 if not self.saved_index:
                     self._hold_present(endpoint, status)
                 self._check_owner(status)
+                self._check_log(endpoint, status)
                 self._endpoints = list(dict.fromkeys([endpoint, *self._given, *status.peers.values()]))
                 if self.saved_index and self._copy(endpoint, status):
                     return
-                ahead = status
+                ahead, ahead_endpoint = status, endpoint
                 if not self.saved_index:
                     break
                 self._hold_present(endpoint, status)
@@ -110,12 +139,13 @@ class Archiver:
         # A node that was only slow may have the entries. Before they are given up, it gets the whole timeout.
         if ahead is None or (errors and self.saved_index and self._attempt_seconds < self._timeout_seconds):
             raise min(errors, key=lambda error: isinstance(error, Unreachable))  # an answer says more
-        pieces = read_catalog(self._place).pieces if self.saved_index else []
-        if pieces and pieces[-1].last_index > self.saved_index:  # another archiver has saved them
-            _, self.saved_index, self._mark = pieces[-1]
+        catalog = read_catalog(self._place) if self.saved_index else Catalog({})
+        if catalog.pieces and catalog.pieces[-1].last_index > self.saved_index:  # another archiver's
+            self._tail, self._sure_until = read_tail(self._place, catalog), 0.0
+            _, self.saved_index, self._mark = catalog.pieces[-1]
             self._from_any_node()
         else:
-            self._skip_to(ahead)
+            self._skip_to(ahead_endpoint, ahead)
 
     def _drain(self) -> None:
         """Takes what the nodes have without a majority. It may be the last that they ever give."""
@@ -123,7 +153,9 @@ class Archiver:
             with suppress(AssentError):
                 status = self._feed.status(endpoint, ATTEMPT_SECONDS)
                 if Owner(status.cluster_id, status.origin) == self.owner and not status.fenced:
-                    self._copy(endpoint, status)
+                    is_ahead = status.applied_index > self.saved_index
+                    if is_ahead and self._compare(endpoint, self._tail.first_index) is not False:
+                        self._copy(endpoint, status)
 
     def _hold_present(self, endpoint: str, status: NodeStatus) -> None:
         """The archive may have to go on from here. The node hears that before any slow call to the place."""
@@ -131,39 +163,90 @@ class Archiver:
 
     def _check_owner(self, status: NodeStatus) -> None:
         found, stored = Owner(status.cluster_id, status.origin), self._stored_owner
-        if stored and not (stored.admits(found) and status.applied_index >= self.saved_index):
+        if stored and not stored.admits(found):
             raise of_another(self._place, stored, found)
         if found != stored:
             write_owner(self._place, found)
-        self.owner = self._stored_owner = found
+        self._stored_owner = found
+
+    def _check_log(self, endpoint: str, status: NodeStatus) -> None:
+        """Refuses nodes whose log is not the archive's. The archive remembers that, because they will soon
+        have compacted the entries that show it."""
+        if why := self._why_forked(endpoint, status):
+            with suppress(PlaceFailed):
+                self._place.write(FORKED_NAME, b"")
+            raise forked(self._place, why)
+        if self._has_met_fork:  # these nodes have proved to be the right ones
+            self._place.delete(FORKED_NAME)
+            self._has_met_fork = False
+        self._sure_until = self._now() + SURE_SECONDS
+        self.owner = self._stored_owner
+
+    def _why_forked(self, endpoint: str, status: NodeStatus) -> str:
+        base = self._last_base
+        index = max(self.saved_index, base.log_index if base else 0)
+        revision = max(self._mark.revision, base.mark.revision if base else 0)
+        if status.applied_index < index or status.revision < revision:
+            # The node may have restarted after it confirmed that it is up to date.
+            self._feed.confirm(endpoint, self._attempt_seconds)
+            now = self._feed.status(endpoint, self._attempt_seconds)
+            if now.applied_index < index or now.revision < revision:
+                return (
+                    f"they are at log index {now.applied_index} and revision {now.revision}, and the archive "
+                    f"has reached {index} and {revision}"
+                )
+            raise NoLeader(f"{status.node} was behind the others")
+        is_sure = self._now() < self._sure_until
+        if not self.saved_index or (is_sure and status.applied_index == self.saved_index):
+            return ""
+        is_same = None if is_sure else self._compare(endpoint, self._tail.first_index)
+        if is_same is None and self._has_met_fork:
+            return "an archiver has found that before, and the entries can no longer be compared"
+        if is_same is None:
+            is_same = self._compare(endpoint, self.saved_index)
+        if is_same is None and not is_sure:
+            self.doubted_index = self.saved_index
+        return f"their entries up to log index {self.saved_index} differ" if is_same is False else ""
+
+    def _compare(self, endpoint: str, first_index: int) -> bool | None:
+        """Whether the node has the saved entries from `first_index` on. None: one side lacks them."""
+        if not self._tail.first_index <= first_index <= self._tail.last_index == self.saved_index:
+            return None
+        while first_index <= self.saved_index:
+            fetched = self._feed.fetch(endpoint, first_index, self.saved_index, self._saved())
+            if fetched is None:
+                return None
+            if not self._tail.has(fetched.batch):
+                return False
+            first_index = fetched.batch.last_index + 1
+        return True
 
     def _copy(self, endpoint: str, status: NodeStatus) -> bool:
         """Saves the entries that the node had applied at `status`. False: it has compacted the next one."""
         while self.saved_index < status.applied_index:
-            blocks: list[bytes] = []
-            index, rules, size_bytes = self.saved_index, 0, 0
+            draft = _Draft(self.saved_index, self._tail)
             try:
-                while index < status.applied_index and size_bytes < PIECE_BYTES:
-                    fetched = self._feed.fetch(endpoint, index + 1, status.applied_index, self._saved())
+                while draft.last_index < status.applied_index and draft.size_bytes < PIECE_BYTES:
+                    first_index = draft.last_index + 1
+                    fetched = self._feed.fetch(endpoint, first_index, status.applied_index, self._saved())
                     if fetched is None:
                         return False
-                    blocks.append(block_of(fetched.batch))
-                    index, rules, size_bytes = fetched.last_index, fetched.rules, size_bytes + len(blocks[-1])
+                    draft.add(fetched)
             except AssentError:
-                self._write(index, status, rules, blocks)  # the node may be gone for good
+                self._write(draft, status)  # the node may be gone for good
                 raise
-            self._write(index, status, rules, blocks)
+            self._write(draft, status)
         return True
 
-    def _write(self, last_index: int, status: NodeStatus, rules: int, blocks: list[bytes]) -> None:
-        if blocks:
-            is_whole = last_index == status.applied_index
+    def _write(self, draft: _Draft, status: NodeStatus) -> None:
+        if draft.blocks:
+            is_whole = draft.last_index == status.applied_index
             mark = Mark(status.revision, status.history_time_ms) if is_whole else self._mark
-            piece = Piece(self.saved_index + 1, last_index, mark)
-            self._place.write(piece.name, encode_piece(piece, Content(status.cluster_id, rules, blocks)))
-            self.saved_index, self._mark = last_index, mark
+            piece = Piece(draft.first_index, draft.last_index, mark)
+            store_piece(self._place, piece, Content(status.cluster_id, draft.rules, draft.blocks))
+            self.saved_index, self._mark, self._tail = draft.last_index, mark, draft.tail
 
-    def _skip_to(self, status: NodeStatus) -> None:
+    def _skip_to(self, endpoint: str, status: NodeStatus) -> None:
         """Goes on from the present at once. The next base then lies among entries that are saved."""
         mark = Mark(status.revision, status.history_time_ms)
         if self.saved_index:
@@ -175,6 +258,14 @@ class Archiver:
             )
         self.needed_index = self.saved_index = status.applied_index
         self._mark = mark
+        # No restore needs these entries. The next start compares them, also if no other has come by then.
+        draft = _Draft(max(0, self.saved_index - FIRST_ENTRIES), Tail())
+        while draft.last_index < self.saved_index:
+            fetched = self._feed.fetch(endpoint, draft.last_index + 1, self.saved_index, self._saved())
+            if fetched is None:
+                return
+            draft.add(fetched)
+        self._write(draft, status)
 
     def _saved(self) -> Saved:
         if self._complete_at is None or self.based_index < self.needed_index:

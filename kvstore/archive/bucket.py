@@ -6,12 +6,14 @@ come in pages and in any order. A write whose answer is lost may be repeated, si
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 
-from kvstore.archive.errors import FileMissing, PlaceFailed
+from kvstore.archive.errors import AccessRefused, FileMissing, PlaceFailed
 from kvstore.archive.place import S3, scratch_file
 
 PART_BYTES: Final = 16 << 20  # S3 takes parts from 5 MiB on, and 10 000 of them; s3fs enlarges them as needed
@@ -25,29 +27,39 @@ _CLIENT: Final = {
     "retries": {"mode": "standard", "max_attempts": 1},
 }
 _TRIES: Final = 2
+_OF_CHECKSUMS: Final = frozenset(
+    {
+        "SignatureDoesNotMatch",
+        "XAmzContentSHA256Mismatch",
+        "MissingContentLength",
+        "InvalidArgument",
+        "NotImplemented",
+    }
+)
+RENEW_SECONDS: Final = 5  # the least time between two renewals of the credentials
+
+Result = TypeVar("Result")
 
 
 class Bucket:
     """Implements Place."""
 
+    key_id = ""
     write_every_seconds = 2.0  # each write has a price
 
     def __init__(self, address: str) -> None:
         self.address = address.rstrip("/")
         self._root = self.address.removeprefix(S3)
-        try:
-            from s3fs import S3FileSystem
-        except ImportError as error:
-            raise PlaceFailed(f"{address} needs the package s3fs: pip install 'assentd[s3]'") from error
-        self._files = S3FileSystem(
-            config_kwargs=_CLIENT, max_concurrency=1, use_listings_cache=False, skip_instance_cache=True
-        )
-        self._files.retries = _TRIES
+        self._files = _connect(address)
+        self._renew_at = 0.0
 
     def sizes(self) -> dict[str, int]:
         try:
-            with self._trying("list"):
-                found = self._files.ls(self._root, detail=True, refresh=True, timeout=READ_SECONDS)
+            found = self._call(
+                "list",
+                "",
+                lambda files: files.ls(self._root, detail=True, refresh=True, timeout=READ_SECONDS),
+            )
         except FileMissing:
             return {}  # a path exists only while it has objects
         prefix = f"{self._root}/"
@@ -56,34 +68,39 @@ class Bucket:
 
     def has(self, name: str) -> bool:
         try:
-            with self._trying("look for", name):
-                return bool(self._files.info(self._key(name), timeout=CALL_SECONDS)["type"] == "file")
+            info = self._call(
+                "look for", name, lambda files: files.info(self._key(name), timeout=CALL_SECONDS)
+            )
         except FileMissing:
             return False
+        return bool(info["type"] == "file")
 
     def read(self, name: str) -> bytes:
-        with self._trying("read", name):
-            return bytes(self._files.cat_file(self._key(name), timeout=READ_SECONDS))
+        return bytes(
+            self._call("read", name, lambda files: files.cat_file(self._key(name), timeout=READ_SECONDS))
+        )
 
     def write(self, name: str, data: bytes) -> None:
-        with self._trying("write", name):
-            self._files.pipe_file(self._key(name), data, timeout=_seconds_for(len(data)))
+        seconds = _seconds_for(len(data))
+        self._call("write", name, lambda files: files.pipe_file(self._key(name), data, timeout=seconds))
 
     @contextmanager
     def fetched(self, name: str) -> Iterator[Path]:
         with scratch_file() as copy:
-            with self._trying("read", name):
-                self._files.get_file(self._key(name), str(copy))  # each read has its timeout
+            # Each read of the download has its timeout.
+            self._call("read", name, lambda files: files.get_file(self._key(name), _rewound(copy)))
             yield copy
 
     def upload(self, name: str, backup: Path) -> None:
-        with self._trying("write", name):
+        def put(files: Any) -> None:
             seconds = _seconds_for(backup.stat().st_size)
-            self._files.put_file(str(backup), self._key(name), chunksize=PART_BYTES, timeout=seconds)
+            files.put_file(_rewound(backup), self._key(name), chunksize=PART_BYTES, timeout=seconds)
+
+        self._call("write", name, put)
 
     def delete(self, name: str) -> None:
-        with self._trying("delete", name):
-            self._files.rm_file(self._key(name), timeout=CALL_SECONDS)
+        with suppress(FileMissing):  # some servers say so
+            self._call("delete", name, lambda files: files.rm_file(self._key(name), timeout=CALL_SECONDS))
 
     def sweep(self, prefixes: tuple[str, ...]) -> None:
         """The parts of an interrupted upload are no objects. A lifecycle rule of the bucket deletes them."""
@@ -91,16 +108,53 @@ class Bucket:
     def _key(self, name: str) -> str:
         return f"{self._root}/{name}"
 
-    @contextmanager
-    def _trying(self, verb: str, name: str = "") -> Iterator[None]:
-        where = f"{self.address}/{name}".rstrip("/")
-        try:
-            yield
-        except Exception as error:  # s3fs, botocore and aiohttp each have their own
-            if isinstance(error, FileNotFoundError) and _code_of(error) != "NoSuchBucket":
-                raise FileMissing(f"{where} is missing") from error
-            reason = str(error).rstrip(".") or "no answer came in time"
-            raise PlaceFailed(f"cannot {verb} {where}: {reason}. {_remedy(error)}") from error
+    def _call(self, verb: str, name: str, call: Callable[[Any], Result]) -> Result:
+        """Repeats a refused call with the credentials of now: botocore reads its files only once."""
+        where, has_renewed = f"{self.address}/{name}".rstrip("/"), False
+        while True:
+            files = self._files
+            try:
+                return call(files)
+            except Exception as error:  # s3fs, botocore and aiohttp each have their own
+                if isinstance(error, FileNotFoundError) and _code_of(error) != "NoSuchBucket":
+                    raise FileMissing(f"{where} is missing") from error
+                if _is_refusal(error) and not has_renewed and self._renew(files):
+                    has_renewed = True
+                    continue
+                reason = str(error).rstrip(".") or "no answer came in time"
+                kind = AccessRefused if isinstance(error, PermissionError) else PlaceFailed
+                raise kind(f"cannot {verb} {where}: {reason}. {_remedy(verb, error)}") from error
+
+    def _renew(self, refused: object) -> bool:
+        """Returns whether there is a newer client than `refused`, which another thread may have made."""
+        if self._files is refused and time.monotonic() >= self._renew_at:
+            self._files = _connect(self.address)
+            self._renew_at = time.monotonic() + RENEW_SECONDS
+        return self._files is not refused
+
+
+def _connect(address: str) -> Any:
+    try:
+        from s3fs import S3FileSystem
+    except ImportError as error:
+        raise PlaceFailed(f"{address} needs the package s3fs: pip install 'assentd[s3]'") from error
+    region = os.environ.get("AWS_REGION")  # botocore knows only AWS_DEFAULT_REGION
+    files = S3FileSystem(
+        config_kwargs=_CLIENT,
+        client_kwargs={"region_name": region} if region else {},
+        max_concurrency=1,
+        use_listings_cache=False,
+        skip_instance_cache=True,
+    )
+    files.retries = _TRIES
+    return files
+
+
+def _rewound(path: Path) -> str:
+    """s3fs opens the path itself, and on macOS then goes on where a scratch file was left."""
+    with path.open("rb", buffering=0) as file:
+        file.seek(0)
+    return str(path)
 
 
 def _seconds_for(size_bytes: int) -> float:
@@ -113,12 +167,23 @@ def _code_of(error: BaseException) -> str:
     return str(response.get("Error", {}).get("Code", "")) if isinstance(response, dict) else ""
 
 
-def _remedy(error: Exception) -> str:
+def _is_refusal(error: Exception) -> bool:
+    """An expired token gets the status 400, and the answer to a HEAD has no other name for it."""
+    is_expired = _code_of(error) in ("400", "ExpiredToken", "InvalidToken", "TokenRefreshRequired")
+    return is_expired or isinstance(error, PermissionError) or "Credentials" in type(error).__name__
+
+
+def _remedy(verb: str, error: Exception) -> str:
+    if verb == "write" and _code_of(error) in _OF_CHECKSUMS:
+        return (
+            "Some servers, such as Google's, refuse the checksums of uploads: set "
+            "AWS_REQUEST_CHECKSUM_CALCULATION=when_required. Otherwise check the credentials"
+        )
     if _code_of(error) == "NoSuchBucket":
         return "Make the bucket first"
     if "Credentials" in type(error).__name__:
         return "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-    if isinstance(error, PermissionError):
+    if _is_refusal(error):
         return "Check the credentials, and that they allow this"
     if isinstance(error, OSError) and error.strerror and not error.__cause__ and error.errno:
         return "Check that TMPDIR has room for a backup"

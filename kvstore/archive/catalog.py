@@ -3,6 +3,7 @@
     base-INDEX-rREVISION-TIME           a backup file with the state after the log entry INDEX
     changes-FIRST-LAST-rREVISION-TIME   a *piece*: the log entries from FIRST to LAST (`piece.py`)
     gap-FIRST-LAST                      empty; no node had these entries any more when the archiver asked
+    forked                              empty; an archiver has met nodes with another log (`fork.py`)
 
 Pieces may overlap, because two archivers may run, and small pieces are merged. Committed entries never
 change, so any piece that has an entry is as good as another. A *span* is a base and all that follows it
@@ -16,6 +17,7 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
+FORKED_NAME: Final = "forked"
 PREFIXES: Final = ("base-", "changes-", "gap-")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS: Final = 253_370_764_800_000  # the year 9999: a wrong clock must not make a name unreadable
@@ -52,12 +54,12 @@ class Mark(NamedTuple):
 
     def __str__(self) -> str:
         time = f"{time_of(self.time_ms).astimezone():%Y-%m-%d %H:%M:%S %z}"
-        return f"revision {self.revision}" + (f" of {time}" if self.time_ms else "")
+        return f"revision {self.revision}" + (f" as of {time}" if self.time_ms else "")
 
 
 class Base(NamedTuple):
     log_index: int
-    mark: Mark  # its revision, and when it was taken; no change in it is later
+    mark: Mark  # its revision, and when it was taken. Version 0.3 wrote the history's time if that was later
 
     @property
     def name(self) -> str:
@@ -138,6 +140,7 @@ class Catalog:
         ends = [base.log_index for base in self.bases] + [piece.last_index for piece in pieces]
         self.last_index = max(ends, default=0)
         self.spans = list(self._spans())
+        self.has_met_fork = FORKED_NAME in sizes
 
     @property
     def restorable_index(self) -> int:
@@ -162,8 +165,10 @@ class Catalog:
             chain = self.chain(self.bases[place].log_index)
             last_index = chain[-1].last_index if chain else self.bases[place].log_index
             bases = [base for base in self.bases[place:] if base.log_index <= last_index]
-            marks = [each.mark for each in bases] + [each.mark for each in chain]
-            yield Span(bases, last_index, Mark(*map(max, zip(*marks))))
+            # Only the last ones count: an earlier time may be from a clock that was ahead.
+            marks = [bases[-1].mark, *(each.mark for each in chain[-1:])]
+            revision = max([each.mark.revision for each in bases] + [each.mark.revision for each in chain])
+            yield Span(bases, last_index, Mark(revision, max(mark.time_ms for mark in marks)))
             place += len(bases)
 
     def lost(self) -> list[Gap]:

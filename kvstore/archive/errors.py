@@ -17,6 +17,18 @@ class FileMissing(PlaceFailed):
     __slots__ = ()
 
 
+class AccessRefused(PlaceFailed):
+    """The object storage does not accept the credentials, or not for this call."""
+
+    __slots__ = ()
+
+
+class NothingSaved(AssentError):
+    """The archiver has tried for too long, and ends so that its supervisor starts it anew."""
+
+    __slots__ = ()
+
+
 class WrongArchive(AssentError):
     """This is no archive, that of another cluster, or that of a later version."""
 
@@ -31,5 +43,11 @@ class DamagedArchive(AssentError):
 
 class NoSuchMoment(AssentError):
     """The archive does not reach to this revision or time."""
+
+    __slots__ = ()
+
+
+class BeyondTheEnd(NoSuchMoment):
+    """The moment is later than the archive's last change."""
 
     __slots__ = ()

@@ -27,8 +27,7 @@ class Saved(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    batch: bytes
-    last_index: int
+    batch: EntryBatch
     rules: int
 
 
@@ -66,7 +65,7 @@ class Feed:
             raise SnapshotDamaged(endpoint, f"the checksum of the entries from {first_index} on is wrong")
         if not first_index == batch.first_index <= batch.last_index <= last_index:
             raise SnapshotDamaged(endpoint, f"{batch} came for the entries from {first_index} on")
-        return Fetched(answer.data, batch.last_index, answer.rules)
+        return Fetched(batch, answer.rules)
 
     def tell(self, endpoints: Iterable[str], saved: Saved) -> None:
         """Tells these nodes what to keep, and waits for none."""

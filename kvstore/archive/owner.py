@@ -1,5 +1,7 @@
-"""The file that says whose archive this is. Only writers look at it: the entries of two clusters must not
-mix.
+"""The file that says whose archive this is, and which key it needs. The entries of two clusters must not mix,
+nor encrypted files with plain ones.
+
+Format 1 is that of a plain archive. Format 2 adds the id of the key, and keeps archivers of version 0.3 out.
 
 The id alone does not tell. Nodes that lose all their disks found a cluster with the same id again.
 """
@@ -10,9 +12,11 @@ import json
 from typing import Final, NamedTuple
 
 from kvstore.archive.errors import FileMissing, WrongArchive
-from kvstore.archive.piece import FORMAT_VERSION, LATER_VERSION
-from kvstore.archive.place import Place
+from kvstore.archive.piece import LATER_VERSION
+from kvstore.archive.place import Place, not_kept
+from kvstore.backup.encryption import check_key
 
+FORMAT_VERSION: Final = 2
 OWNER_NAME: Final = "archive.json"
 NEW_ARCHIVE: Final = "An archive belongs to one cluster: keep this one, and name a new directory or path"
 
@@ -26,7 +30,7 @@ class Owner(NamedTuple):
 
 
 def read_owner(place: Place) -> Owner | None:
-    """Returns None for a new archive. Raises WrongArchive and PlaceFailed."""
+    """Returns None for a new archive. Raises WrongArchive, WrongKey and PlaceFailed."""
     try:
         fields = json.loads(place.read(OWNER_NAME))
     except FileMissing:
@@ -37,12 +41,24 @@ def read_owner(place: Place) -> Owner | None:
         case {"format": int(version)} if version > FORMAT_VERSION:
             raise WrongArchive(f"{place.address} {LATER_VERSION}")
         case {"format": 1, "cluster_id": str(cluster_id), "origin": int(origin)}:
+            check_key(place.address, "", place.key_id)
+            return Owner(cluster_id, origin)
+        case {"format": 2, "cluster_id": str(cluster_id), "origin": int(origin), "key": str(key_id)}:
+            check_key(place.address, key_id, place.key_id)
             return Owner(cluster_id, origin)
     raise WrongArchive(f"{place.address}/{OWNER_NAME} is damaged, or another program's. {NEW_ARCHIVE}")
 
 
 def write_owner(place: Place, owner: Owner) -> None:
-    place.write(OWNER_NAME, json.dumps({"format": FORMAT_VERSION, **owner._asdict()}).encode() + b"\n")
+    about = {"format": 2, "key": place.key_id} if place.key_id else {"format": 1}
+    data = json.dumps(about | owner._asdict()).encode() + b"\n"
+    place.write(OWNER_NAME, data)
+    try:
+        if read_owner(place) is not None:  # it may be another archiver's, which the keeper notices
+            return
+    except WrongArchive:
+        place.delete(OWNER_NAME)
+    raise not_kept(place, OWNER_NAME, "it came back damaged, or not at all")
 
 
 def of_another(place: Place, owner: Owner, other: Owner) -> WrongArchive:

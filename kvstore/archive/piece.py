@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 from kvstore.archive.catalog import Piece
 from kvstore.archive.errors import DamagedArchive, WrongArchive
+from kvstore.backup.encryption import GIVE_THE_KEY, key_id_in
 from raft.core.entries import CorruptEntries, EntryBatch
 
 FORMAT_VERSION: Final = 1
@@ -51,6 +52,8 @@ def encode_piece(piece: Piece, content: Content) -> bytes:
 def decode_piece(piece: Piece, data: bytes) -> Content:
     """Raises DamagedArchive, and WrongArchive for a later format."""
     end = len(data) - _NUMBER.size
+    if key_id_in(data):
+        raise damaged(piece, f"it is encrypted. If the whole archive is, {GIVE_THE_KEY}")
     if end < _HEADER.size or not data.startswith(_MAGIC):
         raise damaged(piece, "it does not begin as a file of changes does")
     if zlib.crc32(memoryview(data)[:end]) != _NUMBER.unpack_from(data, end)[0]:

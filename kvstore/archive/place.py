@@ -1,22 +1,24 @@
 """Where backups lie: a directory, or a path in object storage. Knows files, and not what is in them.
 
-A file appears whole and durable, or not at all. Its name decides its content, so two programs may write the
+A file appears whole and durable, or not at all. Its name decides what it means, so two programs may write the
 same name at once, and nothing needs a lock or a conditional write.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Final, Protocol
 
 from kvstore.archive.catalog import Catalog
-from kvstore.archive.errors import FileMissing, PlaceFailed
-from kvstore.backup.backup_file import PARTIAL_SUFFIX, BackupFile
+from kvstore.archive.errors import AccessRefused, FileMissing, PlaceFailed
+from kvstore.backup.backup_file import PARTIAL_SUFFIX
 from raft.disk.file_system import OsFiles
 
 S3: Final = "s3://"
@@ -28,6 +30,7 @@ class Place(Protocol):
     """Files by name. Threads may share it. Each method raises PlaceFailed."""
 
     address: str
+    key_id: str  # of the key with which its files are encrypted; empty if they are not
     write_every_seconds: float  # how often changes are worth a file of their own
 
     def sizes(self) -> dict[str, int]:
@@ -41,7 +44,7 @@ class Place(Protocol):
         """Yields a local file with this content, which may be large."""
 
     def upload(self, name: str, backup: Path) -> None:
-        """Stores a backup file."""
+        """Stores a local file, which may be large."""
 
     def delete(self, name: str) -> None:
         """A file that is gone already is no error."""
@@ -69,16 +72,76 @@ def read_catalog(place: Place) -> Catalog:
     return Catalog({name: size for name, size in sizes.items() if name not in newer})
 
 
+def upload_checked(place: Place, name: str, backup: Path) -> None:
+    """Stores a single backup, and reads it back. Credentials that may not read get its size compared."""
+    place.upload(name, backup)
+    try:
+        with place.fetched(name) as copy:
+            is_same = _digest(copy) == _digest(backup)
+    except AccessRefused:
+        is_same = place.sizes().get(name) == backup.stat().st_size
+    except FileMissing:
+        is_same = False
+    if not is_same:
+        with suppress(PlaceFailed):
+            place.delete(name)
+        raise not_kept(place, name, "it came back changed, or not at all")
+
+
+def not_kept(place: Place, name: str, how: object) -> PlaceFailed:
+    remedy = "Check that storage, or use another place"
+    return PlaceFailed(f"{place.address} has not kept {name} as it was written: {how}. {remedy}")
+
+
 @contextmanager
 def scratch_file() -> Iterator[Path]:
-    """Yields the path of a file below TMPDIR that has no name there: a killed process leaves no secrets."""
-    with tempfile.TemporaryFile(prefix="assent-backup-") as file:
+    """Yields the path of a file below TMPDIR that has no name there: a killed process leaves no secrets.
+
+    On macOS all who open that path share one offset, so each must go to the beginning first.
+    """
+    with _below_tmpdir():
+        file = tempfile.TemporaryFile(prefix="assent-backup-")  # noqa: SIM115
+    with file:
         yield Path(f"/dev/fd/{file.fileno()}")
+
+
+def fill(scratch: Path, blocks: Iterable[bytes]) -> None:
+    """Writes a new scratch file."""
+    with _below_tmpdir(), scratch.open("wb") as file:
+        file.writelines(blocks)
+
+
+def blocks_of(path: Path) -> Iterator[bytes]:
+    with path.open("rb") as file:
+        file.seek(0)
+        while data := file.read(_COPY_BYTES):
+            yield data
+
+
+def no_scratch(error: OSError) -> PlaceFailed:
+    remedy = "Set TMPDIR to a disk with room for two backups"
+    return PlaceFailed(f"cannot pass a backup through a file below TMPDIR: {error.strerror}. {remedy}")
+
+
+@contextmanager
+def _below_tmpdir() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise no_scratch(error) from error
+
+
+def _digest(path: Path) -> bytes:
+    digest = sha256()
+    for data in blocks_of(path):
+        digest.update(data)
+    return digest.digest()
 
 
 class Directory:
     """Implements Place."""
 
+    key_id = ""
     write_every_seconds = 0.5
 
     def __init__(self, path: Path) -> None:
@@ -98,13 +161,20 @@ class Directory:
             return (self._path / name).read_bytes()
 
     def write(self, name: str, data: bytes) -> None:
+        self._store(name, [data])
+
+    def upload(self, name: str, backup: Path) -> None:
+        self._store(name, blocks_of(backup))
+
+    def _store(self, name: str, blocks: Iterable[bytes]) -> None:
         with self._trying("write", name):
             descriptor, draft = tempfile.mkstemp(PARTIAL_SUFFIX, f"{name}.", self._path)
             try:
                 with open(descriptor, "wb") as file:
-                    file.write(data)
+                    file.writelines(blocks)
                     file.flush()
                     OsFiles().fdatasync(descriptor)
+                    OsFiles().forget_cached(descriptor)  # so that its check reads the disk
                 os.replace(draft, self._path / name)
             except BaseException:
                 Path(draft).unlink(missing_ok=True)
@@ -116,17 +186,6 @@ class Directory:
         with self._trying("read", name):
             (self._path / name).open("rb").close()
         yield self._path / name
-
-    def upload(self, name: str, backup: Path) -> None:
-        target = BackupFile(self._path / name, overwrite=True)
-        try:
-            with self._trying("write", name), backup.open("rb") as source:
-                source.seek(0)
-                while data := source.read(_COPY_BYTES):
-                    target.write(data)
-            target.commit()
-        finally:
-            target.abandon()
 
     def delete(self, name: str) -> None:
         with self._trying("delete", name):
@@ -147,4 +206,6 @@ class Directory:
             if verb == "read" and isinstance(error, FileNotFoundError):
                 raise FileMissing(f"{self._path / name} is missing") from error
             remedy = "Check that its disk is mounted and has room, and that this user has access"
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                remedy = "Enlarge its disk, or delete old backups with `assent snapshot prune`"
             raise PlaceFailed(f"cannot {verb} {self._path / name}: {error.strerror}. {remedy}") from error

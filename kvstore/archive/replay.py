@@ -9,22 +9,25 @@ import gc
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import islice
+from math import inf
 from pathlib import Path
 from typing import Final
 
 from kvstore.archive.catalog import Base, Catalog, Mark, Piece, Span, time_of
-from kvstore.archive.errors import DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
+from kvstore.archive.errors import BeyondTheEnd, DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
 from kvstore.archive.piece import LATER_VERSION, batches_of, damaged, decode_piece
-from kvstore.archive.place import Place, read_catalog
-from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Stop
+from kvstore.archive.place import Place, blocks_of, read_catalog
+from kvstore.archive.settings import changes_settings
+from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Bodies, Stop
 from kvstore.backup.backup_file import reading
+from kvstore.backup.encryption import GIVE_THE_KEY, key_id_in
 from kvstore.backup.restorable_check import restored_in_memory
 from kvstore.protocol_codes import NEW_RULES
 from kvstore.state_machine.state_machine import StoreMachine
-from raft.core.entries import EntryKind
+from raft.core.entries import EntryBatch, EntryKind
 from raft.storage import CorruptSnapshot, UnknownFormat
 
 READ_AHEAD: Final = 8  # pieces; object storage takes long for each
@@ -36,11 +39,25 @@ _LIST: Final = "`assent snapshot list` shows what can be restored"
 class Rebuilt:
     machine: StoreMachine
     cluster_id: str
-    term: int  # not lower than that of the last applied entry
+    term: int  # of the last applied entry
 
     @property
     def mark(self) -> Mark:
         return Mark(self.machine.revision, self.machine.history.stamps.time_ms)
+
+
+class _OnReaching(AtRevision):
+    """Stops right behind the entry that makes the revision."""
+
+    is_within_entry = False  # the entry has made later revisions, too
+
+    def _shortened(self, machine: StoreMachine, body: bytes | None, left: int) -> Bodies:
+        if not left:
+            self.is_reached = True
+            return []
+        bodies = super()._shortened(machine, body, left)
+        self.is_within_entry = self.is_reached
+        return bodies
 
 
 class Replay:
@@ -63,6 +80,45 @@ class Replay:
         rebuilt = self._run(self.catalog.bases, Stop())
         return rebuilt, self._why_short(rebuilt, self.catalog.last_index)
 
+    def settled_at(self, revision: int) -> Rebuilt:
+        """Returns the store at `revision`, with the users, quotas and other settings that it had last.
+
+        Renewals of leases and the like go on without a revision. They are left out, so that the result is the
+        same whenever the archive is read.
+        """
+        earlier = [base for base in self.catalog.bases if base.mark.revision <= revision]
+        self._check_start(earlier, f"revision {revision}")
+        span, damages = self._span_of(earlier[-1]), len(self.damages)
+        bases = [base for base in span.bases if base.mark.revision < revision] or span.bases[:1]
+        with suppress(DamagedArchive):
+            rebuilt = self._run(bases, stop := _OnReaching(revision))
+            if rebuilt.machine.revision == revision:
+                index = rebuilt.machine.applied_index if stop.is_within_entry else self._settle(rebuilt, span)
+                if rebuilt.machine.applied_index != index:
+                    del rebuilt  # one store at a time
+                    rebuilt = self._run(bases, AtIndex(index))
+                if len(self.damages) == damages or earlier[-1] in bases:
+                    return rebuilt
+            del rebuilt
+        return self.at_revision(revision)  # which goes around damage, or says why it cannot
+
+    def _settle(self, rebuilt: Rebuilt, span: Span) -> int:
+        """Returns the index of the last change of settings at this revision. May apply entries beyond it."""
+        machine = rebuilt.machine
+        index, revision, last_index = machine.applied_index, machine.revision, 0
+        later = (piece.last_index for piece in self.catalog.chain(index) if piece.mark.revision > revision)
+        for batch in self._batches(rebuilt, next(later, span.last_index)):
+            for at, body in enumerate(_bodies(batch), batch.first_index):
+                last_index = at if changes_settings(body) else last_index
+        for batch in self._batches(rebuilt, last_index):
+            for term, body in zip((entry[0] for entry in batch.entries), _bodies(batch), strict=True):
+                if machine.applied_index >= last_index or machine.revision > revision:
+                    return index
+                Stop().apply(machine, [body])
+                rebuilt.term = term
+                index = machine.applied_index if changes_settings(body) else index
+        return index
+
     def at_revision(self, revision: int) -> Rebuilt:
         bases = [base for base in self.catalog.bases if base.mark.revision <= revision]
         self._check_start(bases, f"revision {revision}")
@@ -83,6 +139,11 @@ class Replay:
         rebuilt = self._run(bases, stop := AtTime(time_ms))
         if not rebuilt.machine.history.is_recorded:
             raise NoSuchMoment(f"the cluster recorded no times at {wanted}: name a revision. {_LIST}")
+        if rebuilt.mark.time_ms > time_ms:
+            raise NoSuchMoment(
+                f"at {wanted} the history's time was ahead of the archiver's clock, at {rebuilt.mark}. So "
+                f"that time does not tell which changes you mean: name a revision. {_LIST}"
+            )
         span = self._span_of(bases[-1])
         was_quiet = rebuilt.machine.applied_index >= span.last_index and time_ms <= span.last_time_ms
         if not (stop.is_reached or was_quiet):
@@ -171,7 +232,10 @@ class Replay:
         if why := self._why_short(rebuilt, self.catalog.last_index if is_last else span.last_index):
             return DamagedArchive(f"{wanted} cannot be restored: {why}. {last}")
         if is_last:
-            return NoSuchMoment(f"the archive ends at {rebuilt.mark}, before {wanted}. {_LIST}")
+            return BeyondTheEnd(
+                f"the archive ends at {rebuilt.mark}, before {wanted}. If nothing has changed since then, "
+                f"name that revision. {_LIST}"
+            )
         following = self.catalog.spans[self.catalog.spans.index(span) + 1].start.rounded_up
         return NoSuchMoment(f"the archive lacks {wanted}. {last}, and the first after it is {following}")
 
@@ -193,10 +257,10 @@ class Replay:
         gc.collect()  # the store of an earlier try has cycles
         self._tell(f"reading the base backup of revision {base.mark.revision}")
         try:
-            with self._place.fetched(base.name) as file, reading(file) as reader:
-                if reader.meta.index != base.log_index:
-                    raise CorruptSnapshot(file, f"it is the backup at log index {reader.meta.index}")
-                return Rebuilt(restored_in_memory(reader, file), reader.header.cluster_id, reader.meta.term)
+            with self._place.fetched(base.name) as file:
+                return _read_base(base, file)
+        except DamagedArchive as error:
+            self.damages[base.name] = str(error)
         except CorruptSnapshot as error:
             self.damages[base.name] = f"{base.name} is damaged: {error.reason}"
         except FileMissing:
@@ -207,16 +271,30 @@ class Replay:
         return None
 
     def _apply(self, rebuilt: Rebuilt, stop: Stop) -> None:
-        gone: set[str] = set()
-        while True:
+        machine = rebuilt.machine
+        for batch in self._batches(rebuilt):
+            stop.apply(machine, _bodies(batch))
+            if machine.applied_index >= batch.first_index:
+                rebuilt.term = batch.entries[machine.applied_index - batch.first_index][0]
+            self._tell(f"applying changes, at revision {machine.revision} of {self._goal}")
+            if stop.is_reached:
+                return
+
+    def _batches(self, rebuilt: Rebuilt, last_index: float = inf) -> Iterator[EntryBatch]:
+        """Yields each entry behind the store's last one once, up to `last_index` or a little further."""
+        index, gone = rebuilt.machine.applied_index, set[str]()
+        while index < last_index:
             name = ""
             try:
-                with closing(self._read_ahead(self._usable.chain(rebuilt.machine.applied_index))) as pieces:
+                with closing(self._read_ahead(self._usable.chain(index))) as pieces:
                     for piece, data in pieces:
                         name = piece.name
-                        self._apply_piece(rebuilt, piece, data.result(), stop)
-                        if stop.is_reached:
-                            break
+                        for batch in self._batches_in(piece, data, rebuilt.cluster_id):
+                            if batch.last_index > index:
+                                yield batch.from_index(index + 1)
+                                index = batch.last_index
+                            if index >= last_index:
+                                return
                 return
             except DamagedArchive as error:
                 self.damages[name] = str(error)
@@ -225,21 +303,14 @@ class Replay:
             left_out, sizes = gone | self.damages.keys(), self._place.sizes()
             self._usable = Catalog({name: size for name, size in sizes.items() if name not in left_out})
 
-    def _apply_piece(self, rebuilt: Rebuilt, piece: Piece, data: bytes, stop: Stop) -> None:
+    def _batches_in(self, piece: Piece, data: Future[bytes], cluster_id: str) -> Iterator[EntryBatch]:
         self._read.add(piece.name)
-        machine, content = rebuilt.machine, decode_piece(piece, data)
+        content = decode_piece(piece, data.result())
         if content.rules > NEW_RULES:
             raise WrongArchive(f"{piece.name} {LATER_VERSION}")
-        if content.cluster_id != rebuilt.cluster_id:
+        if content.cluster_id != cluster_id:
             raise damaged(piece, f"it is of another cluster, {content.cluster_id}")
-        for batch in batches_of(piece, content):
-            if batch.last_index > machine.applied_index:
-                entries = batch.from_index(machine.applied_index + 1).entries
-                stop.apply(machine, [body if kind == _COMMAND else None for _, kind, body in entries])
-                rebuilt.term = max(rebuilt.term, batch.last_term)
-                self._tell(f"applying changes, at revision {machine.revision} of {self._goal}")
-                if stop.is_reached:
-                    return
+        return batches_of(piece, content)
 
     def _read_ahead(self, chain: list[Piece]) -> Generator[tuple[Piece, Future[bytes]], None, None]:
         threads = ThreadPoolExecutor(READ_AHEAD)
@@ -251,3 +322,17 @@ class Replay:
                 waiting.extend(islice(asked, 1))
         finally:
             threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _bodies(batch: EntryBatch) -> Bodies:
+    return [body if kind == _COMMAND else None for _, kind, body in batch.entries]
+
+
+def _read_base(base: Base, file: Path) -> Rebuilt:
+    with suppress(OSError):  # the reader meets it again, and says what to do
+        if key_id_in(next(blocks_of(file), b"")):
+            raise CorruptSnapshot(file, f"it is encrypted. If the whole archive is, {GIVE_THE_KEY}")
+    with reading(file) as reader:
+        if reader.meta.index != base.log_index:
+            raise CorruptSnapshot(file, f"it is the backup at log index {reader.meta.index}")
+        return Rebuilt(restored_in_memory(reader, file), reader.header.cluster_id, reader.meta.term)

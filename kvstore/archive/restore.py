@@ -1,4 +1,4 @@
-"""Makes the data directory of a node from a moment of an archive.
+"""Makes the data directory of a node from a moment of an archive, or a backup file.
 
 Users and keys that the archive's last moment no longer has are removed: they may have leaked. Comparing the
 two moments also finds removals within a gap, and is not misled by attempts that the cluster refused.
@@ -15,11 +15,13 @@ from zlib import crc32
 from kvstore.archive.catalog import Mark, ms_of
 from kvstore.archive.errors import DamagedArchive
 from kvstore.archive.replay import Rebuilt, Replay
+from kvstore.backup.backup_file import BackupFile
 from kvstore.backup.restore import RestoredNode, write_node
 from kvstore.protocol.users import User
 from kvstore.protocol_codes import REMOVE_KEY, REMOVE_USER
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import SnapshotMeta
+from raft.core.membership import Configuration
 from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader
 
 When = int | datetime | None
@@ -32,6 +34,7 @@ class Moment(NamedTuple):
     removed: list[str]  # users, and keys as USER/LABEL
     changed: list[str]  # users that had another password or other rights later; they are as they were
     warnings: list[str]
+    added: list[str]  # users and keys that came later, and so are missing
 
 
 def store_at(replay: Replay, when: When) -> Rebuilt:
@@ -47,25 +50,40 @@ def store_at(replay: Replay, when: When) -> Rebuilt:
     return rebuilt
 
 
-def moment_of(replay: Replay, when: When) -> Moment:
-    """Returns the store as it was, without the users and keys that were removed later."""
+def moment_of(replay: Replay, when: When, *, keeps_users: bool = False) -> Moment:
+    """Returns the store as it was, without the users and keys that were removed later, unless `keeps_users`.
+
+    The same revision gives the same store, as long as nobody changes users or other settings.
+    """
     if when is None:
         rebuilt = store_at(replay, None)
-        return Moment(rebuilt, rebuilt.mark, [], [], list(replay.damages.values()))
+        return Moment(rebuilt, rebuilt.mark, [], [], list(replay.damages.values()), [])
     rebuilt, why_short = replay.newest()
     later, known_to = rebuilt.machine.users.frozen(), rebuilt.mark
     last_index = rebuilt.machine.applied_index
-    if when != known_to.revision:
-        del rebuilt  # one store at a time
-        rebuilt = store_at(replay, when)
-    machine = rebuilt.machine
-    removed, changed = _remove_users(machine, later) if last_index > machine.applied_index else ([], [])
+    del rebuilt  # one store at a time
+    rebuilt = replay.settled_at(when) if isinstance(when, int) else store_at(replay, when)
+    machine, is_earlier = rebuilt.machine, last_index > rebuilt.machine.applied_index
+    added = _added(machine.users.frozen(), later) if is_earlier else []
+    removed, changed = _remove_users(machine, later) if is_earlier and not keeps_users else ([], [])
     warnings = [text for text in replay.damages.values() if text not in why_short]
     if known_to.revision > machine.revision:
-        warnings.append(f"the archive goes on to {known_to}; those later changes are left out")
+        warnings.append(
+            f"the archive goes on to {known_to}; those later changes are left out, also of quotas"
+        )
     if why_short:
         warnings.append(f"what happened after {known_to} is unknown, removals of users, too: {why_short}")
-    return Moment(rebuilt, rebuilt.mark, removed, changed, warnings)
+    return Moment(rebuilt, rebuilt.mark, removed, changed, warnings, added)
+
+
+def _added(earlier: list[User], later: list[User]) -> list[str]:
+    by_number, added = {user.number: user for user in earlier}, []
+    for user in later:
+        if (then := by_number.get(user.number)) is None:
+            added.append(user.name)
+        else:
+            added += [f"{user.name}/{key.label}" for key in user.keys if key not in then.keys]
+    return added
 
 
 def _remove_users(machine: StoreMachine, later: list[User]) -> tuple[list[str], list[str]]:
@@ -101,9 +119,22 @@ def restore_moment(
     machine = rebuilt.machine
     if not keep_revisions:
         machine.await_raise()
+    meta, content = _snapshot_of(rebuilt, b"")
+    header = SnapshotHeader(rebuilt.cluster_id, CHUNK_BYTES, meta)
+    return write_node(machine, header, content, name=name, data_dir=data_dir, members=members, token=token)
+
+
+def write_moment(rebuilt: Rebuilt, backup: BackupFile) -> SnapshotMeta:
+    """Writes a backup, as `assent snapshot save` would have then. A restore sets the members."""
+    meta, content = _snapshot_of(rebuilt, Configuration().encode())
+    backup.write_snapshot(rebuilt.cluster_id, meta, content)
+    return meta
+
+
+def _snapshot_of(rebuilt: Rebuilt, configuration: bytes) -> tuple[SnapshotMeta, list[bytes]]:
+    machine = rebuilt.machine
     content, checksum = list(machine.snapshot()), 0  # far smaller than the store, and slow to make twice
     for data in content:
         checksum = crc32(data, checksum)
-    meta = SnapshotMeta(machine.applied_index, rebuilt.term, b"", sum(map(len, content)), checksum)
-    header = SnapshotHeader(rebuilt.cluster_id, CHUNK_BYTES, meta)
-    return write_node(machine, header, content, name=name, data_dir=data_dir, members=members, token=token)
+    size_bytes = sum(map(len, content))
+    return SnapshotMeta(machine.applied_index, rebuilt.term, configuration, size_bytes, checksum), content

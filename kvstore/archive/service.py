@@ -1,18 +1,25 @@
-"""Runs an archiver and a keeper until the process is told to end, and tries again after each failure."""
+"""Runs an archiver and a keeper until the process is told to end, and tries again after each failure.
+
+Both work in threads of their own. The caller's thread only watches them, so it hears a signal and notices
+that nothing is saved, also while they are stuck in a call.
+"""
 
 from __future__ import annotations
 
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from hashlib import sha256
 from typing import Final
 
 from kvstore.archive.archiver import LASTING, Archiver
 from kvstore.archive.catalog import Base
+from kvstore.archive.errors import NothingSaved, PlaceFailed
 from kvstore.archive.feed import Feed
-from kvstore.archive.keeper import TIDY_SECONDS, Keeper, Policy
+from kvstore.archive.keeper import TIDY_SECONDS, Keeper
 from kvstore.archive.place import Place
+from kvstore.archive.policy import Policy
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.protocol_codes import NONCE_BYTES
@@ -22,6 +29,8 @@ LOOK_SECONDS: Final = 0.1  # how often the keeper looks whether a base is needed
 PROBE_WRITES: Final = 4  # the time of this many writes lies between two looks whether the place was emptied
 FIRST_RETRY_SECONDS: Final = 1.0  # after the keeper has failed; it doubles up to TIDY_SECONDS
 REPEAT_SECONDS: Final = 60  # a failure that lasts is told this often
+WATCH_SECONDS: Final = 0.5
+END_SECONDS: Final = 1.0  # for the threads to end their calls
 
 
 class Service:
@@ -45,48 +54,93 @@ class Service:
         self._keeper = Keeper(clients[1], place, policy, warn=warn)
         self._place, self._policy, self._warn, self._on_base = place, policy, warn, on_base
         self._is_stopping = threading.Event()
-        self._fatal: Exception | None = None  # what has ended the keeper's thread
+        self._threads: list[threading.Thread] = []
+        self._fatal: Exception | None = None  # what has ended one of the threads
+        self._good_rounds = 0  # in which all changes were saved
+        self._keeper_error: Exception | None = None  # of its last round
         self.last_error: Exception | None = None  # of the last try to save changes
 
     def once(self) -> None:
         """Brings the archive up to date."""
-        self._archiver.catch_up()
+        try:
+            self._archiver.catch_up()
+        except PlaceFailed:
+            if self._archiver.owner is None:
+                raise
+            self._keeper.prune(self._keeper.catalog(self._archiver.owner))  # the place may be full
+            self._archiver.catch_up()
         self._keep()
         self._archiver.catch_up()  # up to the base, and tells the nodes that the archive is of use
         self._archiver.tell()
 
-    def run(self) -> None:
-        """Ends only with an exception: KeyboardInterrupt, or an error that another try would meet again."""
-        threading.Thread(target=self._keep_on, name="keeper", daemon=True).start()
-        trouble = _Trouble("changes are being saved now", self._warn)
+    def run(self, patience_seconds: float, on_look: Callable[[], None] = lambda: None) -> None:
+        """Ends only with an exception: KeyboardInterrupt, an error that another try would meet again, or
+        NothingSaved after `patience_seconds` without progress."""
         try:
-            while self._fatal is None:
-                next_at = time.monotonic() + self._place.write_every_seconds
-                self.last_error = trouble.attempt(self._archiver.catch_up)
-                time.sleep(max(0.0, next_at - time.monotonic()))
-            raise self._fatal
+            for work in (self._save_on, self._keep_on):
+                self._threads.append(threading.Thread(target=self._guard, args=[work], daemon=True))
+                self._threads[-1].start()
+            self._watch(patience_seconds, on_look)
         finally:
             self._is_stopping.set()
+
+    def has_ended(self) -> bool:
+        """After run(), waits a moment for the threads. False: one is still in a call."""
+        until = time.monotonic() + END_SECONDS
+        for thread in self._threads:
+            if thread.is_alive():
+                thread.join(max(0.0, until - time.monotonic()))
+        return not any(thread.is_alive() for thread in self._threads)
+
+    def _watch(self, patience_seconds: float, on_look: Callable[[], None]) -> None:
+        archiver, seen, stalled_seconds = self._archiver, (0, 0), 0.0
+        while not self._is_stopping.wait(WATCH_SECONDS):
+            on_look()
+            progress = self._good_rounds, archiver.saved_index
+            # Changes without a base are of no use. A base that only takes long is no failure.
+            why = self._keeper_error if archiver.based_index < archiver.needed_index else None
+            # Looks are counted, and not seconds: a machine that was suspended has not failed.
+            stalled_seconds = 0.0 if progress != seen and why is None else stalled_seconds + WATCH_SECONDS
+            seen = progress
+            if stalled_seconds >= patience_seconds:
+                why = why or self.last_error
+                raise NothingSaved(
+                    f"no change could be saved to {self._place.address} for {patience_seconds:g} s: "
+                    f"{str(why or 'a call does not return').rstrip('.')}. The archiver ends, so that its "
+                    "supervisor starts it anew"
+                ) from why
+        assert self._fatal is not None
+        raise self._fatal
+
+    def _guard(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except Exception as error:
+            self._fatal = error
+            self._is_stopping.set()
+
+    def _save_on(self) -> None:
+        trouble, next_at = _Trouble("changes are being saved now", self._warn), 0.0
+        while not self._is_stopping.wait(max(0.0, next_at - time.monotonic())):
+            next_at = time.monotonic() + self._place.write_every_seconds
+            self.last_error = trouble.attempt(self._archiver.catch_up)
+            self._good_rounds += self.last_error is None
 
     def _keep_on(self) -> None:
         archiver, trouble = self._archiver, _Trouble("base backups and rotation work now", self._warn)
         due_at, probe_at, retry_seconds = 0.0, 0.0, 0.0
-        try:
-            while not self._is_stopping.wait(LOOK_SECONDS):
-                if archiver.owner and archiver.based_index and time.monotonic() >= probe_at:
-                    if self._keeper.is_emptied():
-                        archiver.based_index = 0  # so the nodes no longer hear of a good lag
-                        self._keeper.tell_of_loss()
-                    probe_at = time.monotonic() + PROBE_WRITES * self._place.write_every_seconds
-                is_urgent = archiver.based_index < archiver.needed_index and not retry_seconds
-                if archiver.owner and archiver.needed_index and (is_urgent or time.monotonic() >= due_at):
-                    has_failed = trouble.attempt(self._keep) is not None
-                    retry_seconds = has_failed * min(2 * retry_seconds or FIRST_RETRY_SECONDS, TIDY_SECONDS)
-                    due_at = time.monotonic() + (
-                        retry_seconds or min(TIDY_SECONDS, self._policy.every_seconds)
-                    )
-        except Exception as error:
-            self._fatal = error
+        while not self._is_stopping.wait(LOOK_SECONDS):
+            if archiver.owner and archiver.based_index and time.monotonic() >= probe_at:
+                if self._keeper.is_emptied():
+                    archiver.based_index = 0  # so the nodes no longer hear of a good lag
+                    self._keeper.tell_of_loss()
+                probe_at = time.monotonic() + PROBE_WRITES * self._place.write_every_seconds
+            is_urgent = archiver.based_index < archiver.needed_index and not retry_seconds
+            if archiver.owner and archiver.needed_index and (is_urgent or time.monotonic() >= due_at):
+                self._keeper_error = trouble.attempt(self._keep)
+                has_failed = self._keeper_error is not None
+                retry_seconds = has_failed * min(2 * retry_seconds or FIRST_RETRY_SECONDS, TIDY_SECONDS)
+                due_at = time.monotonic() + (retry_seconds or min(TIDY_SECONDS, self._policy.every))
 
     def _keep(self) -> None:
         keep_up(self._archiver, self._keeper, self._on_base)
@@ -107,12 +161,21 @@ def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None])
             keeper.tell_of_loss()
         archiver.needed_index = max(archiver.needed_index, last_index)
     archiver.based_index = catalog.restorable_index
-    if keeper.is_base_due(catalog, archiver.needed_index):
-        base = keeper.take_base(owner)
-        archiver.based_index = base.log_index
-        on_base(base)
-        catalog = keeper.catalog(owner)
-    keeper.tidy(catalog)
+    # Deleting makes the room that a base may need. Neither step is left out because the other one fails.
+    with suppress(PlaceFailed):
+        catalog = keeper.prune(catalog)
+    try:
+        if keeper.is_base_due(catalog, archiver.needed_index, archiver.doubted_index):
+            base = keeper.take_base(owner, catalog.last_index)
+            archiver.based_index = base.log_index
+            on_base(base)
+            catalog = keeper.catalog(owner)
+    except (AssentError, StorageError) as error:
+        if not isinstance(error, LASTING):
+            with suppress(PlaceFailed):
+                keeper.tidy(catalog)
+        raise
+    keeper.tidy(keeper.prune(catalog))
 
 
 class _Trouble:

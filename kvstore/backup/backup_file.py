@@ -1,19 +1,22 @@
 """Backup files: one snapshot in a file of its own.
 
 A backup is written as FILE.partial, which is locked. It gets its name after it was synced and read back from
-the disk, so FILE is complete or does not exist.
+the disk, so FILE is complete or does not exist. With a key, only encrypted bytes reach the disk.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from kvstore.backup.encryption import EncryptionKey, Encryptor, Undecryptable, decrypted
 from kvstore.errors import AssentError
+from raft.core.entries import SnapshotMeta
 from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles
-from raft.disk.snapshot_files import SnapshotReader
+from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader, SnapshotReader, encode_chunk
 from raft.storage import CorruptSnapshot
 
 PARTIAL_SUFFIX = ".partial"
@@ -43,34 +46,56 @@ class DamagedBackup(CorruptSnapshot):
 class BackupFile:
     """An unfinished backup. Its owner ends it with commit() or abandon()."""
 
-    def __init__(self, path: Path, *, overwrite: bool = False, files: Files | None = None) -> None:
+    def __init__(
+        self,
+        path: Path,
+        *,
+        overwrite: bool = False,
+        files: Files | None = None,
+        key: EncryptionKey | None = None,
+    ) -> None:
         """Raises BackupRefused, and StorageFailed if the directory cannot be written to."""
         self.path = path
         self._partial = path.with_name(path.name + PARTIAL_SUFFIX)
         self._overwrite = overwrite
         self._disk = FailStop(files or OsFiles())
-        self._end = 0
+        self.size_bytes = 0
+        self._key = key
+        self._encryptor = None if key is None else Encryptor(key)
         self._check_name()
         self._descriptor: Descriptor | None = self._claim()
 
     def write(self, data: bytes) -> None:
         """Write the next bytes."""
+        self._append(data if self._encryptor is None else self._encryptor.feed(data))
+
+    def write_snapshot(self, cluster_id: str, meta: SnapshotMeta, content: Iterable[bytes]) -> None:
+        """Write a whole backup. `meta` has the size and the checksum of `content`."""
+        self.write(SnapshotHeader(cluster_id, CHUNK_BYTES, meta).encode())
+        for number, chunk in enumerate(_chunks(content)):
+            self.write(encode_chunk(meta, number, chunk))
+
+    def _append(self, data: bytes) -> None:
+        if not data:
+            return
         assert self._descriptor is not None, f"{self._partial} is closed"
-        self._disk.write(self._partial, self._descriptor, data, self._end)
+        self._disk.write(self._partial, self._descriptor, data, self.size_bytes)
         # The sync at the end then has little to do.
         self._disk.call(
-            self._partial, self._disk.files.start_writeback, self._descriptor, self._end, len(data)
+            self._partial, self._disk.files.start_writeback, self._descriptor, self.size_bytes, len(data)
         )
-        self._end += len(data)
+        self.size_bytes += len(data)
 
     def commit(self) -> None:
         """Make the file durable, read it back, and give it its name. Raises DamagedBackup if bytes differ."""
         disk, partial, descriptor = self._disk, self._partial, self._descriptor
         assert descriptor is not None, f"{partial} is closed"
+        if self._encryptor is not None:
+            self._append(self._encryptor.finish())
         disk.call(partial, disk.files.fdatasync, descriptor)
         disk.call(partial, disk.files.forget_cached, descriptor)
-        with reading(partial, SAVE_ELSEWHERE):
-            self._check_name()
+        disk.call(partial, self._read_back)
+        self._check_name()
         disk.call(partial, disk.files.rename, partial, self.path)
         disk.call(self.path.parent, disk.files.fsync_directory, self.path.parent)
         self._close()
@@ -80,6 +105,16 @@ class BackupFile:
         if self._descriptor is not None:
             self._partial.unlink(missing_ok=True)
             self._close()
+
+    def _read_back(self) -> None:
+        if self._key is None:
+            with reading(self._partial, SAVE_ELSEWHERE):
+                return
+        try:
+            with self._partial.open("rb") as file:
+                deque(decrypted(file, self._key), maxlen=0)
+        except Undecryptable as error:
+            raise DamagedBackup(CorruptSnapshot(self._partial, str(error)), SAVE_ELSEWHERE) from None
 
     def _check_name(self) -> None:
         if self.path.is_dir():
@@ -111,6 +146,18 @@ class BackupFile:
         descriptor, self._descriptor = self._descriptor, None
         if descriptor is not None:
             self._disk.close(descriptor)
+
+
+def _chunks(slices: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the same bytes in chunks of a snapshot file."""
+    buffer = bytearray()
+    for data in slices:
+        buffer += data
+        while len(buffer) >= CHUNK_BYTES:
+            yield bytes(buffer[:CHUNK_BYTES])
+            del buffer[:CHUNK_BYTES]
+    if buffer:
+        yield bytes(buffer)
 
 
 def _is_same(path: Path, descriptor: Descriptor) -> bool:

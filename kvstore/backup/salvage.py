@@ -5,7 +5,6 @@ A new cluster can begin with that file. Nothing in the directory is changed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -17,7 +16,6 @@ from kvstore.watch.watch_plane import WatchPlane
 from raft.core.entries import SnapshotMeta
 from raft.disk.damaged_log_reader import IntactParts, find_intact_parts
 from raft.disk.inspection import Inspection, ReadOnlyFiles
-from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader, encode_chunk
 from raft.state_machine import restore_all
 from raft.storage import CorruptLog, CorruptSnapshot, StorageError, StorageFailed, WrongDirectory
 
@@ -85,9 +83,7 @@ class Remains:
         meta = measured(self.meta, self._machine)
         backup = BackupFile(file, overwrite=overwrite)
         try:
-            backup.write(SnapshotHeader(self.found.cluster_id, CHUNK_BYTES, meta).encode())
-            for number, chunk in enumerate(_chunks(self._machine.snapshot())):
-                backup.write(encode_chunk(meta, number, chunk))
+            backup.write_snapshot(self.found.cluster_id, meta, self._machine.snapshot())
             backup.commit()
         finally:
             backup.abandon()
@@ -117,15 +113,3 @@ def _rebuilt(parts: IntactParts) -> tuple[StoreMachine, int]:
         if count < len(bodies):
             machine.apply(first_index + count, bodies[count:])
     return machine, committed_revision
-
-
-def _chunks(slices: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the same bytes in chunks of a snapshot file."""
-    buffer = bytearray()
-    for data in slices:
-        buffer += data
-        while len(buffer) >= CHUNK_BYTES:
-            yield bytes(buffer[:CHUNK_BYTES])
-            del buffer[:CHUNK_BYTES]
-    if buffer:
-        yield bytes(buffer)

@@ -72,6 +72,7 @@ _CODES = {
     "kvstore.archive.errors.PlaceFailed": DISK_FAILED,
     "kvstore.archive.errors.WrongArchive": DATA_DIRECTORY,
     "kvstore.backup.backup_file.BackupRefused": REFUSED,
+    "kvstore.backup.encryption.WrongKey": USAGE,
     "kvstore.client.errors.HeldByAnother": HELD_BY_ANOTHER,
     "kvstore.client.errors.NotHeld": LOCK_LOST,
     "kvstore.client.errors.RevisionWentBack": GENERAL,

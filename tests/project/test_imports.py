@@ -128,7 +128,7 @@ TABLE = {
             "raft.disk",
             *RAFT_INTERFACES,
         ),
-        PURE | {"gc", "os", "pathlib", "secrets", "shutil"},
+        PURE | {"gc", "nacl", "os", "pathlib", "secrets", "shutil"},
     ),
     "kvstore/archive": Room(
         (

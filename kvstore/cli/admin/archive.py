@@ -1,4 +1,4 @@
-"""snapshot list and verify, and what other commands do with an archive or with object storage.
+"""snapshot list, verify and export, and what other commands do with an archive or with object storage.
 
 Each function imports what it needs when it runs, so that other commands start quickly.
 """
@@ -6,26 +6,50 @@ Each function imports what it needs when it runs, so that other commands start q
 from __future__ import annotations
 
 import gc
-import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from kvstore.cli import exit_codes, output
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in, local_file
+from kvstore.cli.moments import Moment
 from kvstore.cli.options import Invocation
-from kvstore.cli.params import Address
+from kvstore.cli.params import POSITIVE, Address
 from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
-    from kvstore.archive.catalog import Base, Catalog, Mark
-    from kvstore.archive.keeper import Policy
+    from datetime import datetime
+
+    from kvstore.archive import restore
+    from kvstore.archive.catalog import Catalog, Mark
     from kvstore.archive.place import Place
     from kvstore.archive.replay import Replay
+    from kvstore.state_machine.state_machine import StoreMachine
 
-_ARCHIVE = click.argument("address", metavar="ARCHIVE", type=Address(exists=True, file_okay=False))
+ARCHIVE = click.argument("address", metavar="ARCHIVE", type=Address(exists=True, file_okay=False))
+Command = TypeVar("Command", bound=Callable[..., None])
+
+
+def moment_options(command: Command) -> Command:
+    """Adds the options that choose a moment of an archive."""
+    for option in (
+        click.option(
+            "--keep-users",
+            is_flag=True,
+            help="Of an archive: also bring back the users and keys that were removed after that moment.",
+        ),
+        click.option(
+            "--at",
+            type=Moment(may_be_revision=False),
+            help="Of an archive: take this time, such as 14:05 or '2h ago'.",
+        ),
+        click.option("--rev", "revision", type=POSITIVE, help="Of an archive: take revision N."),
+    ):
+        command = option(command)
+    return command
 
 
 def archive_at(source: Path | str) -> Place | None:
@@ -33,13 +57,58 @@ def archive_at(source: Path | str) -> Place | None:
     if isinstance(source, Path) and (str(source) == "-" or not source.is_dir()):
         return None
     from kvstore.archive.bucket import Bucket
+    from kvstore.archive.errors import AccessRefused
     from kvstore.archive.place import place_at
 
     if isinstance(source, str):
         folder, _, name = source.rpartition("/")
-        if name and folder != "s3:/" and Bucket(folder).has(name):
-            return None
+        with suppress(AccessRefused):  # credentials for an archive often allow only what lies below it
+            if name and folder != "s3:/" and Bucket(folder).has(name):
+                return None
     return place_at(source)
+
+
+def opened(address: Path | str, key_file: str) -> Place:
+    """Returns the archive at `address`. Raises WrongKey unless the key is its own, or both have none."""
+    from kvstore.archive.encrypted_place import with_key
+    from kvstore.archive.place import place_at
+
+    return with_key(place_at(address), key_in(key_file))
+
+
+def store_in(
+    source: Path | str, when: int | datetime | None, key_file: str, present_revision: Callable[[], int]
+) -> tuple[StoreMachine, str]:
+    """For `revert --from`: returns the store in a backup, or at a moment of an archive, and a name for it.
+
+    `present_revision` asks the cluster. An archive that has reached it also has all times up to now.
+    """
+    from kvstore.archive.errors import BeyondTheEnd
+    from kvstore.archive.restore import store_at
+    from kvstore.backup.backup_file import USE_ANOTHER, reading
+    from kvstore.backup.restorable_check import restored_in_memory
+    from kvstore.cli.admin.unpack import unpacked
+
+    if archive_at(source) is None:
+        with (
+            Progress("reading the backup"),
+            unpacked(source, key_in(key_file)) as plain,
+            reading(plain) as reader,
+        ):
+            return restored_in_memory(reader, plain, remedy=USE_ANOTHER), f"the backup {source}"
+    place, present = opened(source, key_file), present_revision()
+    with replaying(place) as (replay, _):
+        try:
+            rebuilt = store_at(replay, when)
+        except BeyondTheEnd:
+            if isinstance(when, int) or replay.catalog.spans[-1].end.revision != present:
+                raise
+            rebuilt = store_at(replay, None)
+    for damage in replay.damages.values():
+        warn(damage)
+    if when is None and rebuilt.mark.revision == present:
+        warn("the archive's newest moment is the present: name an earlier one with --to")
+    return rebuilt.machine, f"{rebuilt.mark} in the archive {place.address}"
 
 
 @contextmanager
@@ -60,68 +129,112 @@ def replaying(place: Place) -> Iterator[tuple[Replay, Progress]]:
         gc.enable()
 
 
-def follow(invocation: Invocation, address: Path | str, policy: Policy, *, once: bool) -> int:
-    """Writes the archive until a signal comes. Returns the exit code of the last try."""
-    from kvstore.archive.place import place_at
-    from kvstore.archive.service import Service
-
-    place = place_at(address)
-
-    def on_base(base: Base) -> None:
-        if invocation.write_out == "json":
-            output.write_json({"file": f"{place.address}/{base.name}", "revision": base.mark.revision})
-        else:
-            output.write_line(f"saved a base backup at {base.mark} to {place.address}".encode())
-        output.flush()
-
-    with invocation.client() as one, invocation.client() as other:
-        service = Service((one, other), invocation.endpoints, place, policy, warn=_warn, on_base=on_base)
-        if once:
-            service.once()
-            return exit_codes.OK
-        signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM acts like Ctrl-C
-        try:
-            service.run()
-        except KeyboardInterrupt:
-            pass
-    error = service.last_error
-    return exit_codes.OK if error is None else exit_codes.code_of(error) or exit_codes.GENERAL
-
-
-def _warn(text: str) -> None:
+def warn(text: str) -> None:
     output.say(f"assent: {text}")
 
 
-@click.command("list")
-@_ARCHIVE
+def facts_of(moment: restore.Moment) -> dict[str, object]:
+    from kvstore.archive.catalog import time_of
+
+    time = time_of(moment.mark.time_ms).isoformat() if moment.mark.time_ms else None
+    return {
+        "time": time,
+        "removed": moment.removed,
+        "changed_later": moment.changed,
+        "added_later": moment.added,
+    }
+
+
+def warn_of(moment: restore.Moment) -> None:
+    for warning in moment.warnings:
+        warn(warning)
+    if moment.removed:
+        names = ", ".join(moment.removed)
+        warn(f"users and keys that were removed later stay removed: {names}. --keep-users brings them back")
+    if moment.changed:
+        warn(f"these users got other rights or passwords later, so repeat that: {', '.join(moment.changed)}")
+    if moment.added:
+        warn(f"these users and keys were added later, so add them again: {', '.join(moment.added)}")
+
+
+@click.command("export")
+@ARCHIVE
+@click.argument("file", type=Address(dir_okay=False))
+@moment_options
+@ENCRYPTION_KEY
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.pass_context
-def list_moments(ctx: click.Context, address: Path | str) -> None:
+def export(
+    ctx: click.Context,
+    /,
+    address: Path | str,
+    file: Path | str,
+    revision: int | None,
+    at: datetime | None,
+    keep_users: bool,
+    key_file: str,
+    force: bool,
+) -> None:
+    """Write one moment of an archive to FILE, as a backup.
+
+    That is the newest moment, or that of --at or --rev. FILE is like one from `assent snapshot save`: all
+    members can restore it, and it stays when the archive moves on. It is encrypted if the archive is. FILE
+    may also be - or s3://BUCKET/PATH.
+    """
+    from contextlib import ExitStack
+
+    from kvstore.archive.restore import moment_of, write_moment
+    from kvstore.backup.backup_file import BackupFile
+
+    if revision and at:
+        raise click.UsageError("use either --rev or --at, not both")
+    place = opened(address, key_file)
+    with local_file(file, overwrite=force) as path, ExitStack() as stack:
+        backup = BackupFile(path, overwrite=force, key=key_in(key_file))  # before the long part
+        stack.callback(backup.abandon)
+        with replaying(place) as (replay, progress):
+            moment = moment_of(replay, revision or at, keeps_users=keep_users)
+            progress.doing = "writing the backup"
+            meta = write_moment(moment.rebuilt, backup)
+            backup.commit()
+    keys = moment.rebuilt.machine.status()["keys"]
+    assert isinstance(keys, int)
+    if str(file) != "-" and ctx.obj.write_out == "json":
+        facts = {"file": str(file), "cluster_id": moment.rebuilt.cluster_id, "index": meta.index}
+        output.write_json(facts | {"revision": moment.mark.revision, "keys": keys} | facts_of(moment))
+    elif str(file) != "-":
+        output.write_line(f"saved {output.counted(keys, 'key')} at {moment.mark} to {file}".encode())
+    warn_of(moment)
+
+
+@click.command("list")
+@ARCHIVE
+@ENCRYPTION_KEY
+@click.pass_context
+def list_moments(ctx: click.Context, address: Path | str, key_file: str) -> None:
     """Show which moments an archive can restore.
 
     ARCHIVE is the directory or the s3:// address of `assent snapshot schedule --continuous`. Each revision
     within a line can be restored. Only the names of the files are read: `assent snapshot verify` checks them.
     """
-    from kvstore.archive.place import place_at
-
-    with replaying(place_at(address)) as (replay, _):
+    with replaying(opened(address, key_file)) as (replay, _):
         catalog = replay.catalog
     _show(ctx.obj, catalog, {})
     if catalog.restorable_index < catalog.last_index:
-        _warn("later changes are there, but cannot be restored until the archiver has saved another base")
+        warn("later changes are there, but cannot be restored until the archiver has saved another base")
 
 
 @click.command("verify")
-@_ARCHIVE
+@ARCHIVE
+@ENCRYPTION_KEY
 @click.pass_context
-def verify(ctx: click.Context, address: Path | str) -> None:
+def verify(ctx: click.Context, address: Path | str, key_file: str) -> None:
     """Restore everything in an archive on trial.
 
     Each base backup is restored in memory, and the changes behind it are applied. They must lead to the next
     base. This takes as much memory as a node. Nothing is changed, and the archiver may go on meanwhile.
     """
-    from kvstore.archive.place import place_at
-
-    with replaying(place_at(address)) as (replay, _):
+    with replaying(opened(address, key_file)) as (replay, _):
         problems = replay.verify()
     if ctx.obj.write_out == "json":
         _show(ctx.obj, replay.catalog, {"problems": problems})
@@ -129,7 +242,7 @@ def verify(ctx: click.Context, address: Path | str) -> None:
         _show(ctx.obj, replay.catalog, {})
         output.write_line(b"all of it was restored on trial")
     for problem in problems:
-        _warn(problem)
+        warn(problem)
     output.flush()
     ctx.exit(exit_codes.CORRUPT if problems else exit_codes.OK)
 
@@ -144,6 +257,8 @@ def _show(invocation: Invocation, catalog: Catalog, more: dict[str, Any]) -> Non
     def cells(mark: Mark) -> tuple[str, str]:
         return str(mark.revision), format_time(time_of(mark.time_ms))
 
+    if catalog.has_met_fork:
+        warn("an archiver has refused nodes whose log is not this archive's. Their changes are not in it")
     spans, newest = catalog.spans, catalog.spans[-1].end
     if invocation.write_out == "json":
         listed = [

@@ -6,32 +6,31 @@
 from __future__ import annotations
 
 import signal
-import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 import click
 
 from kvstore.cli import Group, exit_codes, output
-from kvstore.cli.admin import archive
+from kvstore.cli.admin import archive, archiver
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in, local_file, new_key
 from kvstore.cli.admin.wal import BACKUP, inspect
-from kvstore.cli.moments import Moment, Period
 from kvstore.cli.options import Invocation
-from kvstore.cli.params import NOT_NEGATIVE, POSITIVE, Address, Duration
+from kvstore.cli.params import Address, Duration
 from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from kvstore.archive.place import Place
+    from kvstore.backup.encryption import EncryptionKey
     from kvstore.backup.restore import RestoredNode
     from kvstore.backup.salvage import Salvaged
     from kvstore.client.ops.snapshot import SavedSnapshot
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
-KEEP_CHANGES_SECONDS = 7 * 86_400
 FIRST_RETRY_SECONDS = 60  # after a failure. The pause doubles with each failure, up to --every
 
 
@@ -43,13 +42,17 @@ def snapshot() -> None:
 snapshot.add_command(inspect)
 snapshot.add_command(archive.list_moments)
 snapshot.add_command(archive.verify)
+snapshot.add_command(archive.export)
+snapshot.add_command(archiver.prune)
+snapshot.add_command(new_key)
 
 
 @snapshot.command("save")
 @click.argument("file", type=Address(dir_okay=False))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@ENCRYPTION_KEY
 @click.pass_context
-def save(ctx: click.Context, file: Path | str, force: bool) -> None:
+def save(ctx: click.Context, file: Path | str, force: bool, key_file: str) -> None:
     """Save all keys to FILE.
 
     The file has the keys as of one moment after the command began. Others can write meanwhile. FILE appears
@@ -59,84 +62,39 @@ def save(ctx: click.Context, file: Path | str, force: bool) -> None:
     If a node sends nothing for --timeout seconds, the next one of --endpoints is asked. A node serves two
     backups at a time.
     """
-    invocation: Invocation = ctx.obj
-    if isinstance(file, str):
-        _show_saved(invocation, file, _save_to_bucket(invocation, file, overwrite=force))
-    elif str(file) == "-":
-        _save_to_stdout(invocation)
-    else:
-        _show_saved(invocation, file, _save(invocation, file, overwrite=force))
-
-
-def _save_to_bucket(invocation: Invocation, address: str, *, overwrite: bool) -> SavedSnapshot:
-    from tempfile import TemporaryDirectory
-
-    from kvstore.archive.bucket import Bucket
-
-    folder, _, name = address.rpartition("/")
-    if not name or folder == "s3:/":
-        raise click.BadParameter("expected s3://BUCKET/NAME, with the name of the backup", param_hint="FILE")
-    bucket = Bucket(folder)
-    if bucket.has(name) and not overwrite:
-        raise exit_codes.NameTaken(f"{address} is there already: give another name, or --force to replace it")
-    with TemporaryDirectory(prefix="assent-backup-") as scratch:
-        saved = _save(invocation, file := Path(scratch) / "backup")
-        with Progress("uploading"):
-            bucket.upload(name, file)
-    return saved
-
-
-def _save_to_stdout(invocation: Invocation) -> None:
-    """Writes the backup only once it is complete, so that a reader cannot mistake a part for the whole."""
-    if sys.stdout.isatty():
-        raise click.UsageError("a backup is not text: write it to a pipe or a file")
-    import shutil
-    from tempfile import TemporaryDirectory
-
-    with TemporaryDirectory(prefix="assent-backup-") as folder:
-        file = Path(folder) / "backup"
-        _save(invocation, file)
-        with file.open("rb") as saved:
-            shutil.copyfileobj(saved, sys.stdout.buffer)
+    key = key_in(key_file)
+    with local_file(file, overwrite=force) as path:
+        saved = _save(ctx.obj, path, key, overwrite=force)
+    if str(file) != "-":
+        _show_saved(ctx.obj, file, saved)
 
 
 @snapshot.command("schedule")
 @click.argument("directory", metavar="DIR", type=Address(file_okay=False, writable=True))
 @click.option("--continuous", is_flag=True, help="Also save every change, within seconds.")
-@click.option("--every", type=Duration(), default="1h", show_default=True, help="The time between snapshots.")
-@click.option("--keep", type=POSITIVE, default=24, show_default=True, metavar="N", help="Keep the newest N.")
-@click.option(
-    "--keep-daily",
-    type=NOT_NEGATIVE,
-    default=7,
-    show_default=True,
-    metavar="N",
-    help="Also keep the last snapshot of each of N days.",
-)
-@click.option(
-    "--keep-weekly",
-    type=NOT_NEGATIVE,
-    default=4,
-    show_default=True,
-    metavar="N",
-    help="Also keep the last snapshot of each of N weeks.",
-)
-@click.option(
-    "--keep-changes",
-    type=Period(),
-    help="With --continuous: keep each moment of this time restorable.  [default: 7d]",
-)
+@click.option("--every", type=Duration(), help="The time between snapshots.  [default: 1h]")
+@archiver.keep_options
 @click.option("--once", is_flag=True, help="Save one snapshot and end, as for cron.")
+@ENCRYPTION_KEY
+@click.option(
+    "--write-every",
+    type=Duration(),
+    help="Of an archive: write changes this often. The default is 0.5 s, and 2 s in object storage.",
+)
+@click.option(
+    "--give-up-after",
+    type=Duration(),
+    help="Of an archive: end with an error if changes cannot be saved for this long.  [default: 10m]",
+)
 @click.pass_context
 def schedule(
     ctx: click.Context,
     /,
     directory: Path | str,
     continuous: bool,
-    every: int,
-    keep_changes: int | None,
     once: bool,
-    **counts: int,
+    key_file: str,
+    **options: int | None,
 ) -> None:
     """Save all keys regularly to files in DIR, and delete old files.
 
@@ -149,42 +107,57 @@ def schedule(
     tells monitors when the last good snapshot was taken.
 
     With --continuous, DIR becomes an archive, from which each moment can be restored. It belongs to one
-    cluster, and several commands may write it. DIR may also be s3://BUCKET/PATH.
+    cluster, and several commands may write it. It remembers --every and what to keep, until these options are
+    given anew. DIR may also be s3://BUCKET/PATH.
     """
-    from datetime import UTC, datetime
-
-    from kvstore.archive.keeper import Policy
-    from kvstore.archive.place import place_at
-    from kvstore.archive.rotation import Rotation
-    from kvstore.cli.admin.snapshot_folder import SnapshotBucket, SnapshotFolder
-
-    if keep_changes and not continuous:
-        raise click.UsageError("--keep-changes needs --continuous")
+    for name in ("keep_changes", "write_every", "give_up_after"):
+        if options[name] and not continuous:
+            raise click.UsageError(f"--{name.replace('_', '-')} needs --continuous")
     if isinstance(directory, Path) and not directory.exists():
         why = "It is not made here, because it may be on a disk that is not mounted"
         raise click.BadParameter(f"{directory} does not exist: make it first. {why}", param_hint="DIR")
-    invocation: Invocation = ctx.obj
-    rotation = Rotation(counts["keep"], counts["keep_daily"], counts["keep_weekly"])
+    pace = archiver.Pace(once, options.pop("write_every"), options.pop("give_up_after"))
+    if 2 * (pace.write_every or 0) > (pace.give_up_after or archiver.GIVE_UP_SECONDS):
+        raise click.UsageError("--give-up-after must be at least twice as long as --write-every")
     if continuous:
-        policy = Policy(every, rotation, keep_changes or KEEP_CHANGES_SECONDS)
-        ctx.exit(archive.follow(invocation, directory, policy, once=once))
+        ctx.exit(archiver.follow(ctx.obj, archive.opened(directory, key_file), options, pace))
+    ctx.exit(_keep_snapshots(ctx.obj, directory, key_in(key_file), options, once=once))
+
+
+def _keep_snapshots(
+    invocation: Invocation,
+    directory: Path | str,
+    key: EncryptionKey | None,
+    options: Mapping[str, int | None],
+    *,
+    once: bool,
+) -> int:
+    from datetime import UTC, datetime
+
+    from kvstore.archive.place import place_at
+    from kvstore.archive.policy import Policy
+    from kvstore.archive.rotation import Rotation
+    from kvstore.cli.admin.snapshot_folder import SnapshotBucket, SnapshotFolder
+
+    policy = Policy().with_options(options)
+    rotation = Rotation(policy.keep, policy.keep_daily, policy.keep_weekly)
     with (
-        SnapshotFolder(directory, rotation)
+        SnapshotFolder(directory, rotation, key)
         if isinstance(directory, Path)
-        else SnapshotBucket(place_at(directory), rotation)
+        else SnapshotBucket(place_at(directory), rotation, key)
     ) as folder:
 
         def take() -> None:
             file, saved = folder.take(
-                lambda untried: _save(invocation, untried, overwrite=True), datetime.now(UTC)
+                lambda untried: _save(invocation, untried, key, overwrite=True), datetime.now(UTC)
             )
             _show_saved(invocation, file, saved)
             output.flush()
 
-        if once:
-            take()
-        else:
-            ctx.exit(_repeat(take, every))
+        if not once:
+            return _repeat(take, policy.every)
+        take()
+        return exit_codes.OK
 
 
 def _repeat(take: Callable[[], None], every_seconds: int) -> int:
@@ -236,12 +209,8 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
     help="Keep the history of FILE, and count on from its revision. Only to look at a backup: revisions, "
     "lock tokens and lease ids of the lost cluster come again.",
 )
-@click.option("--rev", "revision", type=POSITIVE, help="Of an archive: restore revision N.")
-@click.option(
-    "--at",
-    type=Moment(may_be_revision=False),
-    help="Of an archive: restore this time, such as 14:05 or '2h ago'.",
-)
+@archive.moment_options
+@ENCRYPTION_KEY
 @click.pass_context
 def restore(
     ctx: click.Context,
@@ -250,6 +219,8 @@ def restore(
     cluster: str,
     revision: int | None,
     at: datetime | None,
+    keep_users: bool,
+    key_file: str,
     **node: Any,
 ) -> None:
     """Make the data directory of one node of a new cluster, with the keys in FILE.
@@ -276,15 +247,15 @@ def restore(
         raise click.BadParameter(f"{node['name']!r} is not among the members {among}", param_hint="--name")
     if revision and at:
         raise click.UsageError("use either --rev or --at, not both")
-    if (place := archive.archive_at(file)) is not None:
-        _restore_moment(ctx.obj, place, revision or at, members, node)
+    if archive.archive_at(file) is not None:
+        _restore_moment(ctx.obj, archive.opened(file, key_file), revision or at, keep_users, members, node)
         return
     if revision or at:
         raise click.UsageError(f"--rev and --at need an archive, and {file} is a backup of one moment")
     from kvstore.backup.restore import restore_node
     from kvstore.cli.admin.unpack import unpacked
 
-    with Progress("restoring the keys"), unpacked(file) as plain:
+    with Progress("restoring the keys"), unpacked(file, key_in(key_file)) as plain:
         restored = restore_node(plain, members=members, **node)
     _show_restored(ctx.obj, restored, node, {})
     if restored.users:
@@ -298,10 +269,10 @@ def _restore_moment(
     invocation: Invocation,
     place: Place,
     when: int | datetime | None,
+    keeps_users: bool,
     members: dict[str, str],
     node: dict[str, Any],
 ) -> None:
-    from kvstore.archive.catalog import time_of
     from kvstore.archive.restore import moment_of, restore_moment, store_at
     from raft.disk.directory_from_snapshot import check_free
 
@@ -314,21 +285,11 @@ def _restore_moment(
             raise click.UsageError(
                 f"all members need the same moment. For {which}, give each --rev {revision}"
             )
-        moment = moment_of(replay, when)
+        moment = moment_of(replay, when, keeps_users=keeps_users)
         progress.doing = "writing the data directory"
         restored = restore_moment(moment.rebuilt, members=members, **node)
-    time = time_of(moment.mark.time_ms).isoformat() if moment.mark.time_ms else None
-    more = {"time": time, "removed": moment.removed, "changed_later": moment.changed}
-    _show_restored(invocation, restored, node, more, str(moment.mark))
-    for warning in moment.warnings:
-        output.say(f"assent: {warning}")
-    if moment.removed:
-        output.say(
-            f"assent: users and keys that were removed later stay removed: {', '.join(moment.removed)}"
-        )
-    if moment.changed:
-        names = ", ".join(moment.changed)
-        output.say(f"assent: these users got other rights or passwords later, so repeat that: {names}")
+    _show_restored(invocation, restored, node, archive.facts_of(moment), str(moment.mark))
+    archive.warn_of(moment)
 
 
 @snapshot.command("salvage")
@@ -351,7 +312,19 @@ def salvage(ctx: click.Context, directory: Path, file: Path, force: bool) -> Non
     _show_salvaged(ctx.obj, file, found)
 
 
-def _save(invocation: Invocation, file: Path, *, overwrite: bool = False) -> SavedSnapshot:
+def _save(invocation: Invocation, file: Path, key: EncryptionKey | None, *, overwrite: bool) -> SavedSnapshot:
+    from kvstore.backup.backup_file import BackupFile
+
+    backup = BackupFile(file, overwrite=overwrite, key=key)
+    try:
+        saved = _download(invocation, cast("BinaryIO", backup))
+        backup.commit()
+        return saved._replace(file_bytes=backup.size_bytes)
+    finally:
+        backup.abandon()
+
+
+def _download(invocation: Invocation, file: BinaryIO) -> SavedSnapshot:
     with invocation.client() as client, Progress("waiting for a node") as progress:
 
         def tell(done_bytes: int, size_bytes: int) -> None:
@@ -360,7 +333,7 @@ def _save(invocation: Invocation, file: Path, *, overwrite: bool = False) -> Sav
                 progress.doing = f"{100 * done_bytes // size_bytes} % of {_mebibytes(size_bytes)}"
 
         return client.cluster.save_snapshot(
-            file, overwrite=overwrite, on_progress=tell, timeout_seconds=invocation.timeout_seconds
+            file, on_progress=tell, timeout_seconds=invocation.timeout_seconds
         )
 
 

@@ -15,15 +15,19 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, TypeVar
 
-from kvstore.archive.place import Place
+from kvstore.archive.place import Place, upload_checked
 from kvstore.archive.rotation import Rotation
-from kvstore.backup.backup_file import BackupRefused
+from kvstore.backup.backup_file import BackupRefused, reading
+from kvstore.backup.encryption import GIVE_THE_KEY, EncryptionKey, WrongKey
+from kvstore.backup.restorable_check import restored_in_memory
 from kvstore.backup.restore import restore_node
+from kvstore.cli.admin.unpack import unpacked
 from raft.disk.file_system import OsFiles, failure_of
 
 UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it has passed a trial restore
 LAST_GOOD_NAME: Final = "last-good.prom"
 _NAME: Final = "assent-%Y%m%dT%H%M%SZ"  # of the others, in UTC: they sort by time
+_ENCRYPTED: Final = ".encrypted"  # ends the name of a snapshot that needs a key
 _LAST_GOOD: Final = """\
 # HELP assent_snapshot_last_good_timestamp_seconds When the last snapshot was taken that could be restored.
 # TYPE assent_snapshot_last_good_timestamp_seconds gauge
@@ -37,13 +41,16 @@ Saved = TypeVar("Saved")
 class SnapshotFolder:
     """Owned by one command, which has exclusive use of the folder from __enter__() to __exit__()."""
 
-    def __init__(self, path: Path, rotation: Rotation) -> None:
+    def __init__(self, path: Path, rotation: Rotation, key: EncryptionKey | None = None) -> None:
+        self._key = key
         self._path = path
         self._rotation = rotation
         self._lock = -1
 
     def __enter__(self) -> SnapshotFolder:
-        """Raises BackupRefused if another command keeps snapshots there."""
+        """Raises BackupRefused if another command keeps snapshots there, and WrongKey."""
+        with suppress(OSError):  # the first snapshot meets it again
+            _check_kind(self._path, os.listdir(self._path), self._key)
         self._lock = os.open(self._path, os.O_RDONLY)
         with suppress(OSError):  # some network file systems lock no directories
             try:
@@ -63,10 +70,10 @@ class SnapshotFolder:
         StorageFailed.
         """
         now = now.replace(microsecond=0)
-        untried, file = self._path / UNTRIED_NAME, self._path / now.strftime(_NAME)
+        untried, file = self._path / UNTRIED_NAME, self._path / _name(now, self._key)
         try:
             saved = save(untried)
-            _restore_on_trial(untried)
+            _restore_on_trial(untried, self._key)
             untried.rename(file)
             OsFiles().fsync_directory(self._path)
             for name in _surplus(os.listdir(self._path), self._rotation, now):
@@ -85,13 +92,14 @@ class SnapshotFolder:
 class SnapshotBucket:
     """The same in object storage. Several commands may share it, since each object appears whole."""
 
-    def __init__(self, place: Place, rotation: Rotation) -> None:
+    def __init__(self, place: Place, rotation: Rotation, key: EncryptionKey | None = None) -> None:
+        self._key = key
         self._place = place
         self._rotation = rotation
 
     def __enter__(self) -> SnapshotBucket:
         """Raises PlaceFailed, so that a wrong address or missing credentials show at once."""
-        self._place.sizes()
+        _check_kind(self._place.address, self._place.sizes(), self._key)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -101,15 +109,31 @@ class SnapshotBucket:
         now, place = now.replace(microsecond=0), self._place
         with TemporaryDirectory(prefix="assent-backup-") as folder:
             saved = save(untried := Path(folder) / UNTRIED_NAME)
-            _restore_on_trial(untried)
-            place.upload(now.strftime(_NAME), untried)
+            _restore_on_trial(untried, self._key)
+            upload_checked(place, _name(now, self._key), untried)
         for name in _surplus(place.sizes(), self._rotation, now):
             place.delete(name)
         place.write(LAST_GOOD_NAME, (_LAST_GOOD % now.timestamp()).encode())
-        return f"{place.address}/{now.strftime(_NAME)}", saved
+        return f"{place.address}/{_name(now, self._key)}", saved
 
 
-def _restore_on_trial(file: Path) -> None:
+def _name(now: datetime, key: EncryptionKey | None) -> str:
+    return now.strftime(_NAME) + (_ENCRYPTED if key else "")
+
+
+def _check_kind(where: object, names: Collection[str], key: EncryptionKey | None) -> None:
+    """A forgotten key must not put secrets beside encrypted backups, nor a new one hide plain ones."""
+    if any(_time_of(name) and name.endswith(_ENCRYPTED) == (key is None) for name in names):
+        if key is None:
+            raise WrongKey(f"{where} has encrypted backups: {GIVE_THE_KEY}")
+        raise WrongKey(f"{where} has backups that are not encrypted: name a new directory or path")
+
+
+def _restore_on_trial(file: Path, key: EncryptionKey | None) -> None:
+    if key is not None:  # only in memory: a killed command would leave a directory with secrets
+        with unpacked(file, key) as plain, reading(plain) as reader:
+            restored_in_memory(reader, plain, remedy="The next try takes a new one.")
+        return
     with TemporaryDirectory(prefix="assent-trial-") as trial:
         restore_node(file, name="trial", data_dir=Path(trial) / "node", members=_TRIAL_MEMBERS)
 
@@ -122,6 +146,7 @@ def _surplus(names: Collection[str], rotation: Rotation, now: datetime) -> list[
 
 def _time_of(name: str) -> datetime | None:
     """When the snapshot of this name was taken; None for other files."""
+    name = name.removesuffix(_ENCRYPTED)
     try:
         time = datetime.strptime(name, _NAME).replace(tzinfo=UTC)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Backups as people keep and pass them: packed with gzip, bzip2 or xz, or coming through a pipe.
+"""Backups as people keep and pass them: encrypted, packed with gzip, bzip2 or xz, or coming through a pipe.
 
 The reader of snapshots needs a plain file, so such a backup is copied to a temporary one first. A file that
 is something else gets a message that says what it is, and is not called damaged.
@@ -15,7 +15,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Final, cast
 
+from kvstore.archive.place import fill, scratch_file
 from kvstore.backup.backup_file import BackupRefused
+from kvstore.backup.encryption import MAGIC, EncryptionKey, Undecryptable, check_key, decrypted, key_id_in
+from raft.disk.file_system import failure_of
 from raft.storage import CorruptSnapshot, UnknownFormat
 
 STANDARD_INPUT: Final = Path("-")
@@ -50,11 +53,11 @@ class NotABackup(CorruptSnapshot):
 
 
 @contextmanager
-def unpacked(source: Path | str) -> Iterator[Path]:
+def unpacked(source: Path | str, key: EncryptionKey | None = None) -> Iterator[Path]:
     """Yields a plain file with the backup in `source`. `-` is standard input, and a text an s3:// address.
 
-    A copy lies below TMPDIR, readable by this user alone. Errors about it name `source`. Raises NotABackup
-    and BackupRefused.
+    A copy lies below TMPDIR, readable by this user alone. Errors about it name `source`. Raises NotABackup,
+    BackupRefused and WrongKey.
     """
     name = Path("standard input") if source == STANDARD_INPUT else Path(source)
     with ExitStack() as stack:
@@ -67,11 +70,17 @@ def unpacked(source: Path | str) -> Iterator[Path]:
         if file == STANDARD_INPUT or not file.is_file():
             plain = _copy(stack, name, _stream(stack, file))
         if _head(plain).startswith((_GZIP, _BZIP2, _XZ)):
-            plain = _copy(stack, name, stack.enter_context(_unpacking(name, plain)))
+            plain = _copy(
+                stack, name, stack.enter_context(_unpacking(name, _head(plain), _opened(stack, plain)))
+            )
         head = _head(plain)
         for offset, mark, what in _OTHERS:
             if head.startswith(mark, offset) and not head.startswith(b"ASSENT"):
                 raise NotABackup(name, what)
+        if head.startswith(b"ASSENT") and (key_id_in(head) or not head.startswith(MAGIC)):
+            check_key(name, key_id_in(head), key.id if key else "")
+        if key is not None:
+            plain = _decrypt(stack, name, plain, key)
         try:
             yield plain
         except CorruptSnapshot as error:
@@ -85,6 +94,7 @@ def unpacked(source: Path | str) -> Iterator[Path]:
 def _head(file: Path) -> bytes:
     try:
         with file.open("rb") as opened:
+            opened.seek(0)  # on macOS a scratch file is opened where it was left
             return opened.read(_HEAD_BYTES)
     except OSError:
         return b""  # the reader of the snapshot meets the same error, and says what to do
@@ -97,14 +107,32 @@ def _stream(stack: ExitStack, file: Path) -> IO[bytes]:
     return stream
 
 
-def _unpacking(name: Path, file: Path) -> IO[bytes]:
+def _opened(stack: ExitStack, file: Path) -> IO[bytes]:
+    try:
+        opened = stack.enter_context(file.open("rb"))
+    except OSError as error:
+        raise failure_of(error, "open", file) from error
+    opened.seek(0)
+    return opened
+
+
+def _decrypt(stack: ExitStack, name: Path, file: Path, key: EncryptionKey) -> Path:
+    copy = stack.enter_context(scratch_file())
+    try:
+        fill(copy, decrypted(_opened(stack, file), key))
+    except Undecryptable as error:
+        raise NotABackup(name, f"is damaged: {error}. Use another backup") from None
+    return copy
+
+
+def _unpacking(name: Path, head: bytes, file: IO[bytes]) -> IO[bytes]:
     """A Python may have been built without some of these modules."""
     try:
-        if _head(file).startswith(_GZIP):
+        if head.startswith(_GZIP):
             import gzip
 
             return cast("IO[bytes]", gzip.open(file))
-        if _head(file).startswith(_BZIP2):
+        if head.startswith(_BZIP2):
             import bz2
 
             return bz2.open(file)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import Group, output
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in
 from kvstore.cli.params import POSITIVE, Address
 from kvstore.cli.progress import Progress
 
@@ -136,8 +137,9 @@ def dump(
 
 @click.command("inspect")
 @click.argument("file", metavar="FILE", type=BACKUP)
+@ENCRYPTION_KEY
 @click.pass_context
-def inspect(ctx: click.Context, file: Path | str) -> None:
+def inspect(ctx: click.Context, file: Path | str, key_file: str) -> None:
     """Check a snapshot and show what is in it.
 
     FILE is from `assent snapshot save`, or from a node's data directory. Every byte is checked, and the
@@ -150,8 +152,8 @@ def inspect(ctx: click.Context, file: Path | str) -> None:
     from kvstore.cli.admin.unpack import unpacked
 
     if archive_at(file) is not None:
-        ctx.invoke(verify, address=file)
-    with Progress("checking the snapshot"), unpacked(file) as plain:
+        ctx.invoke(verify, address=file, key_file=key_file)
+    with Progress("checking the snapshot"), unpacked(file, key_in(key_file)) as plain:
         facts = {"file": str(file), **_snapshot_facts(plain)}
     if ctx.obj.write_out == "json":
         output.write_json(facts)

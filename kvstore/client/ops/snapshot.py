@@ -61,6 +61,7 @@ from raft.disk.snapshot_files import SnapshotHeader, checksum_with_chunk, encode
 ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there are others to try
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
+HELD_SECONDS: Final = 10.0  # for this long, a node keeps its log for an archiver that has fallen silent
 MOST_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 # A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
@@ -227,11 +228,14 @@ def _outwait(
     "pending" forever.
     """
     moved_at, written_bytes = now(), -1
+    patience_seconds = timeout_seconds + HELD_SECONDS * isinstance(request, Purge)
     while isinstance(answer, Pending):
         if answer.written_bytes != written_bytes:
             moved_at, written_bytes = now(), answer.written_bytes
-        elif now() - moved_at >= timeout_seconds:
-            reason = f"for {timeout_seconds:g} s it got no further than {written_bytes} bytes"
+        elif now() - moved_at >= patience_seconds:
+            reason = f"for {patience_seconds:g} s it got no further than {written_bytes} bytes"
+            if isinstance(request, Purge):
+                reason += ". A member that lags, a backup or an archiver may still need the node's log"
             raise DeadlineExceeded(reason)
         tell(written_bytes, 0)
         answer = yield from _ask(endpoint, request, timeout_seconds)

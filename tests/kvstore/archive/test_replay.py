@@ -108,7 +108,7 @@ def test_a_damaged_base_is_named_and_an_older_one_used():
 def test_the_trial_sees_intact_pieces_that_do_not_lead_to_the_next_base():
     world = busy_world()
     wrong = [(term, kind, body.replace(b"/time", b"/tame")) for term, kind, body in world.log]
-    piece = world.catalog.pieces[0]
+    piece = world.catalog.pieces[1]
     content = decode_piece(piece, world.place.files[piece.name])
     batch = EntryBatch(piece.first_index, wrong[piece.first_index - 1 : piece.last_index])
     world.place.files[piece.name] = encode_piece(piece, content._replace(blocks=[block_of(batch.encode())]))

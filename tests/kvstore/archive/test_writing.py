@@ -275,7 +275,7 @@ def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_wr
 
     def run():
         with suppress(EOFError):
-            running.run()
+            running.run(HOUR)
 
     thread = threading.Thread(target=run)
     thread.start()
@@ -286,6 +286,7 @@ def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_wr
         wait_for(lambda: len(bases) > 1 if can_write else not world.told[-1].age_ms, 20)
     finally:
         running._fatal = EOFError()
+        running._is_stopping.set()
         thread.join()
     assert sum("vanished" in each for each in world.warnings) == 1
     assert bool(world.catalog.bases) == can_write

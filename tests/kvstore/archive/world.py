@@ -9,9 +9,9 @@ from kvstore.archive.archiver import Archiver
 from kvstore.archive.catalog import Catalog
 from kvstore.archive.errors import FileMissing, PlaceFailed
 from kvstore.archive.feed import Fetched
-from kvstore.archive.keeper import Keeper, Policy
-from kvstore.archive.place import scratch_file
-from kvstore.archive.rotation import Rotation
+from kvstore.archive.keeper import Keeper
+from kvstore.archive.place import blocks_of, scratch_file
+from kvstore.archive.policy import Policy
 from kvstore.archive.service import keep_up
 from kvstore.backup.restorable_check import measured
 from kvstore.client.results import decode_range
@@ -42,6 +42,7 @@ def records(machine, revision=0):
 
 class MemoryPlace:
     address = "memory"
+    key_id = ""
     write_every_seconds = 0
 
     def __init__(self):
@@ -69,7 +70,7 @@ class MemoryPlace:
         self.written_bytes += len(data)
 
     def upload(self, name, backup):
-        self.write(name, backup.read_bytes())
+        self.write(name, b"".join(blocks_of(backup)))
 
     def fetched(self, name):
         return _as_file(self.read(name))
@@ -94,7 +95,7 @@ class World:
 
     def __init__(self, place=None, seed=0, began_ms=BEGAN_MS, span_seconds=1000 * HOUR):
         self.place, self.random = place or MemoryPlace(), random.Random(seed)
-        self.policy = Policy(HOUR, Rotation(2, 0, 0), span_seconds)
+        self.policy = Policy(HOUR, 2, 0, 0, span_seconds)
         self.machine, self.log = StoreMachine(WatchPlane(1)), []
         self.now_ms, self.lease_ms, self.first_index = began_ms, 0, 1
         self.has_majority, self.warnings, self.told = True, [], []
@@ -161,16 +162,20 @@ class World:
             raise NoLeader("no leader")
 
     def status(self, endpoint, seconds):
-        about = {"cluster_id": CLUSTER_ID, "applied_index": len(self.log), "peers": {}, "fenced": None}
+        about = {
+            "node": "n1",
+            "cluster_id": CLUSTER_ID,
+            "applied_index": len(self.log),
+            "peers": {},
+            "fenced": None,
+        }
         return SimpleNamespace(**self.machine.status(), **about)
 
     def fetch(self, endpoint, first_index, last_index, saved):
         if first_index < self.first_index:
             return None
         last_index = min(last_index, first_index + self.random.randrange(5) + len(self.log) // 4)
-        return Fetched(
-            EntryBatch(first_index, self.log[first_index - 1 : last_index]).encode(), last_index, 3
-        )
+        return Fetched(EntryBatch(first_index, self.log[first_index - 1 : last_index]), 3)
 
     def tell(self, endpoints, saved):
         self.told.append(saved)
@@ -181,4 +186,6 @@ class World:
         file.write(SnapshotHeader(CLUSTER_ID, CHUNK_BYTES, meta).encode())
         for number, start in enumerate(range(0, len(content), CHUNK_BYTES)):
             file.write(encode_chunk(meta, number, content[start : start + CHUNK_BYTES]))
-        return SimpleNamespace(cluster_id=CLUSTER_ID, log_index=len(self.log), revision=self.machine.revision)
+        return SimpleNamespace(
+            node="n1", cluster_id=CLUSTER_ID, log_index=len(self.log), revision=self.machine.revision
+        )

@@ -1,0 +1,86 @@
+"""A place whose files are encrypted, each under its name. Names and sizes stay visible."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from io import BytesIO
+from pathlib import Path
+
+from kvstore.archive.errors import DamagedArchive, WrongArchive
+from kvstore.archive.owner import OWNER_NAME, read_owner
+from kvstore.archive.place import Place, blocks_of, fill, scratch_file
+from kvstore.backup.encryption import EncryptionKey, Encryptor, Undecryptable, decrypted
+
+
+def with_key(place: Place, key: EncryptionKey | None) -> Place:
+    """Returns the archive at `place`, which may be a new one. Raises WrongKey and PlaceFailed."""
+    archive = place if key is None else EncryptedPlace(place, key)
+    with suppress(WrongArchive):  # a restore can do without this file, and a writer looks again
+        read_owner(archive)
+    return archive
+
+
+class EncryptedPlace:
+    """Implements Place. Reading also raises DamagedArchive.
+
+    The owner's file stays plain, because it tells which key the archive needs.
+    """
+
+    def __init__(self, plain: Place, key: EncryptionKey) -> None:
+        self._plain, self._key = plain, key
+        self.address, self.write_every_seconds = plain.address, plain.write_every_seconds
+        self.key_id = key.id
+
+    def sizes(self) -> dict[str, int]:
+        return self._plain.sizes()
+
+    def read(self, name: str) -> bytes:
+        data = self._plain.read(name)
+        if name == OWNER_NAME:
+            return data
+        with _decrypting(name):
+            return b"".join(decrypted(BytesIO(data), self._key, name))
+
+    def write(self, name: str, data: bytes) -> None:
+        if name != OWNER_NAME:
+            encryptor = Encryptor(self._key, name)
+            data = encryptor.feed(data) + encryptor.finish()
+        self._plain.write(name, data)
+
+    @contextmanager
+    def fetched(self, name: str) -> Iterator[Path]:
+        with scratch_file() as copy:
+            with self._plain.fetched(name) as file, _decrypting(name):
+                fill(copy, self._decrypted(file, name))
+            yield copy
+
+    def upload(self, name: str, backup: Path) -> None:
+        with scratch_file() as copy:
+            encryptor = Encryptor(self._key, name)
+
+            def encrypted() -> Iterator[bytes]:
+                yield from map(encryptor.feed, blocks_of(backup))
+                yield encryptor.finish()
+
+            fill(copy, encrypted())
+            self._plain.upload(name, copy)
+
+    def delete(self, name: str) -> None:
+        self._plain.delete(name)
+
+    def sweep(self, prefixes: tuple[str, ...]) -> None:
+        self._plain.sweep(prefixes)
+
+    def _decrypted(self, file: Path, name: str) -> Iterator[bytes]:
+        with file.open("rb") as opened:
+            opened.seek(0)
+            yield from decrypted(opened, self._key, name)
+
+
+@contextmanager
+def _decrypting(name: str) -> Iterator[None]:
+    try:
+        yield
+    except Undecryptable as error:
+        raise DamagedArchive(f"{name} is damaged: {error}") from None

@@ -1,0 +1,66 @@
+"""Tells whether the nodes' log still is the one in the archive.
+
+Nodes that are started from older copies of their disks write other entries at the same indexes, often in the
+same terms. So the archive's last entries are compared with theirs, byte for byte.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+from kvstore.archive.catalog import Catalog
+from kvstore.archive.errors import DamagedArchive, FileMissing, WrongArchive
+from kvstore.archive.owner import NEW_ARCHIVE
+from kvstore.archive.piece import batches_of, decode_piece
+from kvstore.archive.place import Place
+from raft.core.entries import EntryBatch
+
+TAIL_ENTRIES: Final = 32  # single entries, such as the first of a term, are often alike in two logs
+
+
+class Tail(NamedTuple):
+    """The digests of the last entries of an archive, without a hole."""
+
+    last_index: int = 0
+    digests: tuple[bytes, ...] = ()
+
+    @property
+    def first_index(self) -> int:
+        return self.last_index + 1 - len(self.digests)
+
+    def then(self, batch: EntryBatch) -> Tail:
+        """Returns the tail of the archive that also has these entries."""
+        first_index = max(batch.first_index, self.last_index + 1, batch.last_index + 1 - TAIL_ENTRIES)
+        if first_index > batch.last_index:
+            return self
+        before = self.digests if first_index == self.last_index + 1 else ()
+        return Tail(batch.last_index, (before + _digests(batch.from_index(first_index)))[-TAIL_ENTRIES:])
+
+    def has(self, batch: EntryBatch) -> bool:
+        """Whether these entries, whose indexes lie within the tail, are the same."""
+        start = batch.first_index - self.first_index
+        return _digests(batch) == self.digests[start : start + len(batch)]
+
+
+def read_tail(place: Place, catalog: Catalog) -> Tail:
+    """Leaves out what is damaged or gone. Raises PlaceFailed."""
+    tail, last_index = Tail(), catalog.pieces[-1].last_index if catalog.pieces else 0
+    for piece in catalog.pieces:
+        if piece.last_index > last_index - TAIL_ENTRIES:
+            with suppress(DamagedArchive, FileMissing):
+                for batch in batches_of(piece, decode_piece(piece, place.read(piece.name))):
+                    tail = tail.then(batch)
+    return tail
+
+
+def forked(place: Place, why: str) -> WrongArchive:
+    return WrongArchive(
+        f"the log of these nodes is not the one in {place.address}: {why}. They have begun anew, or were "
+        f"started from older copies of their disks. {NEW_ARCHIVE}"
+    )
+
+
+def _digests(batch: EntryBatch) -> tuple[bytes, ...]:
+    return tuple(sha256(b"%d %d %b" % (term, kind, body)).digest() for term, kind, body in batch.entries)

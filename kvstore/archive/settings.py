@@ -1,0 +1,21 @@
+"""Tells the log entries that change settings, such as users and quotas, which makes no revision. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvstore import protocol_codes as codes
+from kvstore.protocol.command_decoding import decode_write
+
+_OF_SETTINGS: Final = frozenset(
+    {codes.CHANGE_USER, codes.SET_QUOTA, codes.KEEP_HISTORY, codes.PURGE_HISTORY}
+    | {codes.SWITCH_RULES, codes.BEGIN_HISTORY}
+)
+
+
+def changes_settings(body: bytes | None) -> bool:
+    """False for all that a cluster and its programs do by themselves, such as renewing leases."""
+    if body is None:
+        return False
+    command = decode_write(body[codes.MARK_BYTES :] if body.startswith(codes.MARK) else body)
+    return not isinstance(command, bytes) and command[3] in _OF_SETTINGS
