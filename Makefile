@@ -15,7 +15,6 @@ SEEDS  ?= 100
 FIRST  ?= 1
 SECONDS ?= 30
 PICKS  ?= 24
-MINUTES ?= 5
 ROUNDS ?= 3
 PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
@@ -24,7 +23,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab disasters s3 greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -35,6 +34,8 @@ help:
 	@echo "              a second for each seed"
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
+	@echo "make endurance [MINUTES=60] [SEED=N] [PLANT=1]  all features and idle clients on three encrypted hosts,"
+	@echo "              while the runbooks are played; needs namespaces and openssl"
 	@echo "make disasters [DISASTERS=50]  destroy a cluster under load and restore it from its archive; 20 s each"
 	@echo "make s3 [DISASTERS=9]  the same with a real S3 server that is killed and slowed; needs micromamba"
 	@echo "make greed  one user exhausts each limit of a node and of a proxy while another one works; some minutes"
@@ -90,7 +91,10 @@ faults: $(VENV)/.test
 	$(BIN)/python -m tests.faults --picks $(PICKS) --jobs $(WORKERS)
 
 lab: $(VENV)/.test
-	$(BIN)/python -m tests.lab --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+	$(BIN)/python -m tests.lab --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+endurance: $(VENV)/.test
+	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)
 
 disasters: $(VENV)/.test
 	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50)
@@ -106,7 +110,7 @@ greed: $(VENV)/.test
 	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
 
 schedules: $(VENV)/.test
-	$(BIN)/python -m tests.schedules --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+	$(BIN)/python -m tests.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
 	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/recipes/test_schedule.py -k idle
 
 kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver

@@ -47,8 +47,8 @@ from kvstore.etcd.services.checks import check_key, check_put
 from kvstore.protocol_codes import MAX_RANGE_REPLY_BYTES
 
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
-# A page is decoded when it arrives, and encoded in one piece, while all other calls wait. That work grows with
-# its records, of which 4 MiB can hold a hundred thousand.
+# A page is decoded when it arrives, and encoded in one piece, while all other calls wait. That work grows
+# with its records, of which 4 MiB can hold a hundred thousand.
 PAGE_RECORDS: Final = 4096
 
 # Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
