@@ -11,8 +11,8 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from kvstore.client import Right
+from kvstore.client.ops.kv import key_prefix
 from kvstore.http.past_reader import PastReader
-from kvstore.protocol.key_paths import below
 from kvstore.protocol_codes import READS, TREE
 
 PAGE_NAMES: Final = 5000  # of one read
@@ -33,7 +33,7 @@ class Hits(NamedTuple):
 def readable_spans(rights: Sequence[Right]) -> Iterator[Span]:
     for right in rights:
         if right.allows & READS and right.scope == TREE:
-            yield below(right.key)
+            yield key_prefix(right.key + b"/")
         if right.allows & READS and right.key:
             yield right.key, (right.scope != TREE and right.range_end) or right.key + b"\0"
 
