@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from kvstore.cli import escapes, exit_codes, output
-from kvstore.cli.admin.archive import archive_at, replaying
+from kvstore.cli.admin.archive import archive_at, store_in
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.history import show, show_plan
 from kvstore.cli.history.asking import agrees, has_terminal
@@ -29,7 +30,6 @@ from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
 if TYPE_CHECKING:
-    from kvstore.archive.place import Place
     from kvstore.client import Applied, Client, KeyValue, Plan
     from kvstore.client.history.spans import Match
     from kvstore.state_machine.state_machine import StoreMachine
@@ -122,6 +122,7 @@ def _flags(**given: bool) -> list[str]:
     metavar="FILE",
     help="A backup, or an archive. With --to, a moment in that archive.",
 )
+@ENCRYPTION_KEY
 @PREFIX
 @_consent
 @click.pass_context
@@ -131,6 +132,7 @@ def revert(
     path: str,
     when: int | datetime | None,
     backup: Path | str | None,
+    key_file: str,
     prefix: bool,
     jobs: bool,
     **consent: Any,
@@ -155,12 +157,10 @@ def revert(
             assert when is not None
             repair = _revert_plan(ctx, client, root, match, when, jobs=jobs)
         else:
-            machine, goal = _backup_in(backup) if place is None else _moment_in(place, when)
+            machine, goal = store_in(backup, when, key_file, lambda: _present_revision(client, root))
             with Progress("making a plan"), explained():
                 records = _records_in(machine, root, prefix)
                 plan = client.history.plan_restore(root, records, match=match, jobs=jobs)
-            if place is not None and when is None and not plan.changes:
-                output.say("Without --to, this is the archive's newest moment. --to names an earlier one")
             repair = _Repair(Saved(plan, f"revert {os.fsdecode(root)} to {goal}"))
         _carry_out(ctx, client, repair._replace(must_be_whole=True), Consent(**consent))
 
@@ -199,23 +199,9 @@ def _name_unfinished(plans: SavedPlans, command: Callable[[int], str], own_revis
             output.say(f"assent: another revert of this path was interrupted: {remedy}")
 
 
-def _moment_in(place: Place, when: int | datetime | None) -> tuple[StoreMachine, str]:
-    from kvstore.archive.restore import store_at
-
-    with replaying(place) as (replay, _):
-        rebuilt = store_at(replay, when)
-    for damage in replay.damages.values():
-        output.say(f"assent: {damage}")
-    return rebuilt.machine, f"{rebuilt.mark} in the archive {place.address}"
-
-
-def _backup_in(backup: Path | str) -> tuple[StoreMachine, str]:
-    from kvstore.backup.backup_file import USE_ANOTHER, reading
-    from kvstore.backup.restorable_check import restored_in_memory
-    from kvstore.cli.admin.unpack import unpacked
-
-    with Progress("reading the backup"), unpacked(backup) as plain, reading(plain) as reader:
-        return restored_in_memory(reader, plain, remedy=USE_ANOTHER), f"the backup {backup}"
+def _present_revision(client: Client, root: bytes) -> int:
+    """Asks the leader, with a read that the user has the right for."""
+    return client.range(*prefix_range(root.rstrip(b"/") + b"/"), count_only=True).revision
 
 
 def _records_in(machine: StoreMachine, root: bytes, is_prefix: bool) -> list[KeyValue]:

@@ -36,6 +36,7 @@ async function request(path, options, silence) {
   }
   const answer = await response.json().catch(() => null);
   if (response.ok && answer !== null) return answer;
+  if (response.ok) throw new Error(silence); // the answer broke off, or its time ran out
   if (answer?.reason === "login") await onLoginAsked();
   const plain = response.status === 413 ? TOO_LARGE : `the server of this page answers with status ${response.status}`;
   const error = new Error(answer?.error ?? plain);
