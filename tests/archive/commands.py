@@ -19,7 +19,8 @@ class Commands:
         self.cluster, self.running = cluster, []
         self.log = cluster.directory / "archiver.log"
         key_file = cluster.directory / "root.key"
-        write_client_keys(key_file, replace(cluster.client_keys(), endpoints=tuple(cluster.endpoints)))
+        keys = replace(cluster.client_keys(), endpoints=tuple(cluster.endpoints))
+        write_client_keys(key_file, keys, overwrite=True)
         usual = {
             name: value for name, value in os.environ.items() if not name.startswith(("ASSENT_", "AWS_"))
         }

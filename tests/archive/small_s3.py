@@ -26,6 +26,10 @@ def environment(url):
     }
 
 
+def of_strangers(verb, key, signed):
+    return None if "Credential=tester/" in signed else (403, "InvalidAccessKeyId")
+
+
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"  # a writer waits for "100 Continue"
 
@@ -33,12 +37,13 @@ class Handler(BaseHTTPRequestHandler):
         url = urlsplit(self.path)
         bucket, _, key = unquote(url.path[1:]).partition("/")
         body, objects = self.rfile.read(int(self.headers.get("Content-Length", 0))), self.server.objects
-        if "Credential=tester/" not in self.headers.get("Authorization", ""):
-            self.refuse(403, "InvalidAccessKeyId")
+        query, signed = dict(parse_qsl(url.query)), self.headers.get("Authorization", "")
+        if refusal := self.server.refusal(self.command, key or query.get("prefix", ""), signed):
+            self.refuse(*refusal)
         elif bucket != BUCKET:
             self.refuse(404, "NoSuchBucket")
         elif not key:
-            self.answer(200, self.listing(dict(parse_qsl(url.query))).encode())
+            self.answer(200, self.listing(query).encode())
         elif self.command == "PUT":
             objects[key] = body
             self.answer(200)
@@ -95,10 +100,10 @@ class Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def small_s3():
-    """Yields the variables that lead to the server, and its objects."""
+def small_s3(refusal=of_strangers, objects=None):
+    """Yields the variables that lead to the server, and its objects. `refusal` may give an error."""
     with Server(("127.0.0.1", 0), Handler) as server:
-        server.objects = {}
+        server.objects, server.refusal = {} if objects is None else objects, refusal
         thread = threading.Thread(target=server.serve_forever, args=[0.05])
         thread.start()
         try:

@@ -4,6 +4,7 @@ import random
 import shlex
 import shutil
 import signal
+import threading
 
 import pytest
 
@@ -142,6 +143,45 @@ def test_only_who_may_read_all_keys_gets_the_log(assent, tmp_path):
         f"--rev {before + 1}"
         in assent.run("snapshot", "restore", archive, *two, expect=exit_codes.USAGE).stderr
     )
+
+
+def test_an_encrypted_archive_in_object_storage(assent, tmp_path):
+    address, key = f"s3://{BUCKET}/secret", ("--encryption-key", tmp_path / "key")
+    assent.run("snapshot", "new-key", tmp_path / "key")
+    revision = assent.json("put", "/secret", "1")["revision"]
+    once = "snapshot", "schedule", address, "--continuous", "--once"
+    assent.run(*once, *key, "--keep", "99")
+    assert "is encrypted" in assent.run(*once, expect=exit_codes.USAGE).stderr
+    assent.run("put", "/secret", "2")
+    assert "--keep 99" in assent.run(*once, *key).stderr
+    assent.run("snapshot", "export", address, f"{address}-moment", "--rev", revision, *key)
+    assent.run("revert", "/secret", "--from", f"{address}-moment", "--yes", *key)
+    with client_of(assent.cluster) as client:
+        assert client.get("/secret").value == b"1"
+
+
+@pytest.mark.parametrize("is_terminated", [False, True])
+def test_an_archiver_whose_storage_hangs_ends(assent, is_terminated):
+    hangs, is_freed = threading.Event(), threading.Event()
+
+    def hang(verb, key, signed):
+        if "changes-" in key:
+            hangs.set()
+            is_freed.wait()
+
+    with small_s3(hang) as (variables, _), Commands(assent.cluster, variables) as own:
+        patience = "1h" if is_terminated else "1s"
+        archiver = own.start(
+            "snapshot", "schedule", f"s3://{BUCKET}/a", "--continuous", "--give-up-after", patience
+        )
+        try:
+            if is_terminated:
+                assert hangs.wait(WAIT_SECONDS)
+                archiver.terminate()
+            assert archiver.wait(WAIT_SECONDS) == (exit_codes.OK if is_terminated else exit_codes.GENERAL)
+        finally:
+            is_freed.set()
+    assert is_terminated or "no change could be saved" in own.log.read_text()
 
 
 def test_single_backups_in_object_storage(assent, tmp_path):

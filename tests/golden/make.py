@@ -14,10 +14,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvstore import protocol, protocol_codes
-from kvstore.archive.piece import FORMAT_VERSION as ARCHIVE_VERSION
+from kvstore.archive.encrypted_place import EncryptedPlace
+from kvstore.archive.owner import FORMAT_VERSION as ARCHIVE_VERSION
 from kvstore.archive.place import Directory
+from kvstore.backup import encryption
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
+from kvstore.key_files import write_encryption_key
 from kvstore.protocol import history, leases
 from kvstore.protocol.command_decoding import decode_write, unwrapped
 from kvstore.protocol.operations import WRITES
@@ -47,6 +50,7 @@ CLUSTER_ID = "0f1e2d3c4b5a6978"  # a store's is of this form
 CLUSTER, NODE, STORAGE = "golden", "n1", "00112233445566778899aabbccddeeff"
 ADDRESSES = {"n1": "tcp://127.0.0.1:7101", "n2": "tcp://127.0.0.1:7102", "n3": "tcp://127.0.0.1:7103"}
 SEGMENT_BYTES = 2048
+SECRET = bytes(range(32))  # of encrypted files
 CONFIGURATION = Configuration(["n1", "n2"], ["n3"], addresses=ADDRESSES)
 MARK = FenceMark(512, 2**64 - 1, 7, "another state", True)
 CONTENT = b"what a state machine said " * 40
@@ -322,10 +326,22 @@ def make_durable_end(target: Path) -> dict[str, object]:
 NODE_FILES, BACKUP_FILE = "node-5", "backup-5.bin"
 
 
+def _key_file() -> str:
+    with tempfile.TemporaryDirectory() as folder:
+        write_encryption_key(file := Path(folder) / "key", SECRET)
+        return file.read_text()
+
+
+def make_encrypted(target: Path) -> dict[str, object]:
+    encryptor = encryption.Encryptor(encryption.EncryptionKey(SECRET))
+    target.write_bytes(encryptor.feed((HERE / "backup-5.bin").read_bytes()) + encryptor.finish())
+    return {"key_file": _key_file(), "content": "backup-5.bin"}
+
+
 def make_archive(target: Path) -> dict[str, object]:
-    """Two spans, with a gap between them."""
+    """Two encrypted spans, with a gap between them."""
     target.mkdir()
-    world = World(Directory(target))
+    world = World(EncryptedPlace(Directory(target), encryption.EncryptionKey(SECRET)))
     for step in range(6):
         world.work()
         world.first_index = len(world.log) if step == 3 else 1
@@ -336,11 +352,13 @@ def make_archive(target: Path) -> dict[str, object]:
         for first, last in spans
         for revision in range(first, last + 1)
     }
-    return {"owner": world.archiver.owner, "spans": spans, "values": values}
+    about = {"owner": world.archiver.owner, "key_file": _key_file(), "policy": world.policy}
+    return about | {"spans": spans, "values": values}
 
 
 MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {
     f"archive-{ARCHIVE_VERSION}": make_archive,
+    f"encrypted-{encryption.FORMAT_VERSION}.bin": make_encrypted,
     f"log-{LOG_VERSION}": make_log,
     f"installed-{LOG_VERSION}": make_installed,
     f"state-{STATE_VERSION}.bin": make_state,

@@ -5,19 +5,40 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.archive.owner import read_owner
-from kvstore.archive.piece import FORMAT_VERSION
-from kvstore.archive.place import Directory
+from kvstore.archive.encrypted_place import with_key
+from kvstore.archive.owner import FORMAT_VERSION, read_owner
+from kvstore.archive.place import Directory, blocks_of
+from kvstore.archive.policy import read_policy
 from kvstore.archive.replay import Replay
+from kvstore.backup import encryption
+from kvstore.cli.admin.backup_files import key_in
+from kvstore.cli.admin.unpack import unpacked
 from tests.kvstore.archive.world import records
 
 
+def key_of(expected, directory):
+    if "key_file" not in expected:
+        return None
+    (file := directory / "key").touch(0o600)
+    file.write_text(expected["key_file"])
+    return key_in(str(file))
+
+
+@pytest.mark.parametrize("version", range(1, encryption.FORMAT_VERSION + 1))
+def test_an_encrypted_backup(version, tmp_path):
+    file = Path(__file__).with_name(f"encrypted-{version}.bin")
+    expected = json.loads(file.with_suffix(".json").read_text())
+    with unpacked(file, key_of(expected, tmp_path)) as plain:
+        assert b"".join(blocks_of(plain)) == file.with_name(expected["content"]).read_bytes()
+
+
 @pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))
-def test_an_archive(version):
+def test_an_archive(version, tmp_path):
     directory = Path(__file__).with_name(f"archive-{version}")
     expected = json.loads(directory.with_suffix(".json").read_text())
-    replay = Replay(Directory(directory))
-    assert replay.verify() == [] and list(read_owner(Directory(directory))) == expected["owner"]
+    replay = Replay(place := with_key(Directory(directory), key_of(expected, tmp_path)))
+    assert replay.verify() == [] and list(read_owner(place)) == expected["owner"]
+    assert "policy" not in expected or list(read_policy(place)) == expected["policy"]
     assert [[span.start.revision, span.end.revision] for span in replay.catalog.spans] == expected["spans"]
     for revision, values in expected["values"].items():
         found = records(replay.at_revision(int(revision)).machine)

@@ -77,7 +77,8 @@ def unpacked(source: Path | str, key: EncryptionKey | None = None) -> Iterator[P
         for offset, mark, what in _OTHERS:
             if head.startswith(mark, offset) and not head.startswith(b"ASSENT"):
                 raise NotABackup(name, what)
-        if head.startswith(b"ASSENT") and (key_id_in(head) or not head.startswith(MAGIC)):
+        is_plain = head.startswith(b"ASSENT") and not MAGIC.startswith(head[: len(MAGIC)])
+        if is_plain or key_id_in(head):  # all else is damaged, whatever the key
             check_key(name, key_id_in(head), key.id if key else "")
         if key is not None:
             plain = _decrypt(stack, name, plain, key)

@@ -73,7 +73,9 @@ def test_the_spans_are_all_that_can_be_reached_from_a_base():
 
 
 @pytest.mark.parametrize(
-    "text", [b"", b"\xff", b"[" * 100_000, b"[]", b'{"format": 1}', b'{"format": 2}'], ids=len
+    "text",
+    [b"", b"\xff", b"[" * 100_000, b"[]", b'{"format": 1}', b'{"format": 2}', b'{"format": 3, "key": 1}'],
+    ids=len,
 )
 def test_a_strange_file_of_the_owner_is_refused(text):
     place = MemoryPlace()

@@ -100,6 +100,7 @@ class World:
         self.now_ms, self.lease_ms, self.first_index = began_ms, 0, 1
         self.has_majority, self.warnings, self.told = True, [], []
         self.revision_at = {}  # by time
+        self.clock_ahead_ms = 0  # of the archiver, against the cluster's
         self.lowlevel, self.cluster = SimpleNamespace(timeout_seconds=1), self
         self.write(None, begin_body(began_ms))
         self.start()
@@ -108,8 +109,11 @@ class World:
         """Starts an archiver anew, and returns it with its keeper."""
         warn = self.warnings.append
         self.archiver = Archiver(self, ["n1"], self.place, timeout_seconds=1, warn=warn)
-        self.keeper = Keeper(self, self.place, self.policy, warn=warn, unix_time=lambda: self.now_ms / 1000)
+        self.keeper = Keeper(self, self.place, self.policy, warn=warn, unix_time=self.unix_time)
         return self.archiver, self.keeper
+
+    def unix_time(self):
+        return (self.now_ms + self.clock_ahead_ms) / 1000
 
     def keep(self):
         keep_up(self.archiver, self.keeper, lambda base: None)
@@ -128,6 +132,11 @@ class World:
         self.machine.apply(len(self.log) + 1, bodies)
         self.log += [(1, int(body is not None), body or b"") for body in bodies]
         self.revision_at[self.now_ms] = self.machine.revision
+
+    def roll_back(self, index):
+        """As nodes that are started from older copies of their disks."""
+        kept, self.machine, self.log = self.log[:index], StoreMachine(WatchPlane(1)), []
+        self.write(*(body if kind else None for _, kind, body in kept))
 
     def work(self, seconds=1):
         """Lets time pass, and writes: puts, deletes of several keys, and leases that end together."""

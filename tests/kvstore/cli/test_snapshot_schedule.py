@@ -194,3 +194,19 @@ def test_a_folder_that_is_not_there_is_not_made(tmp_path: Path) -> None:
     """The disk for the backups may not be mounted."""
     result = run(str(tmp_path / "disk"), "--once")
     assert result.exit_code == exit_codes.USAGE and not (tmp_path / "disk").exists()
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_folder_has_either_plain_or_encrypted_backups(tmp_path: Path, is_encrypted: bool) -> None:
+    def run(*words: object) -> Result:
+        return CliRunner().invoke(cli, ["snapshot", *map(str, words)], obj=Source())
+
+    run("new-key", key := tmp_path / "key")
+    own, other = (key, "") if is_encrypted else ("", key)
+    assert run("schedule", tmp_path, "--once", "--encryption-key", own).exit_code == 0
+    assert run("schedule", tmp_path, "--once", "--encryption-key", other).exit_code == exit_codes.USAGE
+    assert run("save", tmp_path / "single", "--encryption-key", own).exit_code == 0
+    [scheduled] = tmp_path.glob("assent-*")
+    for file in (scheduled, tmp_path / "single"):
+        assert run("inspect", file, "--encryption-key", own).exit_code == 0
+        assert run("inspect", file, "--encryption-key", other).exit_code == exit_codes.USAGE

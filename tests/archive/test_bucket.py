@@ -1,0 +1,93 @@
+"""Object storage that is not like Amazon's, and credentials that are narrow or expire."""
+
+import builtins
+import io
+import os
+from contextlib import ExitStack
+
+import pytest
+
+from kvstore.archive.bucket import Bucket
+from kvstore.archive.errors import PlaceFailed
+from kvstore.archive.place import fill, scratch_file, upload_checked
+from kvstore.cli.admin.archive import archive_at
+from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
+
+ADDRESS = f"s3://{BUCKET}/assent"
+
+
+@pytest.fixture
+def serve(monkeypatch):
+    """Starts a server, to which alone the environment leads. Returns its objects."""
+    with ExitStack() as stack:
+
+        def serve(refusal=of_strangers, objects=None):
+            variables, objects = stack.enter_context(small_s3(refusal, objects))
+            for name in [name for name in os.environ if name.startswith("AWS_")]:
+                monkeypatch.delenv(name)
+            for name, value in variables.items():
+                monkeypatch.setenv(name, value)
+            return objects
+
+        yield serve
+
+
+def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(serve, monkeypatch):
+    objects, real = serve(), io.open
+
+    def as_on_macos(path, *more, **named):
+        number = str(path).removeprefix("/dev/fd/")
+        return real(os.dup(int(number)) if number != str(path) else path, *more, **named)
+
+    for module in (io, builtins):
+        monkeypatch.setattr(module, "open", as_on_macos)
+    with scratch_file() as file:
+        fill(file, [b"content"])
+        upload_checked(Bucket(ADDRESS), "name", file)
+    assert objects == {"assent/name": b"content"}
+
+
+@pytest.mark.parametrize("may_read", [True, False])
+def test_a_single_backup_that_is_stored_short_is_noticed(serve, tmp_path, may_read):
+    class Cutting(dict):
+        def __setitem__(self, key, data):
+            super().__setitem__(key, data[:3])
+
+    def refusal(verb, key, signed):
+        return None if may_read or verb not in ("GET", "HEAD") or key == "assent/" else (403, "AccessDenied")
+
+    objects, bucket = serve(refusal, Cutting()), Bucket(ADDRESS)
+    (file := tmp_path / "file").write_bytes(b"abc")
+    upload_checked(bucket, "good", file)
+    file.write_bytes(b"abcd")
+    with pytest.raises(PlaceFailed, match="has not kept"):
+        upload_checked(bucket, "bad", file)
+    assert list(objects) == ["assent/good"]
+
+
+def test_renewed_credentials_are_read(serve, tmp_path, monkeypatch):
+    file, valid = tmp_path / "credentials", []
+    objects = serve(lambda verb, key, signed: None if f"={valid[-1]}/" in signed else (400, "ExpiredToken"))
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID"), monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
+    bucket = Bucket(ADDRESS)
+    for name in ("first", "second"):
+        valid.append(name)
+        file.write_text(f"[default]\naws_access_key_id={name}\naws_secret_access_key=none\n")
+        bucket.write(name, b"")
+    assert len(objects) == 2
+
+
+def test_rights_for_one_path_are_enough_to_find_an_archive(serve):
+    serve(lambda verb, key, signed: None if key.startswith("assent/") else (403, "AccessDenied"))
+    assert archive_at(ADDRESS).sizes() == {}
+
+
+def test_a_server_with_habits_of_its_own(serve, monkeypatch):
+    answers = {"PUT": (403, "SignatureDoesNotMatch"), "DELETE": (404, "NoSuchKey")}
+    serve(lambda verb, key, signed: answers[verb] if "/eu-south-1/" in signed else (403, "AccessDenied"))
+    monkeypatch.setenv("AWS_REGION", "eu-south-1")
+    bucket = Bucket(ADDRESS)
+    bucket.delete("missing")
+    with pytest.raises(PlaceFailed, match="AWS_REQUEST_CHECKSUM_CALCULATION"):
+        bucket.write("name", b"")

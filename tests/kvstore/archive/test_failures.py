@@ -1,0 +1,309 @@
+"""An archiver notices bad storage, wrong clocks, forked logs and its own standstill."""
+
+import json
+import threading
+from contextlib import suppress
+
+import pytest
+
+from kvstore.archive import service
+from kvstore.archive.catalog import Base, Mark
+from kvstore.archive.errors import DamagedArchive, NoSuchMoment, NothingSaved, PlaceFailed, WrongArchive
+from kvstore.archive.policy import POLICY_NAME, Policy, read_policy
+from kvstore.archive.replay import Replay
+from kvstore.archive.restore import store_at
+from kvstore.errors import NoLeader
+from tests.kvstore.archive.world import BEGAN_MS, HOUR, MemoryPlace, World
+
+YEAR_MS = 365 * 24 * HOUR * 1000
+
+
+class BadPlace(MemoryPlace):
+    """Stores the files whose names begin with `prefix` as `harm` returns them; None is not at all."""
+
+    prefix, harm = "nothing", None
+
+    def write(self, name, data):
+        if (data := self.harm(data) if name.startswith(self.prefix) else data) is not None:
+            super().write(name, data)
+
+
+def refuse(*_):
+    raise PlaceFailed("no room")
+
+
+def run_for(world, rounds, seconds=HOUR):
+    for _ in range(rounds):
+        world.work(seconds)
+        world.save()
+
+
+def is_whole(world):
+    replay = Replay(world.place)
+    return replay.verify() == [] and store_at(replay, None).machine.digest() == world.machine.digest()
+
+
+# -- storage
+
+
+@pytest.mark.parametrize("prefix", ["archive.json", "base-", "changes-"])
+@pytest.mark.parametrize(
+    "harm", [lambda _: None, lambda _: b"", lambda data: data[:-3], lambda data: b"?" + data[1:]]
+)
+def test_a_file_that_is_not_kept_as_written_is_noticed_and_written_again(prefix, harm):
+    world = World(BadPlace())
+    world.place.prefix, world.place.harm = prefix, harm
+    with pytest.raises(PlaceFailed, match="has not kept"):
+        world.save()
+    assert not any(name.startswith(prefix) for name in world.place.files)
+    world.place.prefix = "nothing"
+    run_for(world, 1)
+    assert is_whole(world)
+
+
+def test_a_bad_base_that_could_not_be_read_back_lets_no_good_one_go(monkeypatch):
+    world = World(BadPlace(), span_seconds=1)
+    world.policy = world.policy._replace(keep=1)
+    world.start()
+    world.save()
+    world.place.prefix, world.place.harm = "base-", lambda data: data[:-1]
+    with monkeypatch.context() as patch, pytest.raises(PlaceFailed, match="no room"):
+        patch.setattr(world.place, "fetched", refuse)
+        run_for(world, 1)
+    with pytest.raises(PlaceFailed, match="has not kept"):
+        world.keep()
+    assert is_whole(world)
+
+
+def test_an_empty_base_of_an_earlier_version_is_replaced():
+    world = World()
+    world.save()
+    world.place.files[world.catalog.bases[0].name] = b""
+    world.start()
+    world.save()
+    assert is_whole(world) and "is empty" in world.warnings[0]
+
+
+def test_old_files_are_deleted_and_pieces_merged_while_bases_fail():
+    world = World(BadPlace())
+    run_for(world, 2)
+    for _ in range(20):
+        world.work()
+        world.archiver.catch_up()
+    world.policy = Policy(1, 1, 0, 0, 1)
+    world.start()
+    world.place.prefix, world.place.harm = "base-", refuse
+    with pytest.raises(PlaceFailed):
+        run_for(world, 1)
+    assert len(world.catalog.bases) == len(world.catalog.pieces) == 1 and is_whole(world)
+
+
+def test_bases_are_taken_while_deletes_are_refused(monkeypatch):
+    world = World(span_seconds=1)
+    monkeypatch.setattr(world.place, "delete", refuse)
+    for _ in range(5):
+        with suppress(PlaceFailed):
+            run_for(world, 1)
+    assert len(world.catalog.bases) == 5
+
+
+def test_the_archive_remembers_what_it_keeps():
+    world = World()
+    world.save()
+    assert read_policy(world.place) == world.policy
+    world.policy = Policy()
+    world.start()
+    world.save()
+    assert read_policy(world.place) == Policy()
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [b"", b"[]", b"[" * 100_000, {"format": 2}, {"keep": 0}, {"every": "1"}, {"keep_daily": -1}],
+    ids=len,
+)
+def test_a_strange_policy_deletes_nothing(wrong):
+    place = MemoryPlace()
+    is_text = isinstance(wrong, bytes)
+    place.files[POLICY_NAME] = wrong if is_text else json.dumps({"format": 1} | Policy()._asdict() | wrong)
+    with pytest.raises(DamagedArchive):
+        read_policy(place)
+
+
+# -- clocks
+
+
+@pytest.mark.parametrize("ahead_ms", [-YEAR_MS, YEAR_MS])
+def test_bases_and_rotation_do_not_depend_on_the_time_of_the_history(ahead_ms):
+    found = []
+    for each in (0, ahead_ms):
+        world = World(began_ms=BEGAN_MS + each, span_seconds=3 * HOUR)
+        world.clock_ahead_ms = -each
+        run_for(world, 20, HOUR // 2)
+        found.append((world.catalog.bases, [piece[:2] for piece in world.catalog.pieces]))
+    assert found[0] == found[1] and world.catalog.pieces[0].first_index > 20
+    assert any("clock" in each for each in world.warnings) == (ahead_ms > 0)
+
+
+def test_a_time_at_which_the_history_was_ahead_is_refused():
+    world = World(began_ms=BEGAN_MS + YEAR_MS)
+    world.clock_ahead_ms = -YEAR_MS
+    run_for(world, 1)
+    with pytest.raises(NoSuchMoment, match="name a revision"):
+        Replay(world.place).at_time(BEGAN_MS + 2000 * HOUR)
+
+
+def test_bases_with_names_from_the_future_are_rotated():
+    world = World()
+    world.policy = world.policy._replace(keep=100)
+    world.start()
+    run_for(world, 8)
+    for base in world.catalog.bases:
+        name = Base(base.log_index, Mark(base.mark.revision, BEGAN_MS + YEAR_MS)).name
+        world.place.files[name] = world.place.files.pop(base.name)
+    first = world.catalog.bases[0]
+    world.policy = Policy(HOUR, 1, 0, 0, 2 * HOUR)
+    world.start()
+    run_for(world, 5, 60)
+    assert world.catalog.bases[0] == first and len(world.catalog.bases) == 2, (
+        "one new base, and no change lost"
+    )
+    run_for(world, 3)
+    assert max(base.mark.time_ms for base in world.catalog.bases) <= world.now_ms and is_whole(world)
+
+
+@pytest.mark.parametrize("ahead_ms", [-YEAR_MS, YEAR_MS])
+def test_an_archiver_whose_clock_is_wrong_for_a_while_loses_no_recent_change_and_no_daily_base(ahead_ms):
+    world = World()
+    world.policy = Policy(HOUR, 1, 7, 0, 7 * 24 * HOUR)
+    world.start()
+    run_for(world, 4, 24 * HOUR)
+    before = world.catalog.bases[:-1]
+    for world.clock_ahead_ms in (ahead_ms, 0):
+        run_for(world, 2)
+    assert world.catalog.spans[0].bases[:3] == before and len(world.catalog.spans) == 1
+
+
+# -- forks
+
+
+def forked_world(works):
+    world = World()
+    world.work()
+    index = len(world.log)
+    run_for(world, 2, 1)
+    world.roll_back(index)
+    for _ in range(works):
+        world.work()
+    return world
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("works", [0, 20])
+def test_nodes_that_were_set_back_are_refused_also_when_they_have_compacted_the_proof(works, is_restarted):
+    world = forked_world(works)
+    before = world.catalog
+    if is_restarted:
+        world.start()
+    with pytest.raises(WrongArchive, match="older copies"):
+        world.save()
+    for _ in range(20):
+        world.work()
+    world.first_index = len(world.log)
+    world.start()
+    with pytest.raises(WrongArchive, match="older copies"):
+        world.save()
+    assert (world.catalog.bases, world.catalog.pieces) == (before.bases, before.pieces)
+
+
+def test_an_archive_with_only_a_base_shows_a_fork_too():
+    world = World()
+    world.work()
+    world.save()
+    world.roll_back(2)
+    for _ in range(20):
+        world.work()
+    world.start()
+    with pytest.raises(WrongArchive, match="differ"):
+        world.save()
+
+
+def test_nodes_without_a_majority_add_no_other_log_to_the_archive():
+    world = forked_world(20)
+    pieces, world.has_majority = world.catalog.pieces, False
+    with pytest.raises(NoLeader):
+        world.archiver.catch_up()
+    assert world.catalog.pieces == pieces
+
+
+def test_the_right_nodes_go_on_after_a_copy_of_them_was_refused():
+    world = World()
+    run_for(world, 2, 1)
+    copy = World(world.place)
+    with pytest.raises(WrongArchive):
+        copy.save()
+    assert world.catalog.has_met_fork
+    world.start()
+    run_for(world, 1, 1)
+    assert is_whole(world) and not world.catalog.has_met_fork
+
+
+def test_a_log_that_cannot_be_compared_gets_a_new_base():
+    world = forked_world(20)
+    world.start()
+    world.first_index = world.archiver.saved_index + 1
+    world.save()
+    assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
+    assert "do not lead" in Replay(world.place).verify()[0]
+
+
+# -- standstill
+
+
+@pytest.fixture
+def running(monkeypatch):
+    world = World(BadPlace())
+    monkeypatch.setattr(service, "Feed", lambda *_: world)
+    for name in ("LOOK_SECONDS", "WATCH_SECONDS"):
+        monkeypatch.setattr(service, name, 0.001)
+    world.place.write_every_seconds = 0.001
+    world.service = service.Service(
+        (world, world), ("n1",), world.place, world.policy, warn=world.warnings.append, on_base=lambda _: None
+    )
+    yield world
+    for thread in world.service._threads:
+        thread.join()
+
+
+@pytest.mark.parametrize("prefix", ["changes-", "base-"])
+def test_an_archiver_that_saves_nothing_of_use_ends(running, prefix):
+    running.place.prefix, running.place.harm = prefix, refuse
+    running.confirm = lambda *_: running.work() if prefix == "changes-" else None
+    with pytest.raises(NothingSaved):
+        running.service.run(0.2)
+
+
+def test_an_archiver_that_is_stuck_in_a_call_ends(running, monkeypatch):
+    monkeypatch.setattr(service, "END_SECONDS", 0)
+    is_stuck, is_freed = threading.Event(), threading.Event()
+    running.confirm = lambda *_: (is_stuck.set(), is_freed.wait())
+    try:
+        with pytest.raises(NothingSaved, match="does not return"):
+            running.service.run(0.01, is_stuck.wait)
+        assert not running.service.has_ended()
+    finally:
+        is_freed.set()
+
+
+def test_the_archiver_of_an_idle_cluster_does_not_end(running):
+    rounds, looks = threading.Semaphore(0), iter(range(20))
+    running.confirm = lambda *_: rounds.release()
+
+    def after_a_whole_round():
+        while rounds.acquire(blocking=False):
+            pass
+        rounds.acquire(), rounds.acquire()
+        next(looks)
+
+    with pytest.raises(StopIteration):
+        running.service.run(0.002, after_a_whole_round)
