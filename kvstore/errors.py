@@ -73,6 +73,18 @@ class BadRequest(NotApplied, RequestFailed):
     code = protocol.BAD_REQUEST
 
 
+class DoubtfulTime(BadRequest):
+    """A clock of the cluster was wrong around that time. The state of that time is that of one of the
+    revisions from `first_revision` to `last_revision`."""
+
+    __slots__ = ("first_revision", "last_revision")
+
+    def __init__(self, message: str, first_revision: int, last_revision: int) -> None:
+        super().__init__(message)
+        self.first_revision = first_revision
+        self.last_revision = last_revision
+
+
 class SessionExpired(MaybeApplied, RequestFailed):
     """The session does not exist any more. Its unanswered writes may have been applied."""
 
@@ -492,6 +504,9 @@ def error_of_result(result: list[Any]) -> AssentError:
         return TooManyLeases(message)
     if code == protocol.SPACE_EXCEEDED and message.startswith(protocol.QUOTA_TEXT):
         return QuotaExceeded(message)
+    if code == protocol.BAD_REQUEST and message.startswith(protocol.DOUBT_TEXT):
+        last = result[3] if len(result) > 3 and protocol.is_integer(result[3]) else revision
+        return DoubtfulTime(message, revision, last)
     kind = _PLAIN_FAILURES.get(code)
     return kind(message) if kind is not None else UnknownAnswer(message, code)
 

@@ -75,14 +75,26 @@ LEASE_EXPIRE: Final = 33
 REMEMBERED: Final = 34  # a read, which never leaves its node
 MAY: Final = 35  # also a read within a node: does the user have this right?
 RAISE_RESTORED: Final = 36  # only in the log of a restored cluster, which has no node before version 0.3
-SWITCH_RULES: Final = 37  # from this entry on, NEW_RULES hold: see state_machine/rules.py
+SWITCH_RULES: Final = 37  # raises the cluster version to 3, in the form that nodes of 0.3 know
 COUNT_QUOTAS: Final = 38
 BEGIN_HISTORY: Final = 39  # from this entry on, revisions get a time and an author
 TELL_TIME: Final = 40
 NAME_SESSION: Final = 41
 AGE_KEPT: Final = 42
-OLD_RULES: Final = 2  # those of versions 0.1 and 0.2
-NEW_RULES: Final = 3
+RAISE_VERSION: Final = 43  # see state_machine/cluster_version.py. Unknown to version 0.3, as are 44 to 50
+CLOCK_STEPPED: Final = 44
+# Further operations of a write body. Their bodies are in protocol/history.py and protocol/archives.py.
+SET_TIME: Final = 45
+KEEP_LATER: Final = 46
+PIN_HISTORY: Final = 47
+NOTE_ARCHIVE: Final = 48
+FORGET_ARCHIVE: Final = 49
+# A further operation of a read body.
+WOULD_DROP: Final = 50
+# The cluster version says which rules hold. Release 0.N brought version N.
+FIRST_CLUSTER_VERSION: Final = 2  # that of a log without a raise, as releases 0.1 and 0.2 wrote it
+CLUSTER_VERSION: Final = 4  # the newest that this program knows
+NEW_RULES: Final = CLUSTER_VERSION
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this mark may do everything.
 MARK: Final = INTERNAL_BYTE + INTERNAL_BYTE
@@ -176,7 +188,7 @@ PERMISSION_DENIED: Final = 21
 USER_NOT_FOUND: Final = 22
 USER_EXISTS: Final = 23
 TOO_MANY_USERS: Final = 24  # or one user has too many rights or keys
-UPGRADE_NEEDED: Final = 25  # a command of version 0.3, before all members are known to have that version
+UPGRADE_NEEDED: Final = 25  # the command needs a higher cluster version
 # Codes of a REFUSED frame.
 NOT_LEADER: Final = 32
 NO_LEADER: Final = 33
@@ -195,6 +207,7 @@ NOT_MEMBER: Final = 41  # the node waits to be added to a cluster, or was remove
 # does not know for an unknown outcome.
 LIMIT_TEXT: Final = "limit exceeded: "  # with TOO_LARGE or OVERLOADED: a user's limit or share
 QUOTA_TEXT: Final = "quota exceeded: "  # with SPACE_EXCEEDED: the quota of a path
+DOUBT_TEXT: Final = "doubtful time: "  # with BAD_REQUEST: [code, message, first revision, last revision]
 
 CODE_NAMES: Final = {
     OK: "ok",
@@ -268,6 +281,11 @@ MAX_USER_BYTES: Final = 4 << 20  # names, rights, keys and passwords of all user
 MAX_USER_NAME_BYTES: Final = 255  # also of a key's label
 MAX_QUOTAS: Final = 1000
 MAX_KEPT_PATHS: Final = 100
+MAX_PINS: Final = 64
+MAX_PIN_SECONDS: Final = 7 * 86_400
+MAX_ARCHIVES: Final = 16  # that the cluster expects
+MAX_ARCHIVE_NAME_BYTES: Final = 1024
+MAX_SKEW_MS: Final = 5000  # clocks that differ by no more than this count as agreeing
 MAX_MESSAGE_BYTES: Final = 256  # that a write carries
 MAX_STAMPS: Final = 1000  # that one read asks for
 MAX_USAGE_CHILDREN: Final = 1000  # in the answer to USAGE

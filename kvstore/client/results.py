@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvstore import protocol
 from kvstore.protocol import MalformedFrame, is_integer
+from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.limits import Bound
-from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.protocol_codes import FIRST_CLUSTER_VERSION, MAX_INTEGER
 
 if TYPE_CHECKING:
     from kvstore.client.history_results import Stamp
@@ -201,11 +202,17 @@ class NodeStatus(NamedTuple):
     waiting: Mapping[str, str] = MappingProxyType({})
     peer_endpoints: Mapping[str, str] = MappingProxyType({})  # of all members, by name; empty: not reported
     nearly_full: tuple[Bound, ...] = ()  # limits and quotas that are nearly used up, the fullest first
-    rules: int = 0  # 3 once the rules of version 0.3 are in force, and 2 until then. 0: it is older than 0.3
+    rules: int = 0  # the name of `cluster_version` in release 0.3. 0: the node is older than that
     lists_clients: bool = False  # it tells who uses it, as all versions from 0.3 on
     history_time_ms: int = 0  # the latest time that a leader has told, since 1970. 0: no times are recorded
     archive_lag_ms: int = 0  # the age of the best continuous backup. 0: none has told since the node started
     origin: int = 0  # differs between clusters that were begun with the same id. 0: not known
+    cluster_version: int = 2  # says which rules are in force
+    newest_cluster_version: int = 2  # that this node knows
+    # How far the clocks of the other members are ahead of this node's, as far as it has compared them lately.
+    clock_offsets_ms: Mapping[str, int] = MappingProxyType({})
+    doubtful_since_ms: int = 0  # since then, the cluster's clock is behind the history's time. 0: it is not
+    archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
 
 
 class State(Enum):
@@ -245,6 +252,7 @@ def _integers(result: list[Any], least_length: int, *positions: int) -> None:
 
 
 _KEY_VALUE_TYPES = [bytes, bytes, int, int, int, int]
+_ARCHIVE_TYPES = [str, int, int, int, bool, bool]
 _MANY_RECORDS = 16
 _new = tuple.__new__  # makes a named tuple without a call of Python code
 
@@ -369,6 +377,22 @@ def decode_history(result: list[Any], *, is_full: bool = False) -> History:
     return History(result[1], result[2], result[3], bool(result[4]), batches)
 
 
+def _versions_and_clocks(fields: dict[str, Any], rules: int) -> dict[str, Any]:
+    """A node of release 0.3 tells only its `rules`."""
+    newest, rows = fields.get("newest_cluster_version"), fields.get("archives")
+    offsets = _map(fields.get("clock_offsets_ms")).items()
+    return {
+        "cluster_version": max(rules, FIRST_CLUSTER_VERSION),
+        "newest_cluster_version": newest if is_integer(newest) else 3 if rules else FIRST_CLUSTER_VERSION,
+        "clock_offsets_ms": {str(name): offset for name, offset in offsets if type(offset) is int},
+        "archives": tuple(
+            ExpectedArchive(*row[: len(_ARCHIVE_TYPES)])
+            for row in (rows if type(rows) is list else ())
+            if type(row) is list and [*map(type, row[: len(_ARCHIVE_TYPES)])] == _ARCHIVE_TYPES
+        ),
+    }
+
+
 def decode_status(result: list[Any]) -> NodeStatus:
     fields = result[1] if len(result) > 1 else None
     if type(fields) is not dict:
@@ -396,6 +420,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     for name, default in NodeStatus._field_defaults.items():
         if not is_integer(known[name]):
             known[name] = default
+    known |= _versions_and_clocks(fields, known["rules"])
     known["member"] = str(fields.get("member", "voter"))
     known["etcd"] = str(fields.get("etcd", ""))
     known["quota_exceeded"] = bool(fields.get("quota_exceeded", False))

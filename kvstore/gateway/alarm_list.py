@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.protocol.history import wrong_clocks
 from kvstore.protocol.limits import Bound
 from raft import Configuration
 
@@ -32,6 +33,8 @@ ALARMS: Final = {
     "refused": 10.0,
     "insecure": 0.0,
     "limit_near": 0.0,
+    "clock_wrong": 30.0,  # a machine that has just started sets its clock sooner
+    "time_doubtful": 30.0,
 }
 MOST_HOLDERS: Final = 3  # that one alarm about a limit names
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
@@ -61,6 +64,8 @@ class View(NamedTuple):
     is_open: bool = False  # other machines reach the node, and need no key
     has_keys: bool = False  # then only the port for clients of etcd can be open, and it asks for passwords
     nearly_full: Sequence[Bound] = ()  # the fullest first
+    clock_offsets_ms: Mapping[str, int] = {}  # how far the clocks of other members are ahead of this one
+    is_time_doubtful: bool = False  # the cluster's clock is behind the history's time
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -93,6 +98,10 @@ def causes(view: View) -> dict[Key, str]:
     for kind in {bound.kind for bound in view.nearly_full}:
         texts = [bound.text() for bound in view.nearly_full if bound.kind == kind]
         found["limit_near", kind] = "; ".join(texts[:MOST_HOLDERS])
+    for each in wrong_clocks({**view.clock_offsets_ms, node: 0}):
+        found["clock_wrong", each] = f"the clock of {each} differs from the others by more than 5 s"
+    if view.is_time_doubtful:
+        found["time_doubtful", ""] = "the cluster's clock is behind the history's time, so times are refused"
     return found
 
 

@@ -565,6 +565,7 @@ class GatewayActor(Actor):
         has_names = (
             message.metrics is not None
             or told.get("nearly_full")
+            or told.get("archives")
             or LIMIT_ALARM in [each[0] for each in alarms]
         )
         for ticket in (message.ticket, *self._same_status.pop(message.ticket, ())):

@@ -1,7 +1,8 @@
 """The gateway of a node: beside serving clients, it speaks for its node to the other nodes.
 
-It announces the node's endpoints and its disk space, passes on news of the members, raises alarms, and hands
-leadership over before the node stops. Knows the members and the clock, and nothing of requests.
+It announces the node's endpoints and its disk space, passes on news of the members, compares versions and
+clocks, raises alarms, and hands leadership over before the node stops. Knows the members and the clock, and
+nothing of requests.
 """
 
 from __future__ import annotations
@@ -12,12 +13,14 @@ from typing import Any
 
 from actors import Address
 from kvstore.gateway.alarm_list import Alarms, View, causes
+from kvstore.gateway.clocks import ClockReading, Clocks
+from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion, VersionApplied, drop_older_log
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
-from kvstore.gateway.rules_switch import KnownRules, RulesNews, RulesSwitch
 from kvstore.gateway.session_names import SessionNames
-from kvstore.protocol.history import begin_body
+from kvstore.protocol.history import version_bodies
+from kvstore.protocol_codes import CLUSTER_VERSION
 from raft.actor_messages import (
     ChangeRefused,
     LeadershipTransferred,
@@ -30,7 +33,7 @@ from raft.actor_messages import (
     TransferLeadership,
 )
 
-FRESH_SECONDS = 0.2  # the alarms in a status are no older: who was just refused wants to see why
+FRESH_SECONDS = 0.2  # older alarms are recomputed, so that a client that was just refused sees the reason
 
 
 class NodeGateway(GatewayActor):
@@ -42,12 +45,12 @@ class NodeGateway(GatewayActor):
         is_open: bool = False,
         spare_after_seconds: float = 0.0,
         unix_time: Callable[[], float] = lambda: 0.0,
-        records_history: bool = False,
+        clocks: Clocks | None = None,
         hosts: Mapping[str, str] = MappingProxyType({}),
         **others: Any,
     ) -> None:
-        """With `is_open`, other machines reach the node without a key. `unix_time` is for alarms, and for the
-        beginning of the history.
+        """With `is_open`, other machines reach the node without a key. `unix_time` is for alarms. Without
+        `clocks`, it never raises the cluster version.
 
         A node that waits to be added announces itself to the `hosts`: members with their peer endpoints.
         """
@@ -61,15 +64,10 @@ class NodeGateway(GatewayActor):
         self._member_news: MemberNews | None = None  # for the other members; None: none is committed
         self._is_handing_over: bool | None = None  # None: the node was not told to stop
         self._handlers[StatesDiffer] = self._on_states_differ
-        self._rules = RulesSwitch(
-            self._tell,
-            lambda message: self.send_local("replication", message),
-            self._pending.take_ticket,
-            self._begin_history if records_history else None,
-        )
-        self._unix_time = unix_time
-        self._session_names = SessionNames() if records_history else None
-        self._handlers[RulesNews] = self._on_rules_news
+        self._version = ClusterVersion(self._tell)
+        self._clocks = clocks
+        self._session_names = None if clocks is None else SessionNames()
+        self._handlers[VersionApplied] = self._on_version_applied
 
     def on_start(self) -> None:
         self._peers.visit(self._hosts, self.now())
@@ -85,7 +83,9 @@ class NodeGateway(GatewayActor):
         self._look_for_alarms(now)
         if self._is_leader:
             self.membership.note_storages(self._known_storage)
-        self._lead()
+        self._version.tend(frozenset(self._peers.audience()), now)
+        self._compare_clocks(sorted(self._other_members()))
+        self._raise_version()
 
     def _known_storage(self, node: str) -> int:
         return self._storage_id if node == self.node else self.storage_of(node)
@@ -125,6 +125,8 @@ class NodeGateway(GatewayActor):
             is_open=self._is_open,
             has_keys=self._guard is not None,
             nearly_full=self._overview.nearly_full(now),
+            clock_offsets_ms=self._clock_offsets_ms(),
+            is_time_doubtful=self._overview.sources.is_time_doubtful(),
         )
         self._looked_at = now
         self._alarms.judge(causes(view), now)
@@ -132,7 +134,12 @@ class NodeGateway(GatewayActor):
     def _own_figures(self) -> dict[str, object]:
         if self.now() - self._looked_at >= FRESH_SECONDS:
             self._look_for_alarms(self.now())
-        return {**super()._own_figures(), "alarms": self._alarms.listed()}
+        return {
+            **super()._own_figures(),
+            "alarms": self._alarms.listed(),
+            "newest_cluster_version": CLUSTER_VERSION,
+            "clock_offsets_ms": self._clock_offsets_ms(),
+        }
 
     # -- news of the members ---------------------------------------------------------------------------
 
@@ -140,23 +147,28 @@ class NodeGateway(GatewayActor):
         super()._on_membership_changed(message)
         self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
         self._tell(self._peers.audience(), self._member_news)
-        self._lead(is_new=True)
+        if self._clocks is not None:
+            now = self.membership.configuration
+            self._clocks.follow(now.members, now.electorate - {self.node})
+        self._raise_version()
 
     def peer_found(self, node: str) -> None:
         # A node that waits to be added connects to this one when it gets this.
         self.send(Address(node, self.name), self._peers.own)
         self._tell([node], self._member_news)
-        self._rules.note_connection(node)
-
-    def _on_rules_news(self, message: RulesNews) -> None:
-        self._rules.take_news(message, self._other_members(), is_leader=self._is_leader)
+        self._version.note_connection(node)
 
     def _other_members(self) -> frozenset[str]:
         return self.membership.configuration.members - {self.node}
 
     def _hear(self, node: str, message: object) -> None:
-        if type(message) is KnownRules:
-            self._rules.hear(node, message, self._other_members(), is_leader=self._is_leader)
+        if type(message) is KnownVersion:
+            self._version.hear(node, message)
+            self._compare_clocks([node])
+            self._raise_version()
+        elif type(message) is ClockReading:
+            if self._clocks is not None and node in self._peers.audience():
+                self._tell([node], self._clocks.hear(node, message))
         elif type(message) is not MemberNews:
             super()._hear(node, message)
         elif self._member_news is not None and message.index < self._member_news.index:
@@ -172,20 +184,40 @@ class NodeGateway(GatewayActor):
                 self.send(Address(sender.node, self.name), StorageRefused(known))
                 self._tell(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now
 
-    # -- the history -----------------------------------------------------------------------------------
+    # -- the cluster version, clocks and authors ------------------------------------------------------
 
     def _on_role_changed(self, message: RoleChanged) -> None:
+        was_leader = self._is_leader
         super()._on_role_changed(message)
         self._forget_names()
-        self._lead(is_new=True)
+        if self._clocks is not None and not was_leader:
+            self._clocks.time()
+            self._clocks.take_steps()  # no stamp came from this node's clock
+        self._raise_version()
 
-    def _lead(self, *, is_new: bool = False) -> None:
-        if self._is_leader and self.node in self.membership.configuration.members:
-            self._rules.lead(self._other_members(), self.now(), is_new=is_new)
+    def _raise_version(self) -> None:
+        """Proposes the raise until it is applied. A second one changes nothing."""
+        is_leading = self._is_leader and self.node in self.membership.configuration.members
+        if is_leading and self._clocks is not None and (version := self._version.due(self._other_members())):
+            self.hand_over(
+                "replication", Propose([], [], version_bodies(version, max(1, self._clocks.time_ms())))
+            )
+            self._forget_names()  # they may have had no effect so far
 
-    def _begin_history(self) -> None:
-        self.hand_over("replication", Propose([], [], [begin_body(max(1, int(self._unix_time() * 1000)))]))
-        self._forget_names()  # they had no effect so far
+    def _on_version_applied(self, message: VersionApplied) -> None:
+        self._version.applied = self._snapshot_requests.cluster_version = message.version
+        if message.is_in_log:
+            self.send_local("replication", drop_older_log(self._pending.take_ticket(), message.version))
+        self._raise_version()
+
+    def _compare_clocks(self, nodes: list[str]) -> None:
+        """Nodes of release 0.3 would log the question as malformed."""
+        asked = [node for node in nodes if self._version.known.get(node, 0) >= 4]
+        if self._clocks is not None and asked:
+            self._tell(asked, self._clocks.question())
+
+    def _clock_offsets_ms(self) -> dict[str, int]:
+        return {} if self._clocks is None else self._clocks.offsets_ms()
 
     def _forget_names(self) -> None:
         if self._session_names is not None:

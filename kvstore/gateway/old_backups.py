@@ -1,4 +1,4 @@
-"""Serves snapshots to clients of version 0.2 and earlier, in a format that they read.
+"""Serves snapshots to clients of earlier releases, in a format that they read.
 
 Stands between the requests for snapshots and replication, and changes the answers. Replication still knows
 which snapshots are open. A snapshot is read once before it counts as open, a few slices for each OPEN of its
@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
-from kvstore.protocol.snapshot_requests import SLICE_BYTES
-from kvstore.state_machine.downgrade import Downgrade, Downgraded
+from kvstore.protocol.snapshot_requests import READS_FORMAT_7, SLICE_BYTES
+from kvstore.state_machine.downgrade import Downgrade, Downgraded, Relabel
 from kvstore.state_machine.snapshot_format import CorruptState
 from raft.snapshot_actor_messages import (
     OpenSnapshot,
@@ -34,7 +34,7 @@ SLICES_PER_OPEN: Final = 8
 @dataclass(slots=True)
 class _Stream:
     opened: SnapshotOpened  # the original
-    state: Downgrade | Downgraded
+    state: Downgrade | Relabel | Downgraded
     is_read: bool = False
 
 
@@ -57,7 +57,8 @@ class OldBackups:
             self._answer(SnapshotGone(ticket))  # which also ends reading early
             return
         result = stream.state
-        if result.head and not stream.is_read:  # not before: a client opens one to compact the log, too
+        # Not before the first read: a client opens a snapshot to compact the log, too.
+        if result.head and not nonce.startswith(READS_FORMAT_7) and not stream.is_read:
             log.warning(
                 "event=backup_for_old_client index=%d it lacks times, authors, kept paths, limits and "
                 "quotas: upgrade the program that saves it",
@@ -91,7 +92,8 @@ class OldBackups:
     def _on_opened(self, nonce: bytes, opened: SnapshotOpened) -> None:
         stream = self._use(nonce)
         if stream is None or stream.opened.index != opened.index:
-            stream = self._streams[nonce] = _Stream(opened, Downgrade(opened.size_bytes, opened.checksum))
+            converter = Relabel if nonce.startswith(READS_FORMAT_7) else Downgrade
+            stream = self._streams[nonce] = _Stream(opened, converter(opened.size_bytes, opened.checksum))
             if len(self._streams) > MOST_STREAMS:
                 del self._streams[next(iter(self._streams))]
         self._go_on(opened.ticket, nonce, stream, SLICES_PER_OPEN)
@@ -110,7 +112,9 @@ class OldBackups:
 
     def _on_slice(self, nonce: bytes, stream: _Stream, slices: int, read: SnapshotData) -> None:
         state, index = stream.state, stream.opened.index
-        if isinstance(state, Downgrade) and read.offset == state.read_bytes:  # else another OPEN was first
+        if (
+            not isinstance(state, Downgraded) and read.offset == state.read_bytes
+        ):  # else another OPEN was first
             try:
                 stream.state = state.feed(read.data) or state
             except CorruptState as error:

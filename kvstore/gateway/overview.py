@@ -53,6 +53,7 @@ class Sources:
     watchers: Callable[[], Iterable[Watcher]] = tuple
     leases: Callable[[], Mapping[int, int]] = dict  # how many, by the number of their user
     nearly_full: Callable[[], list[Bound]] = list
+    is_time_doubtful: Callable[[], bool] = lambda: False
 
 
 class Overview:
@@ -61,7 +62,7 @@ class Overview:
     def __init__(self, callers: Callers, pending: PendingFrames, sources: Sources) -> None:
         self._callers = callers
         self._pending = pending
-        self._sources = sources
+        self.sources = sources
         self.paths = HotPaths()
         self._reached: dict[tuple[str, str], tuple[float, Bound]] = {}  # by kind and subject: when, and how
         self._proxies: dict[Caller, None] = {}  # the callers that have a report
@@ -84,7 +85,7 @@ class Overview:
                 limits = [each for each in arguments[1] if each.kind.isidentifier()]  # an alarm's subject
                 caller.report, self._proxies[caller] = (now, arguments[0], limits), None
             return None
-        if not self._sources.may(number, OPERATION if verb == clients.LIST else READS_ALL):
+        if not self.sources.may(number, OPERATION if verb == clients.LIST else READS_ALL):
             who = self._callers.names_of(number)[1] or "this key"
             return error_result(PERMISSION_DENIED, f"{who} may not see {_NEEDS[verb]}")
         if verb == clients.PATHS:
@@ -121,10 +122,10 @@ class Overview:
                 figures = [int(is_open), *counts, waiting[caller], 0]
                 is_reported = caller.is_acting and caller.connection in reporting
                 add(caller.user, caller.key, caller, figures, not is_reported)
-        for watcher in self._sources.watchers():
+        for watcher in self.sources.watchers():
             _, user, key = callers.names_of(watcher.key_number)
             add(user, key, watcher, [1, *[0] * (_FIGURES - 2), len(watcher.topics)], True)
-        leases = {callers.names_of(number)[1]: count for number, count in self._sources.leases().items()}
+        leases = {callers.names_of(number)[1]: count for number, count in self.sources.leases().items()}
         for user in leases:
             users.setdefault(user, [0] * _FIGURES)
         loads = [
@@ -164,7 +165,7 @@ class Overview:
             if is_nearly_full(used, most):
                 self.reached(kind, used, most, now)
         self._reached = {key: each for key, each in self._reached.items() if now - each[0] <= PERIODS}
-        found = [bound for _, bound in self._reached.values()] + self._sources.nearly_full()
+        found = [bound for _, bound in self._reached.values()] + self.sources.nearly_full()
         found += [
             each for _, told in self._reports(now).values() for each in told if is_nearly_full(*each[2:4])
         ]
@@ -173,13 +174,13 @@ class Overview:
     def _crowds(self) -> Iterable[Bound]:
         """A user's connections are counted together, and the others by their machine."""
         callers = self._callers
-        of_clients, of_watchers, most = self._sources.connections()
+        of_clients, of_watchers, most = self.sources.connections()
         if is_nearly_full(of_clients, most):
             own = (each for each in callers if not each.is_acting and callers.is_open(each.connection))
             yield _crowd("connections", of_clients, most, ((each.user, each.address) for each in own))
         if is_nearly_full(of_watchers, most):
             places = (
-                (callers.names_of(each.key_number)[1], each.address) for each in self._sources.watchers()
+                (callers.names_of(each.key_number)[1], each.address) for each in self.sources.watchers()
             )
             yield _crowd("watch_connections", of_watchers, most, places)
 
@@ -193,7 +194,7 @@ class Overview:
                 callers.totals.setdefault(label := callers.label_of(caller.user), [0] * 5)
                 add_counts(totals, label, caller.counts())
         watches: Counter[str] = Counter()
-        for watcher in self._sources.watchers():
+        for watcher in self.sources.watchers():
             callers.totals.setdefault(
                 label := callers.label_of(callers.names_of(watcher.key_number)[1]), [0] * 5
             )
@@ -214,7 +215,7 @@ class Overview:
     def sees_names(self, caller: Caller) -> bool:
         """The node's own page sees them, too: it serves the metrics."""
         number = caller.key_number
-        return number in (0, OBSERVER_NUMBER) or self._sources.may(number, OPERATION)
+        return number in (0, OBSERVER_NUMBER) or self.sources.may(number, OPERATION)
 
 
 def without_names(told: Mapping[str, Any], user: str) -> dict[str, Any]:
@@ -224,6 +225,8 @@ def without_names(told: Mapping[str, Any], user: str) -> dict[str, Any]:
         shown[name] = {label: value for label, value in told[name].items() if label == user}
     if "nearly_full" in told:
         shown["nearly_full"] = []
+    if "archives" in told:
+        shown["archives"] = [("", *fields) for _, *fields in told["archives"]]
     if "alarms" in told:
         shown["alarms"] = [
             (name, subject, _HIDDEN if name == LIMIT_ALARM else text, since)

@@ -13,8 +13,9 @@ from zlib import crc32
 from kvstore.gateway.old_backups import OldBackups
 from kvstore.protocol import SNAPSHOT_GONE
 from kvstore.protocol.command_decoding import error_result
+from kvstore.protocol.history import version_bodies
 from kvstore.protocol.snapshot_requests import (
-    READS_FORMAT_7,
+    READS_FORMAT_8,
     Close,
     Entries,
     Follow,
@@ -29,7 +30,7 @@ from kvstore.protocol.snapshot_requests import (
     encode_pending,
     encode_slice,
 )
-from kvstore.protocol_codes import NEW_RULES
+from kvstore.protocol_codes import CLUSTER_VERSION
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     EntriesData,
@@ -43,6 +44,7 @@ from raft.snapshot_actor_messages import (
     SnapshotPending,
 )
 
+_RAISE: Final = version_bodies(CLUSTER_VERSION, 1 << 32)[0][:-6]  # without the digits of its time
 _GONE: Final = "the snapshot is not open at this node (any more): begin again"
 _NO_ROOM: Final = "the node's disk has no room for another snapshot: ask another member, or make room"
 
@@ -62,6 +64,7 @@ class SnapshotRequests:
         self._cluster_id = cluster_id
         self._send = send  # to replication
         self._answer = answer
+        self.cluster_version = CLUSTER_VERSION  # as far as it is applied
         self._translations: dict[type, Callable[[Any], None]] = {
             SnapshotOpened: self._on_opened,
             SnapshotPending: self._on_pending,
@@ -75,7 +78,7 @@ class SnapshotRequests:
 
     def ask(self, ticket: int, request: SnapshotRequest, owner: int = 0) -> None:
         """Asks replication. The answer goes to `answer`, unless replication refuses the ticket."""
-        is_old = not request.nonce.startswith(READS_FORMAT_7)
+        is_old = not request.nonce.startswith(READS_FORMAT_8)
         match request:
             case Open(nonce) if is_old:
                 self.old_backups.open(OpenSnapshot(ticket, nonce, owner=owner))
@@ -113,7 +116,9 @@ class SnapshotRequests:
         self._answer(message.ticket, encode_slice(answer))
 
     def _on_entries(self, message: EntriesData) -> None:
-        answer = Entries(NEW_RULES, message.log_first_index, crc32(message.data), message.data)
+        """Until the version is raised, the programs of the last release can restore the archive, too."""
+        version = CLUSTER_VERSION if _RAISE in message.data else max(3, self.cluster_version)
+        answer = Entries(version, message.log_first_index, crc32(message.data), message.data)
         self._answer(message.ticket, encode_slice(answer))
 
     def _on_closed(self, message: SnapshotClosed) -> None:

@@ -39,15 +39,17 @@ from actors.reserve import with_reserve
 from kvstore import protocol
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.clocks import ClockReading, Clocks
+from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
-from kvstore.gateway.rules_switch import KnownRules, RulesNews
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
+from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
 from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
@@ -213,7 +215,8 @@ def build_system(
 
     Disk, network, clock and randomness come in as arguments, so that a simulator can run the same actors. The
     default `origin` is that of the settings. The default `fence` is forgotten at a restart. The transport
-    must have the same `guard`. Without `unix_time`, the node records no times and authors.
+    must have the same `guard`. Without `unix_time`, the node records no times and authors, and never raises
+    the cluster version.
     """
     if origin is None:
         origin = Origin(settings.cluster_id, 0, settings.cluster)
@@ -232,11 +235,11 @@ def build_system(
     # In a turn, actors run in this order: gateway, replication, applier, and election last.
     recovered = storage.load()
     fence = fence if fence is not None else MemoryFence()
-    replication = _make_replication(settings, origin, storage, recovered, rng, fence, unix_time)
-    applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard)
-    gateway = _make_gateway(
-        settings, origin, system, clock, guard, _make_sources(applier, transport), unix_time
-    )
+    clocks = None if unix_time is None else Clocks(unix_time, clock.now)
+    replication = _make_replication(settings, origin, storage, recovered, rng, fence, clocks)
+    applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard, clocks)
+    sources = _make_sources(applier, transport)
+    gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
@@ -265,6 +268,7 @@ def _make_sources(applier: StoreApplier, transport: Transport) -> Sources:
         watchers=lambda: applier.watchers,
         leases=applier.leases_by_user,
         nearly_full=applier.nearly_full,
+        is_time_doubtful=applier.is_time_doubtful,
     )
     if isinstance(transport, ZeroMqTransport):
         sources.address_of = partial(transport.address_of, CLIENT_PORT)
@@ -280,10 +284,11 @@ def _make_codec() -> Codec:
     for tag, message in enumerate((Announce, StorageRefused, SpaceNotice), FIRST_FREE_TAG):
         codec.register(tag, message, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
-    codec.register(FIRST_FREE_TAG + 5, KnownRules, remote=True)
-    codec.register(FIRST_FREE_TAG + 6, RulesNews)
+    codec.register(FIRST_FREE_TAG + 5, KnownVersion, remote=True)
+    codec.register(FIRST_FREE_TAG + 7, ClockReading, remote=True)  # 6 had another meaning in version 0.3
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
+    codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)
     return codec
 
 
@@ -294,7 +299,8 @@ def _make_gateway(
     clock: Clock,
     guard: NodeGuard | None,
     sources: Sources,
-    unix_time: Callable[[], float] | None,
+    unix_time: Callable[[], float],
+    clocks: Clocks | None,
 ) -> NodeGateway:
     process = process_vitals(clock)
 
@@ -306,8 +312,8 @@ def _make_gateway(
         hosts=origin.hosts,
         is_open=settings.is_open,
         spare_after_seconds=settings.spare_after_seconds,
-        unix_time=unix_time or time.time,
-        records_history=unix_time is not None,
+        unix_time=unix_time,
+        clocks=clocks,
         measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
         guard=guard,
         sources=sources,
@@ -335,7 +341,7 @@ def _make_replication(
     recovered: Recovered,
     rng: random.Random,
     fence: Fence,
-    unix_time: Callable[[], float] | None,
+    clocks: Clocks | None,
 ) -> StoreReplication:
     log.info(
         "recovered term=%d last_index=%d commit_index=%d",
@@ -364,7 +370,7 @@ def _make_replication(
         spare_after_timeouts=ceil(settings.spare_after_seconds * 1000 / settings.election_timeout_ms),
         storage_id=origin.storage_id,
         forget_founders=origin.forget_members,
-        unix_time=unix_time,
+        clocks=clocks,
         disk_reserve_bytes=settings.disk_reserve_mib * MEBIBYTE,
     )
 
@@ -377,6 +383,7 @@ def _make_applier(
     fence: Fence,
     transport: Transport,
     guard: NodeGuard | None,
+    clocks: Clocks | None,
 ) -> StoreApplier:
     plane = WatchPlane(
         rng.randint(1, MAX_INCARNATION),
@@ -384,20 +391,22 @@ def _make_applier(
         max_path_prefixes=with_reserve(MAX_PATH_PREFIXES),
         max_scanned_streams=with_reserve(MAX_SCANNED_STREAMS),
     )
-    machine = StoreMachine(plane)
+    now_ms = (lambda: 0) if clocks is None else clocks.time_ms
+    machine = StoreMachine(plane, now_ms=now_ms)
     if guard is not None:
         guard.may = lambda number, right: machine.users.may(number, right)
         guard.extent_of = lambda number: machine.users.readable_by(number)
     machine.watch_plane.connections = lambda: transport.connections(WATCH_PORT)
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
-    household = Household(
-        LeaseExpiry(machine), compactor, RaiseAfterRestore(machine, time.time), Chores(machine)
-    )
+    raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time)
+    notes = () if clocks is None else (ClockNotes(machine, clocks),)
+    household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
     return StoreApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,
         housekeeper=household,
+        now_ms=now_ms,
         applied_index=applied_index,
         fence=fence,
         heartbeat_interval_seconds=settings.heartbeat_interval_ms / 1000,

@@ -1,4 +1,4 @@
-"""Lets the first leader of a restored cluster propose the raise of its revision, by that leader's clock.
+"""Lets the first leader of a restored cluster propose the raise of its revision, by the cluster's clock.
 
 Knows the state machine and the time of day. `kvstore/state_machine/numbering.py` explains the raise.
 """

@@ -21,9 +21,9 @@ from actors.transport import ONE_LEFT
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
+from kvstore.gateway.cluster_version import VersionApplied
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.metrics import total
-from kvstore.gateway.rules_switch import RulesNews
 from kvstore.gateway.watchers import Watchers
 from kvstore.process.memory import YoungCollector
 from kvstore.protocol.limits import Bound
@@ -40,7 +40,7 @@ from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreS
 from raft.state_machine import Frame, LongAnswer, Restorer
 
 _RECORD_BYTES = 64  # a small record in a snapshot
-# Entries are costly if they take the first time, and the second one for each of them, of the processor.
+# A batch is costly if its processor time exceeds COSTLY_SECONDS plus USUAL_ENTRY_SECONDS for each entry.
 COSTLY_SECONDS = 0.002
 USUAL_ENTRY_SECONDS = 0.000_3
 SWEEP_SECONDS = 1.0  # between two looks for watchers that have gone
@@ -57,6 +57,7 @@ class StoreApplier(ApplierActor):
         judge_again: Callable[[], None] | None = None,
         audited_index: int = 0,
         processor_seconds: Callable[[], float] | None = None,
+        now_ms: Callable[[], int] = lambda: 0,
         **others: Any,
     ) -> None:
         """`snapshots` is the directory of the installed snapshots.
@@ -64,6 +65,7 @@ class StoreApplier(ApplierActor):
         If `judge_again` (the transport's method) is given, clients have keys, and there is an audit log. The
         entries up to `audited_index` were written to that log before the node started. With
         `processor_seconds`, the time of this thread, the gateway is told whose writes are costly.
+        `now_ms` is the cluster's clock.
         """
         super().__init__(machine, machine.watch_plane, **others)
         self._store = machine
@@ -77,7 +79,8 @@ class StoreApplier(ApplierActor):
         self._was_read = False
         self._raft_deadline: float | None = None  # the deadline that raft's applier has set
         self._told_users = 0  # the revision of the users that the gateway was last sent
-        self._told_rules = RulesNews()
+        self._told_version = 0  # likewise, the cluster version
+        self._now_ms = now_ms
         self._judge_again = judge_again
         self._audit = Audit()
         self._audited_index = audited_index
@@ -105,6 +108,9 @@ class StoreApplier(ApplierActor):
 
     def nearly_full(self) -> list[Bound]:
         return self._store.nearly_full() + self.watchers.nearly_full()
+
+    def is_time_doubtful(self) -> bool:
+        return self._store.history.doubts.behind_ms > 0
 
     # -- fair shares -----------------------------------------------------------------------------------
 
@@ -194,6 +200,9 @@ class StoreApplier(ApplierActor):
 
     def on_turn_end(self) -> None:
         super().on_turn_end()
+        if (version := self._store.cluster_version) != self._told_version:
+            self._told_version = version
+            self.send_local("gateway", VersionApplied(version, version == self._store.raised_version))
         if self._waiting_reads:  # other linearizable reads bring the commit index with them
             self._was_read = True
             self._tell_attended()
@@ -245,10 +254,6 @@ class StoreApplier(ApplierActor):
 
     def _tick(self) -> None:
         super()._tick()
-        news = RulesNews(*self._store.take_rules_news(), self._store.history.is_recorded)
-        if news.is_needed or news != self._told_rules:
-            self._told_rules = news
-            self.send_local("gateway", news)
         self._tell_attended()
         self._was_read = False
         self._most_entries = self._usual_entries
@@ -266,6 +271,8 @@ class StoreApplier(ApplierActor):
         super()._publish(frames)
 
     def _report(self, message: QueryStatus) -> None:
+        lag_ms: Any = message.fields.get("archive_lag_ms", 0)
+        message.fields.update(self._store.history.archives.status(self._now_ms(), lag_ms))
         if message.metrics is not None:
             measured = {
                 "leases_expired_total": self._store.expired_leases,

@@ -28,12 +28,13 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from actors import Address
+from kvstore.gateway.clocks import Clocks
 from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.peers import StorageRefused
 from kvstore.node.address_change_checks import complete
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol.admin import split_address
-from kvstore.protocol.history import time_body
+from kvstore.protocol.history import is_step, time_body
 from raft import Configuration
 from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused, Propose
 from raft.core import Core
@@ -68,19 +69,19 @@ class StoreReplication(ReplicationActor):
         spare_after_timeouts: int,
         storage_id: int = 0,
         forget_founders: Callable[[], None] = lambda: None,
-        unix_time: Callable[[], float] | None = None,
+        clocks: Clocks | None = None,
         **others: Any,
     ) -> None:
         """After `connect_seconds` there is a connection to every member that runs. A spare takes the place of
         a voter that is silent for `spare_after_timeouts` election timeouts.
 
         `storage_id` is that of this node's data directory. `forget_founders` records in the directory that
-        this node waits to be added. Without `unix_time`, revisions get no times.
+        this node waits to be added. Without `clocks`, revisions get no times.
         """
         super().__init__(core, storage, **others)
         core.is_same_member = self._is_same_member
         self._local[ChangeConfiguration] = self._change_members
-        self._unix_time = unix_time
+        self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
         self._storage_id = storage_id
         self._forget_founders = forget_founders
@@ -112,13 +113,13 @@ class StoreReplication(ReplicationActor):
         super().on_start()
 
     def _propose(self, message: Propose) -> None:
-        if self._unix_time is not None:
+        if self._clocks is not None:
             now = self.now()
             if now < self._tell_time_at:
                 self._tell_time_at = min(now + PAUSE_SECONDS, self._time_old_at)
-            elif not is_renewal(message.bodies):
-                last_index = self._core.last_index
-                super()._propose(Propose([], [], [time_body(max(0, int(self._unix_time() * 1000)))]))
+            elif not (is_renewal(message.bodies) or is_step(message.bodies[-1])):
+                last_index, told = self._core.last_index, time_body(self._clocks.time_ms())
+                super()._propose(Propose([], [], [*self._clocks.take_steps(), told]))
                 if self._core.last_index > last_index:
                     self._tell_time_at, self._time_old_at = now + PAUSE_SECONDS, now + OLD_TIME_SECONDS
         super()._propose(message)

@@ -20,6 +20,7 @@ from typing import Any, Final
 import msgpack
 
 from kvstore import protocol_codes
+from kvstore.protocol.archives import BASE, VERIFIED
 from kvstore.protocol.frames import is_integer, range_is_inverted
 from kvstore.protocol.key_paths import is_tree_range, normal_path
 from kvstore.protocol.transaction_encoding import BAD_LISTS, Transaction, decode_transaction
@@ -48,6 +49,7 @@ from kvstore.protocol_codes import (
     LEASE_REVOKE,
     LEASE_TICK,
     LEASE_TIME_TO_LIVE,
+    MAX_ARCHIVE_NAME_BYTES,
     MAX_BODY_BYTES,
     MAX_BOUND_BYTES,
     MAX_INTEGER,
@@ -58,7 +60,6 @@ from kvstore.protocol_codes import (
     MAX_STAMPS,
     MAX_TTL_SECONDS,
     NAME_SESSION,
-    NEW_RULES,
     NONCE_BYTES,
     OPEN_SESSION,
     PREV_KV,
@@ -207,7 +208,9 @@ def _decode_internal(body: bytes) -> list[Any] | bytes:
             and len(command) == 2
         )
         or (command[:1] == [AGE_KEPT] and len(command) == 3)
-        or command == [SWITCH_RULES, NEW_RULES]
+        or command == [SWITCH_RULES, 3]
+        or (command[:2] == [protocol_codes.RAISE_VERSION, 4] and len(command) == 3)
+        or (command[:1] == [protocol_codes.CLOCK_STEPPED] and len(command) == 4)
     ):
         return [0, 0, 0, *command]
     return MALFORMED
@@ -355,6 +358,29 @@ def _check_bounds(command: list[Any]) -> bytes | None:
     if len(command[4]) > MAX_KEY_BYTES:
         return KEY_TOO_LARGE
     return None if command[4] == normal_path(command[4]) else BAD_ARGUMENTS
+
+
+def _check_keep_later(command: list[Any]) -> bytes | None:
+    is_right = len(command) == 8 and _are_integers(command[7:]) and command[7] <= MAX_TTL_SECONDS
+    return _check_bounds(command[:7]) if is_right else BAD_ARGUMENTS
+
+
+def _check_pin(command: list[Any]) -> bytes | None:
+    if len(command) != 8:
+        return BAD_ARGUMENTS
+    first, last, revision, seconds = command[4:]
+    error = _check_range(first, b"", 0, revision, seconds) or _check_range(last, b"", 0, 0, 0)
+    return error or (None if first <= last and revision else BAD_ARGUMENTS)
+
+
+def _check_note(command: list[Any]) -> bytes | None:
+    is_right = len(command) == 8 and _are_integers(command[5:]) and command[5] in (BASE, VERIFIED)
+    return _check_forget(command[:5]) if is_right and command[4] else BAD_ARGUMENTS
+
+
+def _check_forget(command: list[Any]) -> bytes | None:
+    is_text = len(command) == 5 and type(command[4]) is str
+    return None if is_text and len(command[4].encode()) <= MAX_ARCHIVE_NAME_BYTES else BAD_ARGUMENTS
 
 
 def _check_purge(command: list[Any]) -> bytes | None:
@@ -578,6 +604,11 @@ _WRITE_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     SET_QUOTA: _check_bounds,
     protocol_codes.KEEP_HISTORY: _check_bounds,
     protocol_codes.PURGE_HISTORY: _check_purge,
+    protocol_codes.KEEP_LATER: _check_keep_later,
+    protocol_codes.PIN_HISTORY: _check_pin,
+    protocol_codes.SET_TIME: lambda command: _check_no_arguments(command[3:]),
+    protocol_codes.NOTE_ARCHIVE: _check_note,
+    protocol_codes.FORGET_ARCHIVE: _check_forget,
     WITH_MESSAGE: _check_message,
     CHANGE_USER: lambda command: change_error(command[4:]),
 }
@@ -597,5 +628,6 @@ _READ_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     protocol_codes.MOMENT: _check_moment,
     protocol_codes.STAMPS: _check_stamps,
     protocol_codes.KEPT_PATHS: _check_no_arguments,
+    protocol_codes.WOULD_DROP: lambda read: _check_bounds([0, 0, 0, *read]),
     FROM_KEPT: _check_from_kept,
 }

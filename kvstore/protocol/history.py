@@ -10,7 +10,7 @@ with the time in milliseconds since 1970. Revisions from before the cluster bega
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -29,6 +29,7 @@ BY_EXPIRY: Final = 1  # a lease ran out, or its user was removed
 BY_REVOKE: Final = 2  # the author ended a lease
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
+_STEP: Final = INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, 0, 0, 0))[:2]
 
 
 class Author(NamedTuple):
@@ -43,11 +44,22 @@ class Author(NamedTuple):
 
     def is_called(self, name: str) -> bool:
         """One word of the client's name is enough: the command line calls itself "assent del by alice"."""
+        if name == "lease expired":  # the log's name for these. A user of that name is found as USER/KEY
+            return self.cause == BY_EXPIRY
         return name in (self.user, self.client, f"{self.user}/{self.key}", *self.client.split())
 
 
 def is_purged(version: Any) -> bool:
     return bool(version[4] and not version[2])
+
+
+def wrong_clocks(offsets_ms: Mapping[str, int]) -> list[str]:
+    """Returns the nodes whose clocks agree with no majority of these. Of two that differ, those are both."""
+
+    def agreeing(own_ms: int) -> int:
+        return sum(abs(other_ms - own_ms) <= codes.MAX_SKEW_MS for other_ms in offsets_ms.values())
+
+    return sorted(node for node, own_ms in offsets_ms.items() if 2 * agreeing(own_ms) <= len(offsets_ms))
 
 
 def _wrapped(body: bytes, items_before: int, *inserted: Any) -> bytes:
@@ -78,6 +90,46 @@ def keep_body(
     The result is `[OK, revision, 1 if the path was kept before]`.
     """
     return _pack((session_id, sequence, acknowledged_below, codes.KEEP_HISTORY, path, seconds, max_bytes))
+
+
+def keep_later_body(
+    session_id: int,
+    sequence: int,
+    acknowledged_below: int,
+    path: bytes,
+    seconds: int,
+    max_bytes: int,
+    after_seconds: int,
+) -> bytes:
+    """As keep_body(), but a lower bound or a release takes effect only after a delay. Any later command for
+    the path takes its place."""
+    head = session_id, sequence, acknowledged_below
+    return _pack((*head, codes.KEEP_LATER, path, seconds, max_bytes, after_seconds))
+
+
+def pin_body(
+    session_id: int,
+    sequence: int,
+    acknowledged_below: int,
+    first_key: bytes,
+    last_key: bytes,
+    revision: int,
+    seconds: int,
+) -> bytes:
+    """Keeps these keys, and those between them, readable as of a revision. `seconds` 0 ends that.
+
+    The result is `[OK, revision]`.
+    """
+    head = session_id, sequence, acknowledged_below
+    return _pack((*head, codes.PIN_HISTORY, first_key, last_key, revision, seconds))
+
+
+def set_time_body(session_id: int, sequence: int, acknowledged_below: int) -> bytes:
+    """Sets the history's time back to that of the cluster's clocks. No stamp changes.
+
+    The result is `[OK, revision, the time before, the time after]`.
+    """
+    return _pack((session_id, sequence, acknowledged_below, codes.SET_TIME))
 
 
 def purge_body(session_id: int, sequence: int, acknowledged_below: int, key: bytes) -> bytes:
@@ -126,7 +178,7 @@ def moment_body(path: bytes, time_ms: int) -> bytes:
 
     The result is `[OK, revision, found, floor, oldest time]`. `floor` is the oldest revision as of which the
     tree can be read. `found` is 0 if the time is before the oldest time, which is 0 while nothing is
-    recorded.
+    recorded. A time at which a clock may have been wrong is refused: see DOUBT_TEXT.
     """
     return _pack((codes.MOMENT, path, time_ms))
 
@@ -139,9 +191,18 @@ def stamps_body(versions: Iterable[tuple[bytes, int]]) -> bytes:
 def kept_paths_body() -> bytes:
     """The result is `[OK, revision, time at which recording began or 0, paths]`.
 
-    Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`.
+    Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`. If lower bounds are
+    pending, `seconds`, `max_bytes` and the seconds until they take effect follow.
     """
     return _pack((codes.KEPT_PATHS,))
+
+
+def would_drop_body(path: bytes, seconds: int, max_bytes: int) -> bytes:
+    """Asks what keep_body() with these arguments would discard.
+
+    The result is `[OK, revision, kept revisions, discarded revisions, discarded bytes]`.
+    """
+    return _pack((codes.WOULD_DROP, path, seconds, max_bytes))
 
 
 def from_kept(body: bytes) -> bytes:
@@ -159,6 +220,23 @@ def begin_body(time_ms: int) -> bytes:
 
 def time_body(time_ms: int) -> bytes:
     return INTERNAL_BYTE + _pack((codes.TELL_TIME, time_ms))
+
+
+def step_body(before_ms: int, after_ms: int, since_ms: int) -> bytes:
+    """The leader's clock has stepped. `since_ms` is `before_ms`, unless this step takes an earlier one back.
+    Then it is the time before that one."""
+    return INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, before_ms, after_ms, since_ms))
+
+
+def is_step(body: bytes) -> bool:
+    return body.startswith(_STEP)
+
+
+def version_bodies(version: int, time_ms: int) -> list[bytes]:
+    """Raises the cluster version, and begins to record. Nodes of 0.3 know two commands for that."""
+    if version == 3:
+        return [begin_body(time_ms), INTERNAL_BYTE + _pack((codes.SWITCH_RULES, version))]
+    return [INTERNAL_BYTE + _pack((codes.RAISE_VERSION, version, time_ms))]
 
 
 def name_body(session_id: int, user: str, client: str, host: str) -> bytes:

@@ -16,7 +16,6 @@ from kvstore.protocol_codes import (
     LEASE_OWNERS,
     QUOTAS,
     SET_QUOTA,
-    SWITCH_RULES,
     USAGE,
 )
 
@@ -81,11 +80,6 @@ def usage_body(path: bytes, limit: int = 0) -> bytes:
 def lease_owners_body(leases: Sequence[int] = ()) -> bytes:
     """Without `leases`, it asks for all."""
     return _pack((LEASE_OWNERS, *leases))
-
-
-def switch_rules_body(version: int) -> bytes:
-    """Only a leader proposes this."""
-    return INTERNAL_BYTE + _pack((SWITCH_RULES, version))
 
 
 def count_quotas_body(number: int) -> bytes:

@@ -30,6 +30,7 @@ class Operation(NamedTuple):
     # commands free space, or keep existing data alive.
     allowed_when_full: bool = False
     audited: bool = False
+    since: int = codes.FIRST_CLUSTER_VERSION  # below this cluster version, the write is refused
 
 
 WRITES: Final = {
@@ -42,10 +43,17 @@ WRITES: Final = {
     codes.RAISE_REVISION: Operation("raise_revision", audited=True),
     # A key may have to be removed at once.
     codes.CHANGE_USER: Operation("change_user", allowed_when_full=True, audited=True),
-    codes.SET_QUOTA: Operation("set_quota", allowed_when_full=True, audited=True),
-    codes.KEEP_HISTORY: Operation("keep_history", allowed_when_full=True, audited=True),
-    codes.PURGE_HISTORY: Operation("purge_history", allowed_when_full=True, audited=True),
-    codes.WITH_MESSAGE: Operation("with_message"),  # the facts of the command that it wraps count
+    codes.SET_QUOTA: Operation("set_quota", allowed_when_full=True, audited=True, since=3),
+    codes.KEEP_HISTORY: Operation("keep_history", allowed_when_full=True, audited=True, since=3),
+    codes.PURGE_HISTORY: Operation("purge_history", allowed_when_full=True, audited=True, since=3),
+    codes.WITH_MESSAGE: Operation(
+        "with_message", since=3
+    ),  # the other facts are those of the wrapped command
+    codes.SET_TIME: Operation("set_time", allowed_when_full=True, audited=True, since=4),
+    codes.KEEP_LATER: Operation("keep_later", allowed_when_full=True, audited=True, since=4),
+    codes.PIN_HISTORY: Operation("pin_history", allowed_when_full=True, since=4),
+    codes.NOTE_ARCHIVE: Operation("note_archive", allowed_when_full=True, since=4),
+    codes.FORGET_ARCHIVE: Operation("forget_archive", allowed_when_full=True, audited=True, since=4),
     codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),
     codes.LEASE_REVOKE: Operation("lease_revoke", Keys.NONE, allowed_when_full=True, audited=True),
     codes.LEASE_KEEPALIVE: Operation("lease_keepalive", Keys.NONE, allowed_when_full=True),
@@ -59,6 +67,8 @@ WRITES: Final = {
     codes.TELL_TIME: Operation("tell_time"),
     codes.NAME_SESSION: Operation("name_session"),
     codes.AGE_KEPT: Operation("age_kept"),
+    codes.RAISE_VERSION: Operation("raise_version"),
+    codes.CLOCK_STEPPED: Operation("clock_stepped", since=4),
 }
 READS: Final = {
     codes.RANGE: Operation("range", Keys.RANGE),
@@ -77,5 +87,6 @@ READS: Final = {
     codes.STAMPS: Operation("stamps"),
     codes.KEPT_PATHS: Operation("kept_paths"),
     codes.FROM_KEPT: Operation("from_kept"),
+    codes.WOULD_DROP: Operation("would_drop"),
 }
 OPERATIONS: Final = WRITES | READS

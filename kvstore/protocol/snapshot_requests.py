@@ -18,6 +18,7 @@ from kvstore.protocol_codes import NONCE_BYTES
 SLICE_BYTES: Final = 256 << 10  # the size of each slice but the last
 # A nonce that begins so is that of a client that reads this format. Nodes of all releases accept it.
 READS_FORMAT_7: Final = b"format 7"
+READS_FORMAT_8: Final = READS_FORMAT_7 + b"\xff+8"  # nodes of 0.3 see that the client reads theirs, too
 _MAX_CONFIGURATION_BYTES: Final = 1 << 20
 _MAX_CHECKSUM: Final = (1 << 32) - 1
 _MAX_NAME_CHARACTERS: Final = 1024
@@ -117,7 +118,7 @@ class Slice(NamedTuple):
 
 
 class Entries(NamedTuple):
-    rules: int  # the newest that the node knows. A program that knows only older ones may misread commands
+    rules: int  # the cluster version. A program that knows only lower ones may misread commands
     log_first_index: int  # the node has no earlier entry
     checksum: int  # CRC-32 of the data
     data: bytes  # an encoded batch that begins with the first wanted entry, or nothing

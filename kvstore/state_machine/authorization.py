@@ -19,9 +19,12 @@ from kvstore.protocol_codes import (
     CLOSE_SESSION,
     COMPACT,
     DELETE,
+    FORGET_ARCHIVE,
     FROM_KEPT,
     KEEP_HISTORY,
+    KEEP_LATER,
     KEPT_PATHS,
+    KEY_RANGE,
     LEASE_GRANT,
     LEASE_KEEPALIVE,
     LEASE_KEYS,
@@ -32,7 +35,9 @@ from kvstore.protocol_codes import (
     LOG,
     MAY,
     MOMENT,
+    NOTE_ARCHIVE,
     OPEN_SESSION,
+    PIN_HISTORY,
     PREV_KV,
     PURGE_HISTORY,
     PUT,
@@ -43,6 +48,7 @@ from kvstore.protocol_codes import (
     READS,
     REMEMBERED,
     SET_QUOTA,
+    SET_TIME,
     STAMPS,
     TREE,
     TREE_ONLY,
@@ -51,6 +57,7 @@ from kvstore.protocol_codes import (
     USERS,
     WATCH_HISTORY,
     WITH_MESSAGE,
+    WOULD_DROP,
 )
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.rights import Rights, keys_text, span_of, what_is_asked
@@ -90,6 +97,9 @@ class Judge:
             COMPACT: self._operator,
             KEEP_HISTORY: self._operator,
             PURGE_HISTORY: self._operator,
+            **dict.fromkeys((KEEP_LATER, WOULD_DROP, SET_TIME, FORGET_ARCHIVE), self._operator),
+            PIN_HISTORY: self._pin,
+            NOTE_ARCHIVE: lambda rights, *_: self._question(rights, READS, KEY_RANGE, b"\0", b"\0"),
             WITH_MESSAGE: lambda rights, _, command: self.judges[command[3]](rights, *command[4:]),
             FROM_KEPT: lambda rights, read: self.judges[read[0]](rights, *read[1:]),
             LOG: lambda rights, key, end, flags, *_: self._history(rights, key, end, 0, 0, flags),
@@ -138,6 +148,9 @@ class Judge:
 
     def _put(self, rights: Rights, key: bytes, _: bytes, lease: int, flags: int) -> str:
         return self._writing(rights, key, b"", flags) or (self._lease(rights, lease) if lease else MAY_ALL)
+
+    def _pin(self, rights: Rights, first_key: bytes, last_key: bytes, *_: int) -> str:
+        return self._writing(rights, first_key, b"", 0) or self._writing(rights, last_key, b"", 0)
 
     def _history(self, rights: Rights, key: bytes, range_end: bytes, _: int, __: int, flags: int) -> str:
         if flags & TREE_ONLY:  # without the neighbours in the range

@@ -40,9 +40,12 @@ class Chores:
             self._age_ms, self._age_seen_at = kept.age_ms, now_seconds
         paths = [each for each in kept.paths.values() if each.changes]
         elapsed = now_seconds - self._age_seen_at
-        if not paths:
+        pauses = [max(AGE_SECONDS[0], each.seconds / GRAINS) for each in paths]
+        if (due_ms := kept.next_due_ms()) is not None:
+            pauses.append((due_ms - kept.age_ms) / 1000)
+        if not pauses:
             return []
-        pause = min(AGE_SECONDS[1], max(AGE_SECONDS[0], min(each.seconds for each in paths) / GRAINS))
+        pause = min(AGE_SECONDS[1], *pauses)
         is_behind = any(each.is_overfull or each.expired_revision(kept.age_ms) for each in paths)
         # The age always grows, so that every node that has led measures anew from this command on.
         to_ms = kept.age_ms + max(1, int(elapsed * 1000))

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from kvstore import protocol
+from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.store.kept import pinned_bound
 
 WORTHWHILE: Final = 10  # a command has to forget at least a tenth of what is to be kept
 SAMPLES: Final = 64  # samples of the revision per retention period; so up to 1/64 more is kept
@@ -25,6 +27,7 @@ class KeptHistory(NamedTuple):
     oldest_revision: int  # that can be read; 0 or 1 if nothing was compacted yet
     size_bytes: int  # that a compaction at the current revision would free
     is_sweeping: bool  # size_bytes includes compacted versions that still take memory
+    pinned: int = MAX_INTEGER  # the oldest revision that an unfinished undo or revert needs
 
 
 class HistoryPolicy(NamedTuple):
@@ -57,6 +60,9 @@ class Compactor:
         if kept.oldest_revision < self._proposed_revision and now_seconds < self._repeat_at:
             return []
         wanted = max(self._by_count(kept), self._by_size_and_time(kept, now_seconds))
+        most_bytes = pinned_bound(max(self._policy.size_bytes, self._policy.recent_bytes))
+        if kept.oldest_revision <= kept.pinned and kept.size_bytes <= most_bytes:
+            wanted = min(wanted, kept.pinned)
         if wanted <= max(kept.oldest_revision, 1):
             return []
         self._proposed_revision, self._repeat_at = wanted, now_seconds + REPEAT_SECONDS

@@ -1,10 +1,12 @@
-"""Turns the content of a snapshot into one that version 0.2 reads, for the backups of its clients.
+"""Turns the content of a snapshot into one that an earlier release reads, for the backups of its clients.
 
 May know: the format of a snapshot and the parts of the state; nothing of files or Raft. Users, leases,
 versions and sessions have the same bytes in all versions of the format. So the result is a new header and one
-span of the original. Left out are limits, quotas, stamps, kept paths and the mark of a restore.
+span of the original.
 
-The header has a fingerprint of just what is kept, so the original is read once beforehand. No record is held.
+For release 0.3 nothing is left out, because it passes over the additions. For 0.2, limits, quotas, stamps,
+kept paths and the mark of a restore are left out. That header has a fingerprint of just what is kept, so the
+original is read once beforehand. No record is held.
 """
 
 from __future__ import annotations
@@ -20,10 +22,12 @@ from kvstore.state_machine.restore import fingerprint_of
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import (
     NEVER_RESTORED,
+    WITHOUT_ADDITIONS,
     CorruptState,
     StateHeader,
     StateReader,
     encode_header,
+    header_of,
 )
 from kvstore.state_machine.users import Users
 from kvstore.store.checksums import records_sum, store_fingerprint
@@ -47,8 +51,27 @@ class Downgraded(NamedTuple):
         return (self.head[offset:] + read)[: max(min(size_bytes, self.size_bytes - offset), 0)]
 
 
+class Relabel:
+    """Makes version 7 of one snapshot of this size and checksum, and needs only its first bytes for that."""
+
+    def __init__(self, size_bytes: int, checksum: int) -> None:
+        self.read_bytes = 0
+        self._original = Downgraded(b"", 0, size_bytes, checksum)
+
+    def feed(self, data: bytes) -> Downgraded:
+        """Raises CorruptState."""
+        header, original = header_of(data), self._original
+        if header.format_version <= WITHOUT_ADDITIONS:
+            return original
+        head = encode_header(header._replace(rules=3))  # as long as the old one
+        # A CRC is linear, so the difference between the two heads can be carried to the end.
+        difference = crc32(head) ^ crc32(data[: len(head)])
+        checksum = crc32_behind(difference, original.checksum, original.size_bytes - len(head))
+        return Downgraded(head, len(head), original.size_bytes, checksum)
+
+
 class Downgrade:
-    """Reads one snapshot of this size and checksum, until it knows the result."""
+    """Makes version 3 or 4 of one snapshot of this size and checksum. Reads it until it knows the result."""
 
     def __init__(self, size_bytes: int, checksum: int) -> None:
         self.read_bytes = 0

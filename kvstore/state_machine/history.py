@@ -1,12 +1,9 @@
 """Who changed what and when: signs new revisions, and carries out the commands for times and kept paths.
 
 May know: the store, stamps, kept paths, users and sessions. Stamps change the result of no command, and are
-not in the fingerprint. So a leader may write TELL_TIME and NAME_SESSION while there are nodes of 0.2, which
-take them for malformed. They have no effect here either, until BEGIN_HISTORY says that all members know them.
-Kept paths and messages need the new rules.
-
-A node that went back to 0.2 for a while may have passed over BEGIN_HISTORY. So under the new rules, which no
-node of 0.2 follows, each command of the history makes a node record.
+not in the fingerprint. In logs of release 0.3, BEGIN_HISTORY begins the recording, which may be long before
+cluster version 3. From that version on, each command of the history makes a node record, because one that ran
+0.2 for a while may have passed over BEGIN_HISTORY.
 """
 
 from __future__ import annotations
@@ -26,15 +23,19 @@ from kvstore.protocol_codes import (
     LEASE_EXPIRE,
     LEASE_REVOKE,
     MAX_KEPT_PATHS,
+    MAX_PIN_SECONDS,
+    MAX_PINS,
     MAX_TTL_SECONDS,
     OK,
     PURGE_HISTORY,
     TOO_LARGE,
     WITH_MESSAGE,
 )
+from kvstore.state_machine.archives import Archives
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.users import Users
-from kvstore.store.kept import Kept, KeptPath
+from kvstore.store.doubts import Doubts
+from kvstore.store.kept import Kept, KeptPath, Pending, Pin
 from kvstore.store.stamps import Stamps
 from kvstore.store.store import Store
 
@@ -42,6 +43,10 @@ NEEDS_HISTORY: Final = frozenset({KEEP_HISTORY, PURGE_HISTORY, WITH_MESSAGE})
 TOO_MANY_PATHS: Final = error_result(
     TOO_LARGE, f"{MAX_KEPT_PATHS} paths keep their history already: release one, or keep a path above several"
 )
+TOO_MANY_PINS: Final = error_result(TOO_LARGE, f"{MAX_PINS} repairs are unfinished: finish one first")
+MAX_EPOCHS: Final = 1000
+TOO_MANY_EPOCHS: Final = error_result(TOO_LARGE, f"the time was set back {MAX_EPOCHS} times: mend the clocks")
+MAX_GAPS: Final = 100
 _MOST_CACHED: Final = 4096
 _NOBODY: Final = Author()
 _ROOT: Final = Author(user=NO_USER)
@@ -60,6 +65,10 @@ class History:
         self.is_recorded = False
         self.stamps = Stamps()
         self.kept = Kept()
+        # From cluster version 4 on:
+        self.doubts = Doubts()
+        self.archives = Archives()
+        self.gaps: list[tuple[int, int]] = []  # the revision before and after each raise, the oldest first
         self.names: dict[int, Author] = {}  # by session. Those of ended sessions stay for a while
         self._by_mark: dict[bytes, Author] = {}  # a cache
 
@@ -69,8 +78,24 @@ class History:
         self.tell_time(time_ms)
 
     def tell_time(self, time_ms: int) -> None:
-        if self.is_recorded and time_ms > self.stamps.time_ms:
-            self.stamps.time_ms = time_ms
+        if self.doubts.told_ms:
+            self.doubts.tell(self.stamps, time_ms)
+        if self.is_recorded:
+            self.stamps.advance(time_ms)
+
+    def set_time(self, revision: int) -> bytes:
+        """The leader has told its time just before this command."""
+        stamps, before_ms = self.stamps, self.stamps.time_ms
+        if len(stamps.epochs) > MAX_EPOCHS:
+            return TOO_MANY_EPOCHS
+        self.doubts.trust_clock(stamps)
+        stamps.set_back(self.doubts.told_ms)
+        return _pack((OK, revision, before_ms, stamps.time_ms))
+
+    def note_raise(self, before: int, after: int) -> None:
+        """The cluster that this one replaces may have had the revisions between, with other keys."""
+        if self.doubts.told_ms:
+            self.gaps = [*self.gaps[1 - MAX_GAPS :], (before, after)]
 
     def name_session(self, session_id: int, user: str, client: str, host: str) -> None:
         if self.is_recorded and session_id in self._sessions:
@@ -123,12 +148,41 @@ class History:
         if not seconds:
             paths.pop(path, None)
         elif kept is not None:
-            kept.seconds, kept.max_bytes = seconds, max_bytes or kept.max_bytes
+            kept.seconds, kept.max_bytes, kept.pending = seconds, max_bytes or kept.max_bytes, None
         elif len(paths) < MAX_KEPT_PATHS:
             paths[path] = KeptPath(path, seconds, max_bytes or DEFAULT_KEPT_BYTES, store.revision)
         else:
             return TOO_MANY_PATHS
+        self.kept.follow_pins()
         return _pack((OK, store.revision, int(kept is not None)))
+
+    def keep_later(
+        self, store: Store, path: bytes, seconds: int, max_bytes: int, after_seconds: int
+    ) -> bytes:
+        """Higher bounds hold at once. A repeated command does not put off what it has asked for before."""
+        kept = self.kept.paths.get(path)
+        if kept is None or not after_seconds:
+            return self.keep(store, path, seconds, max_bytes)
+        wanted, former = (min(seconds, MAX_TTL_SECONDS), max_bytes or kept.max_bytes), kept.pending
+        result = self.keep(store, path, max(seconds, kept.seconds), max(max_bytes, kept.max_bytes))
+        if wanted != (kept.seconds, kept.max_bytes):
+            is_repeated = former is not None and former[:2] == wanted
+            kept.pending = former if is_repeated else Pending(*wanted, after_seconds * 1000)
+        return result
+
+    def pin(self, store: Store, user: int, first: bytes, last: bytes, revision: int, seconds: int) -> bytes:
+        pins = self.kept.pins
+        former = pins.get((revision, user))
+        if not seconds:
+            pins.pop((revision, user), None)
+        elif former is None and len(pins) >= MAX_PINS:
+            return TOO_MANY_PINS
+        else:
+            if former is not None:
+                first, last = min(first, former.first_key), max(last, former.last_key)
+            pins[revision, user] = Pin(first, last, min(seconds, MAX_PIN_SECONDS) * 1000)
+        self.kept.follow_pins()
+        return _pack((OK, store.revision))
 
     def purge(self, store: Store, key: bytes) -> bytes:
         """The store cannot forget the past of one key alone, so it is compacted up to that key's last
@@ -143,10 +197,8 @@ class History:
 
     def grow_older(self, from_ms: int, to_ms: int) -> None:
         """A leader measures from the moment at which it saw `from_ms`. So no span of time counts twice."""
-        if self.kept.paths and self.kept.age_ms == from_ms <= to_ms:
-            self.kept.age_ms = to_ms
-            for kept in self.kept.paths.values():
-                kept.grow_older(to_ms)
+        if (self.kept.paths or self.kept.pins) and self.kept.age_ms == from_ms <= to_ms:
+            self.kept.grow_older(to_ms)
 
     def checksums(self) -> list[Any]:
         """Returns the part of the fingerprint. It is empty unless a path is kept, or has aged."""

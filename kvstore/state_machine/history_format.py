@@ -1,17 +1,18 @@
-"""The end of a snapshot of version 7: stamps, the names of sessions, and kept paths.
+"""The end of a snapshot of version 7 or 8: stamps, the names of sessions, and kept paths.
 
 May know: the history, and msgpack. Each item is an array whose first element says what it is. They come in
 this order:
 
 | item | holds |
 |---|---|
-| `[0, time at which recording began, time, age]` | times in milliseconds |
+| `[0, time at which recording began, time, age]` | counted times, in milliseconds: see `store/stamps.py` |
 | `[1, [[session, user, client, host], …]]` | the names of sessions, by id |
 | `[2, path, seconds, max_bytes, floor, checksum, [[age, revision], …]]` | a kept path |
 | `[3, [[total, before, after], …]]` | rows of that path; `before` is true if it is the key's last `after` |
 | `[4, [revision, …], [time, …]]` | each time holds from its revision on |
 | `[5, [revision, …], [place, …], [author, …]]` | the same for authors, each given by its place |
 | `[6]` | the end |
+| `[6, cluster version, fingerprint, additions]` | the end from cluster version 4 on: see `additions.py` |
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import msgpack
 from kvstore.protocol import KeyValue
 from kvstore.protocol.history import Author
 from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.state_machine.additions import load_additions, typed
 from kvstore.state_machine.history import History
 from kvstore.store.kept import KeptChange, KeptPath, row_key, row_revision, row_sum
 from kvstore.store.stamps import Runs, Sieve
@@ -44,9 +46,10 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 class FrozenHistory:
     """The history as of one moment. All versions of the store pass `marking()` before `items()` is read."""
 
-    def __init__(self, history: History, compact_revision: int) -> None:
+    def __init__(self, history: History, compact_revision: int, ending: Sequence[Any] = ()) -> None:
         stamps, kept = history.stamps, history.kept
-        self._head = HEAD, stamps.began_ms, stamps.time_ms, kept.age_ms
+        self._end = _pack((END, *ending))
+        self._head = HEAD, stamps.began_ms, stamps.counted_ms, kept.age_ms
         self._names = history.open_names()
         self._paths = [(each.summary(), each.changes.copy()) for each in kept.paths.values()]
         self._times = Sieve(stamps.times, compact_revision)
@@ -77,7 +80,7 @@ class FrozenHistory:
         for starts, authors in _in_batches(self._authors):
             places = {author: place for place, author in enumerate(dict.fromkeys(authors))}
             yield _pack((AUTHORS, starts, [places[each] for each in authors], [*places])) if starts else b""
-        yield _pack((END,))
+        yield self._end
 
     def _rows(self, summary: tuple[Any, ...], changes: list[KeptChange]) -> Iterator[bytes]:
         path, _, _, floor, expected, _ = summary
@@ -120,7 +123,7 @@ def _in_batches(sieve: Sieve[Any], size: int = 2048) -> Iterator[tuple[list[int]
 
 
 class HistoryLoader:
-    """Builds a history of the items. Its methods raise ValueError, TypeError or IndexError for a wrong
+    """Builds a history of the items. Its methods raise ValueError, TypeError or LookupError for a wrong
     one."""
 
     def __init__(self, history: History, began_revision: int, revision: int) -> None:
@@ -129,6 +132,7 @@ class HistoryLoader:
         self._authors: dict[Author, Author] = {}  # so that equal ones share their memory
         self._path: KeptPath | None = None
         self._checksum = 0  # that the snapshot names for `_path`
+        self.cluster_version = self.fingerprint = 0  # unless the end names them
 
     def take(self, item: Sequence[Any]) -> bool:
         """Returns whether more items follow."""
@@ -138,7 +142,7 @@ class HistoryLoader:
         if kind != ROWS:
             self._end_path()
         if kind == HEAD:
-            began_ms, time_ms, history.kept.age_ms = _typed(fields, [int] * 3)
+            began_ms, time_ms, history.kept.age_ms = typed(fields, [int] * 3)
             if not (0 <= began_ms <= time_ms <= MAX_INTEGER and self._began_revision <= self._revision):
                 raise ValueError("the history begins after its end")
             history.begin(self._began_revision, began_ms)
@@ -146,19 +150,19 @@ class HistoryLoader:
             history.stamps.revision = self._revision
         elif kind == NAMES:
             for name in fields[0]:
-                history.name_session(*_typed(name, [int, str, str, str]))
+                history.name_session(*typed(name, [int, str, str, str]))
         elif kind == PATH:
-            self._begin_path(*_typed(fields, [bytes, int, int, int, int, tuple]))
+            self._begin_path(*typed(fields, [bytes, int, int, int, int, tuple]))
         elif kind == ROWS:
             self._take_rows(*fields)
         elif kind == TIMES:
             starts, times = fields
-            if not _is_rising([*history.stamps.times.values[-1:], *times, history.stamps.time_ms + 1]):
+            if not _is_rising([*history.stamps.times.values[-1:], *times, history.stamps.counted_ms + 1]):
                 raise ValueError("the time runs backwards")
             self._extend(history.stamps.times, starts, times)
         elif kind == AUTHORS:
             starts, places, listed = fields
-            authors = [Author(*_typed(each, _AUTHOR_TYPES)) for each in listed]
+            authors = [Author(*typed(each, _AUTHOR_TYPES)) for each in listed]
             shared = [self._authors.setdefault(author, author) for author in authors]
             self._extend(history.stamps.authors, starts, [shared[place] for place in places])
         elif kind != END:
@@ -167,6 +171,9 @@ class HistoryLoader:
             history.stamps.times.starts and history.stamps.authors.starts
         ):
             raise ValueError("the stamps are missing")
+        elif fields:
+            self.cluster_version, self.fingerprint, parts = typed(fields, [int, int, dict])
+            load_additions(history, parts)
         return bool(kind != END)
 
     def _extend(self, runs: Runs[Any], starts: Sequence[int], values: Sequence[Any]) -> None:
@@ -180,7 +187,7 @@ class HistoryLoader:
         self, path: bytes, seconds: int, max_bytes: int, floor: int, checksum: int, ages: Sequence[Any]
     ) -> None:
         self._path = self._history.kept.paths[path] = KeptPath(path, seconds, max_bytes, floor)
-        self._path.ages = [tuple(_typed(each, [int, int])) for each in ages]
+        self._path.ages = [tuple(typed(each, [int, int])) for each in ages]
         self._checksum = checksum
 
     def _take_rows(self, rows: Iterable[Any]) -> None:
@@ -188,11 +195,11 @@ class HistoryLoader:
         if kept is None:
             raise ValueError("rows without a path")
         for total, before, after in rows:
-            _typed((total, *after), [int, *_VERSION_TYPES])
+            typed((total, *after), [int, *_VERSION_TYPES])
             if before is True:
                 before = kept.rows.get(after[0], [])[-1][1]
             elif before is not None:
-                _typed(before, _VERSION_TYPES)
+                typed(before, _VERSION_TYPES)
             last = kept.changes[-1].rows[-1] if kept.changes else None
             if last is not None and (row_revision(last), row_key(last)) >= (after[3], after[0]):
                 raise ValueError("the rows of a kept path are not in order")
@@ -202,12 +209,6 @@ class HistoryLoader:
         if self._path is not None and self._path.summary()[4] != self._checksum:
             raise ValueError(f"the kept changes of {self._path.path!r} have another checksum")
         self._path = None
-
-
-def _typed(fields: Any, types: list[type]) -> Any:
-    if [*map(type, fields)] != types:
-        raise TypeError(f"expected {', '.join(each.__name__ for each in types)}")
-    return fields
 
 
 def _is_rising(numbers: list[int]) -> bool:

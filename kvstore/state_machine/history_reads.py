@@ -20,6 +20,8 @@ from kvstore.protocol.key_paths import below, is_at_or_below, normal_path
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import (
+    BAD_REQUEST,
+    DOUBT_TEXT,
     FUTURE_REVISION,
     KEYS_ONLY,
     MAX_RANGE_REPLY_BYTES,
@@ -28,12 +30,13 @@ from kvstore.protocol_codes import (
     TREE,
     TREE_ONLY,
 )
+from kvstore.state_machine.doubtful_times import doubt_about
 from kvstore.state_machine.history import History
 from kvstore.state_machine.long_range_reads import compacted
 from kvstore.state_machine.rights import Rights
 from kvstore.state_machine.transactions import FUTURE
 from kvstore.store.change_history import range_filter
-from kvstore.store.kept import KeptPath, KeptView, Row, names_in, row_key, row_revision
+from kvstore.store.kept import KeptPath, KeptView, Row, change_bytes, names_in, row_key, row_revision
 from kvstore.store.store import Store
 from kvstore.store.versions import FIRST_REVISION, change_versions, key_of, mod_revision
 
@@ -49,9 +52,15 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 class Past:
     """The store and its history. A long read asks for it again at each step: a snapshot may replace both."""
 
-    def __init__(self, store: Store, history: History) -> None:
+    def __init__(self, store: Store, history: History, now_ms: Callable[[], int] = lambda: 0) -> None:
         self.store, self.stamps, self.kept = store, history.stamps, history.kept
+        self._history, self._now_ms = history, now_ms
         self.floor = max(store.oldest_revision, FIRST_REVISION)  # of the store's own history
+
+    def why_doubtful(self, time_ms: int) -> bytes | None:
+        """Returns the result that refuses a time at which a clock may have been wrong. 0 is no time."""
+        doubt = doubt_about(self._history, time_ms, self._now_ms()) if time_ms else None
+        return None if doubt is None else _pack((BAD_REQUEST, DOUBT_TEXT + doubt.text, *doubt[1:]))
 
     def keeper(self, key: bytes, range_end: bytes = b"") -> KeptPath | None:
         """Returns a kept path that contains the range, if it reaches back further than the store."""
@@ -237,10 +246,13 @@ def change(past: Past, read: list[Any], rights: Rights | None) -> bytes:
 def moment(past: Past, read: list[Any], rights: Rights | None) -> bytes:
     """Only those who may read a path learn anything from its kept changes."""
     path, time_ms, stamps = normal_path(read[1]), read[2], past.stamps
+    if refusal := past.why_doubtful(time_ms):
+        return refusal
     kept = past.keeper(path) if _may_read(rights, path) else None
     floor = past.floor if kept is None else kept.floor
     oldest_ms, found = stamps.time_of(floor), 0
-    if stamps.began_revision and (time_ms >= oldest_ms or floor == stamps.began_revision == FIRST_REVISION):
+    is_whole = floor == stamps.began_revision == FIRST_REVISION
+    if stamps.began_revision and (is_whole or stamps.had_reached(floor, time_ms)):
         found = stamps.last_until(time_ms)
         if kept is not None and found < past.floor:  # nodes differ in the compacted revisions that they know
             last = kept.change_at(found)
@@ -264,13 +276,34 @@ def kept_paths(past: Past, _: list[Any], rights: Rights | None) -> bytes:
             return True
         return any(right.allows & READS and is_at_or_below(right.key, path) for right in rights.granted)
 
-    listed = [
-        (path, kept.seconds, kept.max_bytes, kept.size_bytes, len(kept.changes), kept.floor)
-        for path, kept in sorted(past.kept.paths.items())
-        if is_shown(path)
-    ]
-    paths = [(*fields, past.stamps.time_of(fields[-1])) for fields in listed]
+    def row(kept: KeptPath) -> tuple[Any, ...]:
+        bounds = kept.path, kept.seconds, kept.max_bytes
+        fields = *bounds, kept.size_bytes, len(kept.changes), kept.floor, past.stamps.time_of(kept.floor)
+        if (pending := kept.pending) is None:
+            return fields
+        left_ms = pending.due_ms - past.kept.age_ms if pending.due_ms else pending.delay_ms
+        return *fields, pending.seconds, pending.max_bytes, -(-left_ms // 1000)
+
+    paths = [row(kept) for path, kept in sorted(past.kept.paths.items()) if is_shown(path)]
     return _pack((OK, past.store.revision, past.stamps.began_ms, paths))
+
+
+def would_drop(past: Past, path: bytes, seconds: int, max_bytes: int) -> Iterator[bytes | None]:
+    """Counts what a kept path would discard under other bounds, as of the first step."""
+    kept = past.kept.paths.get(path) or KeptPath(path, 0, 0, 0)
+    changes, revision, size_bytes = kept.changes.copy(), past.store.revision, kept.size_bytes
+    expired = kept.older_than(past.kept.age_ms, seconds) if seconds else revision
+    max_bytes = max_bytes or kept.max_bytes
+    goal_bytes = max_bytes - max_bytes // 16 if size_bytes > max_bytes else size_bytes  # as in make_room()
+    count = dropped_bytes = work = 0
+    for each in changes:
+        if each.revision > expired and (size_bytes - dropped_bytes <= goal_bytes or each is changes[-1]):
+            break
+        count, dropped_bytes, work = count + 1, dropped_bytes + change_bytes(each), work + len(each.rows)
+        if work >= 4 * STEP_KEYS:
+            work = 0
+            yield None
+    yield _pack((OK, revision, len(changes), count, dropped_bytes))
 
 
 def _may_read(rights: Rights | None, path: bytes) -> bool:

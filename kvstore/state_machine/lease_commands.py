@@ -41,7 +41,7 @@ MAX_LEASE_KEYS: Final = MAX_DELETE_KEYS // 2
 # The most leases in the whole cluster. The start of a snapshot looks at all leases in one turn, and so does
 # the leader when some have ended. No quota counts them.
 MAX_LEASES: Final = 100_000
-RESERVED_LEASES: Final = 25_000  # beyond MAX_LEASES, under the new rules: see reserve.py
+RESERVED_LEASES: Final = 25_000  # beyond MAX_LEASES, from cluster version 3 on: see reserve.py
 _STEP_KEYS: Final = 4096  # that one step of a read looks at
 
 NOT_FOUND: Final = error_result(protocol.LEASE_NOT_FOUND, "requested lease not found")
@@ -61,7 +61,7 @@ class LeaseCommands:
 
     def __init__(self, store: Store, leases: Leases, users: Users) -> None:
         self.users = users
-        self.has_reserve = False  # True under the new rules
+        self.has_reserve = False  # True from cluster version 3 on
         self.store = store
         self.leases = leases
         self.index = 0  # of the entry that is being applied
@@ -161,10 +161,6 @@ class LeaseCommands:
             top = leases.top_holder()
             found.append(Bound("leases", "", len(leases), MAX_LEASES, name_of(top), leases.held_by(top)))
         return found
-
-    @property
-    def is_half_full(self) -> bool:
-        return 2 * len(self.leases) >= MAX_LEASES
 
     def owners_in_steps(self, ids: list[int], rights: Rights | None) -> Iterator[bytes | None]:
         """Answers LEASE_OWNERS. Who may read a key may know whose lease it has: it may be a lock."""

@@ -2,17 +2,22 @@
 
 May know: the store with its quotas, rights and the protocol. Sessions remember refusals, so their texts must
 be the same on all nodes.
+
+A worker has to claim a job before it can delete it, and to move a job that fails. So from cluster version 4
+on, two kinds of writes need no room. A *claim* is the only key of its lease, and is empty or has a small
+value under a lock's name; the bounds on leases bound the claims. A *move* makes only names longer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from typing import Any, Final
 
 import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.key_paths import below
+from kvstore.protocol.leases import queue_of
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol.users import Right
@@ -23,6 +28,7 @@ from kvstore.store.store import Store
 from kvstore.store.versions import records_bytes
 
 COUNTED_KEYS: Final = 8192  # by one command: some milliseconds. The result of a logged command depends on it
+MAX_CLAIM_BYTES: Final = 256  # of the value of a lock's key
 
 TOO_MANY: Final = error_result(TOO_LARGE, f"there are {MAX_QUOTAS} quotas, and cannot be more")
 
@@ -76,29 +82,46 @@ def counts_left(store: Store) -> int:
 # ---------------------------------------------------------------- writes that do not fit
 
 
-def why_no_room(store: Store, key: bytes, value: bytes) -> bytes | None:
+def why_no_room(store: Store, key: bytes, value: bytes, lease: int = 0) -> bytes | None:
     """Returns the result that refuses a put, or None if it fits."""
     previous = store.get(key)
     more_bytes = len(key) + len(value) if previous is None else len(value) - len(previous[1])
     for quota in store.quotas.of(key):
         if refusal := _refusal(quota, more_bytes, int(previous is None)):
-            return refusal
+            return None if _is_claim(store, key, value, lease) else refusal
     return None
 
 
+def _is_claim(store: Store, key: bytes, value: bytes, lease: int, removed: Collection[bytes] = ()) -> bool:
+    if not (store.quotas.admits_claims and lease):
+        return False
+    if value and (len(value) > MAX_CLAIM_BYTES or queue_of(key, lease) is None):
+        return False
+    return all(other == key or other in removed for other in store.leased_keys(lease))
+
+
 def why_no_room_for_all(
-    store: Store, puts: Iterable[tuple[KeyValue | None, KeyValue]], removed: Iterable[KeyValue]
+    store: Store, puts: Collection[tuple[KeyValue | None, KeyValue]], removed: Collection[KeyValue]
 ) -> bytes | None:
     """Does the same for a transaction, of which only the net effect counts. A put is (before, after)."""
     changes = [(record, -1) for record in removed]
+    gone, has_claim = {record[0] for record in removed}, False
     for before, after in puts:
-        changes += [(after, 1)] if before is None else [(before, -1), (after, 1)]
-    growth: dict[Quota, tuple[int, int]] = {}
-    for record, sign in changes:
-        for quota in store.quotas.of(record[0]):
-            more_bytes, more_keys = growth.get(quota, (0, 0))
-            growth[quota] = more_bytes + sign * (len(record[0]) + len(record[1])), more_keys + sign
-    return next(filter(None, (_refusal(quota, *more) for quota, more in growth.items())), None)
+        key, value, *_, lease = after
+        if before is None and not has_claim and _is_claim(store, key, value, lease, gone):
+            has_claim = True
+        else:
+            changes += [(after, 1)] if before is None else [(before, -1), (after, 1)]
+    growth: dict[Quota, tuple[int, int, int]] = {}
+    for (key, value, *_), sign in changes:
+        for quota in store.quotas.of(key):
+            names, values, keys = growth.get(quota, (0, 0, 0))
+            growth[quota] = names + sign * len(key), values + sign * len(value), keys + sign
+    for quota, (names, values, keys) in growth.items():
+        is_move = store.quotas.admits_claims and values <= 0 and keys <= 0
+        if not is_move and (refusal := _refusal(quota, names + values, keys)):
+            return refusal
+    return None
 
 
 def _refusal(quota: Quota, more_bytes: int, more_keys: int) -> bytes | None:

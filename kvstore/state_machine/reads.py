@@ -34,6 +34,7 @@ from kvstore.protocol_codes import (
     STAMPS,
     USAGE,
     USERS,
+    WOULD_DROP,
 )
 from kvstore.state_machine import history_reads
 from kvstore.state_machine.authorization import Judge
@@ -83,6 +84,7 @@ class Reads:
         judge: Judge,
         watch_plane: WatchPlane,
         max_scanned_versions: int,
+        now_ms: Callable[[], int],
     ) -> None:
         self.store = store
         self.users = users
@@ -93,6 +95,7 @@ class Reads:
         self.sort_room = SortRoom()
         self._leases = leases
         self._judge = judge
+        self._now_ms = now_ms
         self._watch_plane = watch_plane
         of_history = {
             CHANGE: partial(self._of_history, history_reads.change, SLICE_KEYS),
@@ -113,6 +116,7 @@ class Reads:
             LEASE_OWNERS: self._owners,
             LOG: self._log,
             FROM_KEPT: self._from_kept,
+            WOULD_DROP: self._would_drop,
             **of_history,
             MAY: lambda *_: _pack((OK, self.store.revision)),  # it was authorized earlier
         }
@@ -302,7 +306,7 @@ class Reads:
         return result if len(result) <= SMALL_RESULT_BYTES else iter((result,))
 
     def _past(self) -> Past:
-        return Past(self.store, self.history)
+        return Past(self.store, self.history, self._now_ms)
 
     def _of_history(
         self,
@@ -317,7 +321,11 @@ class Reads:
         )
 
     def _log(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
-        return in_steps(lambda: Log(self._past, read).steps(), SLICE_KEYS, budget)
+        refusal = self._past().why_doubtful(read[7])
+        return refusal or in_steps(lambda: Log(self._past, read).steps(), SLICE_KEYS, budget)
+
+    def _would_drop(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
+        return in_steps(lambda: history_reads.would_drop(self._past(), *read[1:]), SLICE_KEYS, budget)
 
     def _from_kept(self, wrapper: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         read = wrapper[1]
@@ -325,6 +333,9 @@ class Reads:
         span = read[1:3] if is_range else below(normal_path(read[1]))
         if not 0 < revision <= self.store.revision:
             return self._answers[read[0]](read, budget)
+
+        if any(before < revision < after for before, after in self.history.gaps):
+            return compacted(self.store.oldest_revision)
 
         def store_of() -> Store:
             return self._past().view(*span) if revision < self.store.oldest_revision else self.store

@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 import msgpack
 
 from kvstore.protocol import KeyValue
-from kvstore.protocol_codes import OLD_RULES
+from kvstore.protocol_codes import CLUSTER_VERSION
+from kvstore.state_machine.additions import additions, compared_additions
+from kvstore.state_machine.cluster_version import Rules
 from kvstore.state_machine.history import History
 from kvstore.state_machine.history_format import HistoryLoader
 from kvstore.state_machine.leases import ImpossibleLease, Leases
 from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering
-from kvstore.state_machine.rules import Rules
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import CorruptState, StateHeader, StateReader
 from kvstore.state_machine.users import Users
@@ -36,11 +37,11 @@ class State(NamedTuple):
     sessions: Sessions
     leases: Leases
     numbering: Numbering
-    rules_version: int
+    cluster_version: int
     history: History
 
     def rules(self) -> Rules:
-        return Rules.of(self.rules_version, self.users.limits, self.store.quotas)
+        return Rules.of(self.cluster_version, self.users.limits, self.store.quotas)
 
     def fingerprint(self) -> int:
         """Returns 64 bits that are equal on replicas that have applied the same entries.
@@ -49,10 +50,22 @@ class State(NamedTuple):
         Leases, users and a restore count only if there ever were any. Programs that do not know them had the
         same fingerprints.
         """
+        common = self.common_fingerprint()
+        if self.cluster_version < 4:
+            return common
+        return _hash([common, self.cluster_version, compared_additions(self.history)])
+
+    def ending(self) -> tuple[Any, ...]:
+        """Returns what the last item of a snapshot holds."""
+        is_old = self.cluster_version < 4
+        return () if is_old else (self.cluster_version, self.fingerprint(), additions(self.history))
+
+    def common_fingerprint(self) -> int:
+        """Returns the fingerprint of the parts that release 0.3 knows."""
         parts: list[object] = []
         if self.numbering != NEVER_RESTORED:
             parts += self.numbering
-        if self.rules_version != OLD_RULES:
+        if self.cluster_version >= 3:
             parts.append(self.rules())
         parts += self.history.checksums()
         store = self.store.fingerprint
@@ -68,7 +81,11 @@ def fingerprint_of(
         parts.append(leases.fingerprint)
     if users.revision:
         parts.append(users.fingerprint)
-    return int.from_bytes(hashlib.blake2b(msgpack.packb([*parts, *newer]), digest_size=8).digest(), "big")
+    return _hash([*parts, *newer])
+
+
+def _hash(parts: list[object]) -> int:
+    return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
 class StoreRestorer:
@@ -101,7 +118,11 @@ class StoreRestorer:
     def finish(self) -> None:
         """Replaces the current state. Raises CorruptState if the snapshot is incomplete or was changed."""
         header = self._reader.finish()
-        assert self._growing.builder is not None, "a header has come"
+        loader = self._growing.loader
+        assert self._growing.builder is not None and loader is not None, "a header has come"
+        version = loader.cluster_version or self._reader.rules.version
+        if not header.rules <= version <= CLUSTER_VERSION:
+            raise CorruptState(f"a snapshot of cluster version {header.rules} ends with version {version}")
         try:
             self._users.check()
             store = self._growing.builder.finish()
@@ -114,10 +135,13 @@ class StoreRestorer:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_raise), header.id_offset)
         parts = store, self._users, self._sessions, self._leases, numbering
-        state = State(header.applied_index, *parts, self._reader.rules.version, self._history)
-        fingerprint = state.fingerprint()
-        if header.fingerprint != fingerprint:
-            raise CorruptState(f"the state has fingerprint {fingerprint:016x}, not {header.fingerprint:016x}")
+        state = State(header.applied_index, *parts, version, self._history)
+        checks = [(state.common_fingerprint(), header.fingerprint)]
+        if version >= 4:
+            checks.append((state.fingerprint(), loader.fingerprint))
+        for found, expected in checks:
+            if found != expected:
+                raise CorruptState(f"the state has fingerprint {found:016x}, not {expected:016x}")
         self._take_over(state)
 
 
@@ -130,7 +154,7 @@ class _GrowingStore:
 
     def __init__(self, users: Users, leases: Leases, history: History) -> None:
         self._history = history
-        self._loader: HistoryLoader | None = None
+        self.loader: HistoryLoader | None = None
         self._users = users
         self._leases = leases
         self.builder: StoreBuilder | None = None  # set once the header has been read
@@ -139,12 +163,12 @@ class _GrowingStore:
         self._users.revision, self._users.must_log_in = header.users_revision, bool(header.must_log_in)
         self._leases.time_ms = header.time_ms
         self.builder = StoreBuilder(header.revision, header.compact_revision)
-        self._loader = HistoryLoader(self._history, header.began_revision, header.revision)
+        self.loader = HistoryLoader(self._history, header.began_revision, header.revision)
 
     def take_versions(self, versions: Sequence[KeyValue]) -> None:
         assert self.builder is not None, "versions before a header"
         self.builder.add(versions)
 
     def take_history(self, item: Any) -> bool:
-        assert self._loader is not None, "a history before a header"
-        return self._loader.take(item)
+        assert self.loader is not None, "a history before a header"
+        return self.loader.take(item)

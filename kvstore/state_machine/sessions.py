@@ -121,7 +121,7 @@ class Sessions:
         self._sessions: OrderedDict[int, Session] = OrderedDict()  # least recently used first
         self._by_nonce: dict[bytes, int] = {}  # exactly the nonces of _sessions
         self._shares: dict[int, Share] = {}  # by owner: exactly those that have a session
-        self.has_reserve = False  # True under the new rules
+        self.has_reserve = False  # True from cluster version 3 on
         self._remembered_bytes = 0  # sum over _sessions
         self._readers: list[ref[FrozenSessions]] = []  # the frozen views that still exist
 
@@ -361,12 +361,6 @@ class Sessions:
                 return False
             share = max(others, key=lambda each: (held_by(each), each.owner))
         return self.close(next(iter(share.session_ids)))
-
-    @property
-    def is_filling_up(self) -> bool:
-        """Tells whether sessions may soon have to end to make room."""
-        many = 2 * len(self._sessions) >= self._max_sessions
-        return many or 4 * self._remembered_bytes >= self._max_remembered_bytes
 
     def nearly_full(self, users: Users) -> list[Bound]:
         """Returns the users that have nearly as many sessions or results as one user may have."""

@@ -26,13 +26,16 @@ lease and each session ends with the number of its user, 0 for none.
 A store that was restored from a backup writes version 5. Its header has those of version 4 and two more
 items: `awaits_raise` and `id_offset`. Leases and sessions have their user only if `users_revision` is not 0.
 
-A store under the new rules writes version 6. Its header has one more item than that of version 5: the number
-of the rules. One array follows the header: `[limits, quotas]`. A limit is the number of a user and its four
-bounds. A quota is `[path, max_bytes, max_keys, bytes, keys, the first key that is not counted yet]`.
+A store of cluster version 3 writes version 6. Its header has one more item than that of version 5: the
+cluster version. One array follows the header: `[limits, quotas]`. A limit is the number of a user and its
+four bounds. A quota is `[path, max_bytes, max_keys, bytes, keys, the first key that is not counted yet]`.
 
 A store that records times and authors writes version 7. Its header has one more item than that of version 6:
-the last revision without a stamp. The number of the rules is 0 before their switch, and then no array of
+the last revision without a stamp. The cluster version is 0 if it is below 3, and then no array of
 limits and quotas follows. The items that `history_format.py` describes come after the sessions.
+
+A store of cluster version 4 writes version 8. It differs from version 7 only in these two numbers, and in its
+last item. The header's fingerprint covers what version 7 has, and the last item has that of the whole state.
 """
 
 from __future__ import annotations
@@ -45,12 +48,12 @@ import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.users import User, user_item
-from kvstore.protocol_codes import NEW_RULES
+from kvstore.state_machine.cluster_version import Rules
 from kvstore.state_machine.leases import LeaseState
-from kvstore.state_machine.rules import Rules
 
-FORMAT_VERSION: Final = 7
+FORMAT_VERSION: Final = 8
 # A store writes the oldest version that can hold its state, so that nodes of earlier releases can read it.
+WITHOUT_ADDITIONS: Final = 7
 WITHOUT_HISTORY: Final = 6
 WITH_OLD_RULES: Final = 5
 NEVER_RESTORED: Final = 4
@@ -100,15 +103,15 @@ class StateHeader(NamedTuple):
     awaits_raise: int = 0
     id_offset: int = 0
     # Only from version 6 on:
-    rules: int = 0  # 0: the old ones
+    rules: int = 0  # the cluster version; 0: it is below 3
     # Only from version 7 on:
     began_revision: int = 0  # 0: no times and authors are recorded
 
     @property
     def format_version(self) -> int:
-        if self.began_revision and self.rules in (0, NEW_RULES):
-            return FORMAT_VERSION
-        if self.rules == NEW_RULES:
+        if self.began_revision and self.rules in (0, 3, 4):
+            return FORMAT_VERSION if self.rules == 4 else WITHOUT_ADDITIONS
+        if self.rules == 3:
             return WITHOUT_HISTORY
         if self.awaits_raise or self.id_offset:
             return WITH_OLD_RULES
@@ -121,6 +124,7 @@ _HEADER_ITEMS: Final = {
     NEVER_RESTORED: 13,
     WITH_OLD_RULES: 15,
     WITHOUT_HISTORY: 16,
+    WITHOUT_ADDITIONS: 17,
     FORMAT_VERSION: 17,
 }
 
@@ -181,15 +185,20 @@ class Contents(NamedTuple):
     keys: int
 
 
-def contents_of(data: bytes) -> Contents:
-    """Reads the header of a snapshot. `data` is its first kilobyte, or all of it. Raises CorruptState."""
+def header_of(data: bytes) -> StateHeader:
+    """`data` is the first kilobyte of a snapshot, or more. Raises CorruptState."""
     unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=_MAX_BUFFER_BYTES)
     try:
         unpacker.feed(data)
         header = unpacker.unpack()
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise CorruptState(f"a snapshot begins with an item that is none: {error!r}") from error
-    state = _checked_header(header)
+    return _checked_header(header)
+
+
+def contents_of(data: bytes) -> Contents:
+    """Takes the same as header_of()."""
+    state = header_of(data)
     return Contents(state.applied_index, state.revision, state.key_count)
 
 
@@ -234,7 +243,7 @@ class StateReader:
             self._unpacker.feed(data)
             for item in self._unpacker:
                 self._take(item)
-        except (ValueError, TypeError, IndexError, OverflowError, msgpack.UnpackException) as error:
+        except (ValueError, TypeError, LookupError, OverflowError, msgpack.UnpackException) as error:
             raise CorruptState(f"a snapshot has an item that is none: {error!r}") from error
 
     def finish(self) -> StateHeader:
@@ -255,9 +264,9 @@ class StateReader:
         if self._header is None:
             self._take_header(item)
             self.common_start = self._unpacker.tell()
-        elif self._header.rules > self.rules.version:
+        elif self._header.rules >= 3 > self.rules.version:
             limits, quotas = item
-            self.rules = Rules(self._header.rules, limits, quotas)
+            self.rules = Rules(3, limits, quotas)
             self.common_start = self._unpacker.tell()
         elif self._users_left:
             if not 0 < len(item) <= self._users_left:
@@ -310,8 +319,9 @@ def _checked_header(item: Any) -> StateHeader:
     header = StateHeader(*item[1:])
     if version != header.format_version:
         marks = {
-            FORMAT_VERSION: "the beginning of its history",
-            WITHOUT_HISTORY: "the number of its rules",
+            FORMAT_VERSION: "cluster version 4 and the beginning of its history",
+            WITHOUT_ADDITIONS: "the beginning of its history",
+            WITHOUT_HISTORY: "cluster version 3",
             WITH_OLD_RULES: "the mark of a restore",
         }
         expected = marks.get(version, "a revision of its users")

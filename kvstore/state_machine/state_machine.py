@@ -32,22 +32,32 @@ from kvstore.protocol_codes import (
     AGE_KEPT,
     BEGIN_HISTORY,
     CHANGE_USER,
+    CLOCK_STEPPED,
+    CLUSTER_VERSION,
     COUNT_QUOTAS,
     DELETE,
+    FIRST_CLUSTER_VERSION,
+    FORGET_ARCHIVE,
     KEEP_HISTORY,
+    KEEP_LATER,
     MARK,
     MARK_BYTES,
     NAME_SESSION,
-    OLD_RULES,
+    NOTE_ARCHIVE,
+    PIN_HISTORY,
     PURGE_HISTORY,
     RAISE_RESTORED,
+    RAISE_VERSION,
     SET_QUOTA,
+    SET_TIME,
     SWITCH_RULES,
     TELL_TIME,
     TXN,
     WITH_MESSAGE,
 )
+from kvstore.state_machine.additions import additions
 from kvstore.state_machine.authorization import Judge
+from kvstore.state_machine.cluster_version import early_refusal, needed_version
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
 from kvstore.state_machine.history import NEEDS_HISTORY, History
@@ -69,7 +79,6 @@ from kvstore.state_machine.quotas import count_quotas, counts_left, nearly_full_
 from kvstore.state_machine.reads import Reads
 from kvstore.state_machine.restore import State, StoreRestorer
 from kvstore.state_machine.rights import UNKNOWN, Rights
-from kvstore.state_machine.rules import HISTORY_NOT_SWITCHED, NOT_SWITCHED, new_bounds
 from kvstore.state_machine.sessions import EXPIRED, Sessions
 from kvstore.state_machine.snapshot_format import StateHeader, encode_state
 from kvstore.state_machine.transactions import (
@@ -95,6 +104,8 @@ _KEY_BYTES: Final = UNASKED_BYTES // UNASKED_PUTS  # a put, or a look at a key, 
 FEW_WATCHES: Final = 4  # of one key: notifying this many costs as much as a put
 MAX_RESULTS_BYTES: Final = 4 << 20  # of one call of apply_some(), and one result more
 
+_OF_TIME: Final = (BEGIN_HISTORY, TELL_TIME, CLOCK_STEPPED)
+
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 TOO_MUCH_PREVIOUS: Final = error_result(
@@ -118,8 +129,8 @@ Note = tuple[int, int, list[Any], bytes]
 class StoreMachine(BaseStateMachine):
     """Implements raft's StateMachine; owned by one applier. Its `watch_plane` is the applier's announcer."""
 
-    # Changes whenever fingerprints are computed in another way, or a command has another effect. The new
-    # rules are no such change: they hold only on nodes that all know them.
+    # Changes whenever fingerprints are computed in another way, or a command has another effect. A new
+    # cluster version is no such change: it holds only on nodes that all know it.
     fingerprint_version: Final = 8
 
     def __init__(
@@ -128,7 +139,9 @@ class StoreMachine(BaseStateMachine):
         *,
         sessions: Sessions | None = None,
         max_scanned_versions: int = MAX_SCANNED_VERSIONS,
+        now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
+        """`now_ms` is the cluster's clock. It only lets reads refuse a time, and no command depends on it."""
         self.watch_plane = watch_plane
         self.applied_index = 0  # every entry up to here was applied, once
         self.other_commands = 0  # commands other than puts; each may have created very many objects
@@ -139,9 +152,8 @@ class StoreMachine(BaseStateMachine):
         self.leases = Leases()  # LeaseExpiry reads them
         self.history = History(self.users, self._sessions)
         self.numbering = NEVER_RESTORED
-        self.rules = OLD_RULES
-        # Not replicated: what has happened since the applier asked last.
-        self._was_refused = self._was_switched = False
+        self.cluster_version = FIRST_CLUSTER_VERSION
+        self.raised_version = 0  # not replicated: the last version that came by an entry, not by a snapshot
         self._leases = LeaseCommands(self._store, self.leases, self.users)
         self._judge = Judge(self._leases)
         self._reads = Reads(
@@ -153,6 +165,7 @@ class StoreMachine(BaseStateMachine):
             self._judge,
             watch_plane,
             max_scanned_versions,
+            now_ms,
         )
         self._result_bytes = 0  # of all results of one call of apply_some()
         self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
@@ -175,10 +188,14 @@ class StoreMachine(BaseStateMachine):
             CHANGE_USER: self._change_user,
             SET_QUOTA: lambda command: set_quota(self._store, *command[4:]),
             COUNT_QUOTAS: lambda _: count_quotas(self._store),
-            SWITCH_RULES: self._switch_rules,
+            **dict.fromkeys((SWITCH_RULES, RAISE_VERSION), self._raise_version),
             KEEP_HISTORY: lambda command: self._fed_history().keep(self._store, *command[4:]),
+            KEEP_LATER: lambda command: self._fed_history().keep_later(self._store, *command[4:]),
+            PIN_HISTORY: lambda each: self._fed_history().pin(self._store, self._leases.owner, *each[4:]),
             PURGE_HISTORY: lambda command: self._fed_history().purge(self._store, command[4]),
-            **dict.fromkeys((BEGIN_HISTORY, TELL_TIME, NAME_SESSION, AGE_KEPT), self._tell_history),
+            SET_TIME: lambda _: self.history.set_time(self._store.revision),
+            **dict.fromkeys((NOTE_ARCHIVE, FORGET_ARCHIVE), self._tell_archives),
+            **dict.fromkeys((*_OF_TIME, NAME_SESSION, AGE_KEPT), self._tell_history),
             **self._leases.writes,
         }
         return {
@@ -242,13 +259,14 @@ class StoreMachine(BaseStateMachine):
             command = MALFORMED if body is None else decode_write(body)
             if not isinstance(command, bytes) and command[3] == RAISE_RESTORED:
                 revision = max(command[4], self._store.revision + 1, index + 1)
+                self.history.note_raise(self._store.revision, revision)
                 self._use(raise_store(self._store, revision, self.history.kept))
                 self._number(Numbering(awaits_raise=False, id_offset=revision - index))
                 self.watch_plane.restart(self._store.revision)
                 self.history.sign(self._store.revision, b"", 0)
                 return [*results, _pack((OK, self._store.revision))]
-            if not isinstance(command, bytes) and command[3] in (BEGIN_HISTORY, TELL_TIME):
-                self._tell_history(command)  # the leader does not repeat these for the first writes
+            if not isinstance(command, bytes) and command[3] in (*_OF_TIME, RAISE_VERSION):
+                self._apply_one(index, body)  # the leader does not repeat these for the first writes
             results.append(None if body is None else NOT_RAISED_YET)
         return results
 
@@ -360,10 +378,10 @@ class StoreMachine(BaseStateMachine):
                     self.history.sign(store.revision, mark, session_id)
                     return result
         message = ""
-        if command[3] in NEEDS_HISTORY:
-            if self.rules == OLD_RULES:
-                self._unasked_bytes = -1
-                return self._before_switch(command, [1], rights)
+        if self.cluster_version < CLUSTER_VERSION and self.cluster_version < needed_version(command):
+            self._unasked_bytes = -1
+            return self._before_raise(command, rights)
+        if command[3] in NEEDS_HISTORY and not self.history.is_recorded:
             self.history.begin(self._store.revision, 1)  # no result may depend on whether this node records
         if command[3] == WITH_MESSAGE:
             message, command = command[4:]
@@ -378,8 +396,6 @@ class StoreMachine(BaseStateMachine):
             self.other_commands += 1
             if not (command[4].is_short() if operation == TXN else operation == DELETE and not command[5]):
                 self._unasked_bytes = -1
-            if self.rules == OLD_RULES and (bounds := new_bounds(command)) is not None:
-                return self._before_switch(command, bounds, rights)
         execute = self._commands.get(operation)
         self._leases.index, self._leases.owner = index, 0 if rights is None else rights.number
         if execute is None:
@@ -397,46 +413,48 @@ class StoreMachine(BaseStateMachine):
             self._sessions.remember(session, sequence, result)
         return result
 
-    def _before_switch(self, command: list[Any], bounds: list[int], rights: Rights | None) -> bytes:
-        """Answers a command that needs the new rules. As on a node of 0.2, not even its session changes."""
-        if rights is not None and (refusal := self._judge.refusal(rights, command[3:])):
-            return refusal
-        if not any(bounds):
-            return _pack((OK, self._store.revision, 0, 0))  # there is nothing to remove
-        self._was_refused = True
-        return HISTORY_NOT_SWITCHED if command[3] in NEEDS_HISTORY else NOT_SWITCHED
+    def _before_raise(self, command: list[Any], rights: Rights | None) -> bytes:
+        """As on a node that does not know the command, not even its session changes."""
+        refusal = None if rights is None else self._judge.refusal(rights, command[3:])
+        return refusal or early_refusal(command) or _pack((OK, self._store.revision, 0, 0))
 
-    def _switch_rules(self, command: list[Any]) -> bytes:
-        self._was_switched |= self.rules != command[4]
-        self._follow_rules(command[4])
+    def _raise_version(self, command: list[Any]) -> bytes:
+        version, history = command[4], self.history
+        if version > self.cluster_version:
+            self._follow_version(version)
+            self.raised_version = version
+            if command[3] == RAISE_VERSION:
+                history.begin(self._store.revision, max(1, command[5]))
+                history.doubts.tell(history.stamps, command[5])
         return _pack((OK, self._store.revision))
 
-    def _follow_rules(self, version: int) -> None:
-        self.rules = version
-        self._leases.has_reserve = self._sessions.has_reserve = version != OLD_RULES
-
-    def take_rules_news(self) -> tuple[bool, bool, bool]:
-        """Returns whether the new rules may be needed one day, are needed now, and were just switched on.
-
-        Reserves matter only between users, and are needed well before a bound is reached.
-        """
-        is_old, was_refused, was_switched = self.rules == OLD_RULES, self._was_refused, self._was_switched
-        self._was_refused = self._was_switched = False
-        is_crowded = len(self.users) > 0 and (self._leases.is_half_full or self._sessions.is_filling_up)
-        return is_old and len(self.users) > 0, is_old and (was_refused or is_crowded), was_switched
+    def _follow_version(self, version: int) -> None:
+        self.cluster_version = version
+        self._leases.has_reserve = self._sessions.has_reserve = version >= 3
+        self._store.quotas.admits_claims = version >= 4
 
     def _tell_history(self, command: list[Any]) -> bytes:
         """Carries out one of the leader's own commands for the history."""
         operation, *arguments = command[3:]
-        if operation == TELL_TIME and self.rules == OLD_RULES:
+        if operation == TELL_TIME and self.cluster_version < 3:
             self.history.tell_time(*arguments)
         elif operation in (TELL_TIME, BEGIN_HISTORY):
             self.history.begin(self._store.revision, *arguments)
+        elif operation == CLOCK_STEPPED:
+            self.history.doubts.step(self.history.stamps, *arguments)
         elif operation == NAME_SESSION:
             self.history.name_session(*arguments)
         else:
             self._fed_history().grow_older(*arguments)
         return _pack((OK, self._store.revision))
+
+    def _tell_archives(self, command: list[Any]) -> bytes:
+        archives, now = self.history.archives, (self._store.revision, self.history.doubts.told_ms)
+        return (
+            archives.note(*now, *command[4:])
+            if command[3] == NOTE_ARCHIVE
+            else archives.forget(*now, command[4])
+        )
 
     def _fed_history(self) -> History:
         self._tell_watchers()
@@ -445,8 +463,7 @@ class StoreMachine(BaseStateMachine):
     def _noted(self, execute: Callable[[list[Any]], bytes], command: list[Any]) -> bytes:
         """Carries out a command and notes it for the audit log, unless a user revokes its own lease."""
         owner = self._leases.owner
-        operation, first_argument = command[3:5]
-        is_own = operation == protocol.LEASE_REVOKE and self.leases.owner_of(first_argument) == owner
+        is_own = command[3] == protocol.LEASE_REVOKE and self.leases.owner_of(command[4]) == owner
         result = execute(command)
         if self.notes is not None and not is_own:
             writer = split_mark(self._mark)[0] if owner else 0
@@ -474,7 +491,7 @@ class StoreMachine(BaseStateMachine):
                 value, lease = resolved_put(self._leases, store.get(key), key, value, lease, flags)
             except Refused as refused:
                 return refused.result
-        if store.quotas.by_path and (refusal := why_no_room(store, key, value)):
+        if store.quotas.by_path and (refusal := why_no_room(store, key, value, lease)):
             return refusal
         previous = store.put(key, value, lease)
         if previous is not None:
@@ -521,6 +538,7 @@ class StoreMachine(BaseStateMachine):
             if len(store) > MAX_RAISED_KEYS:
                 return TOO_MANY_TO_RAISE
             self._tell_watchers()
+            self.history.note_raise(store.revision, revision)
             self._use(store.raised(revision))
             self.watch_plane.restart(revision)
         return _pack((OK, self._store.revision))
@@ -554,8 +572,10 @@ class StoreMachine(BaseStateMachine):
 
     def kept_history(self) -> KeptHistory:
         """Returns what the compaction policy has to know."""
-        store = self._store
-        return KeptHistory(store.revision, store.oldest_revision, store.history_bytes, store.is_sweeping)
+        store, pinned = self._store, self.history.kept.pinned
+        return KeptHistory(
+            store.revision, store.oldest_revision, store.history_bytes, store.is_sweeping, pinned
+        )
 
     def size_bytes(self) -> int:
         """Returns the size that the quota bounds: of all keys and values. The history has its own bounds."""
@@ -586,13 +606,13 @@ class StoreMachine(BaseStateMachine):
         Raises StateDamaged at the end if the records are not those that were put.
         """
         store, sessions = self._store, self._sessions.frozen()
-        leases = self.leases
+        leases, state = self.leases, self._state()
         header = StateHeader(
             self.applied_index,
             store.revision,
             store.compact_revision,
             0,
-            self.fingerprint(),
+            state.common_fingerprint(),
             len(store),
             len(self._sessions),
             leases.time_ms,
@@ -602,16 +622,16 @@ class StoreMachine(BaseStateMachine):
             len(self.users),
             int(self.numbering.awaits_raise),
             self.numbering.id_offset,
-            0 if self.rules == OLD_RULES else self.rules,
+            0 if self.cluster_version < 3 else self.cluster_version,
             self.history.stamps.began_revision,
         )
         slices = store.frozen().slices()
         history: Iterable[bytes] = ()
         if self.history.is_recorded:
-            frozen = FrozenHistory(self.history, store.compact_revision)
+            frozen = FrozenHistory(self.history, store.compact_revision, state.ending())
             slices, history = frozen.marking(slices), frozen.items()
         parts = self.users.frozen(), leases.frozen(), slices, sessions
-        return encode_state(header, *parts, self._state().rules(), history)
+        return encode_state(header, *parts, state.rules(), history)
 
     def restorer(self) -> StoreRestorer:
         """Returns a restorer, which builds a new state beside the current one and replaces it at the end."""
@@ -626,7 +646,7 @@ class StoreMachine(BaseStateMachine):
         self.leases = self._leases.leases = state.leases
         self.history = self._reads.history = state.history
         self._number(state.numbering)
-        self._follow_rules(state.rules_version)
+        self._follow_version(state.cluster_version)
         self.applied_index = state.applied_index
         self.watch_plane.restart(state.store.revision)
 
@@ -635,6 +655,7 @@ class StoreMachine(BaseStateMachine):
         if self._store.compact_revision < self._store.revision:
             self._store.compact(self._store.revision)
         self._number(self.numbering._replace(awaits_raise=True))
+        self.history.archives.await_new()
 
     def _number(self, numbering: Numbering) -> None:
         self.numbering, self._leases.id_offset = numbering, numbering.id_offset
@@ -673,8 +694,10 @@ class StoreMachine(BaseStateMachine):
             "compact_revision": self._store.compact_revision,
             "history_bytes": self._store.history_bytes,
             "store_bytes": self._store.data_bytes,
-            "rules": self.rules,
+            "cluster_version": self.cluster_version,
+            "rules": self.cluster_version,  # its name in release 0.3
             "history_time_ms": self.history.stamps.time_ms,
+            "doubtful_since_ms": self.history.doubts.behind_ms,
             # The same settings found a cluster with the same id again, but not at the same time.
             "origin": (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset,
             "nearly_full": self.nearly_full(),
@@ -692,12 +715,13 @@ class StoreMachine(BaseStateMachine):
 
     def _state(self) -> State:
         parts = self._store, self.users, self._sessions, self.leases, self.numbering
-        return State(self.applied_index, *parts, self.rules, self.history)
+        return State(self.applied_index, *parts, self.cluster_version, self.history)
 
     def digest(self) -> bytes:
         """Returns a hash of everything that replicas with the same applied_index must agree on."""
         parts = self._store.digest(), self.users.digest(), self._sessions.digest(), self.leases.digest()
         state = hashlib.sha256(b"".join(parts) + _pack(self._state().rules()))
+        state.update(_pack((self.cluster_version, additions(self.history))))
         if self.history.is_recorded:
             frozen = FrozenHistory(self.history, self._store.compact_revision)
             deque(frozen.marking(self._store.frozen().slices()), maxlen=0)

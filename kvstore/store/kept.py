@@ -18,8 +18,9 @@ from zlib import crc32
 from sortedcontainers import SortedList
 
 from kvstore.protocol import KeyValue
-from kvstore.protocol.history import PURGED_VALUE, is_purged
+from kvstore.protocol.history import DEFAULT_KEPT_BYTES, PURGED_VALUE, is_purged
 from kvstore.protocol.key_paths import below, is_at_or_below
+from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.store.checksums import record_sum
 from kvstore.store.fast_sorted_inserts import keys_between
 from kvstore.store.store import SLICE_KEYS, Store
@@ -39,6 +40,29 @@ class KeptChange(NamedTuple):
     rows: list[Row]  # in key order
 
 
+class Pending(NamedTuple):
+    """Lower bounds of a kept path, which take effect after a delay."""
+
+    seconds: int  # 0: the path is released
+    max_bytes: int
+    delay_ms: int
+    due_ms: int = 0  # an age; 0 until the next one is told, because the present one may be old
+
+
+class Pin(NamedTuple):
+    """Keeps some keys readable as of a revision, while a plan that needs them is carried out."""
+
+    first_key: bytes
+    last_key: bytes
+    delay_ms: int  # until it ends by itself
+    due_ms: int = 0  # as for Pending
+
+
+def pinned_bound(max_bytes: int) -> int:
+    """Returns the size at which a pin no longer holds anything back."""
+    return max_bytes + max(max_bytes, DEFAULT_KEPT_BYTES)
+
+
 _revision_of: Final = itemgetter(0)
 
 
@@ -53,6 +77,10 @@ def row_key(row: Row) -> bytes:
 def row_sum(row: Row) -> int:
     before, after = row
     return crc32(after[0]) + record_sum(after) + (0 if before is None else 3 * record_sum(before))
+
+
+def change_bytes(change: KeptChange) -> int:
+    return sum(map(_size_of, change.rows))
 
 
 def _size_of(row: Row) -> int:
@@ -75,6 +103,9 @@ class KeptPath:
         self.ages: list[tuple[int, int]] = []  # (age, revision): that revision was made before that age
         self.size_bytes = 0
         self.checksum = 0  # sum of row_sum
+        self.pending: Pending | None = None
+        self.pinned = MAX_INTEGER  # the oldest revision that a pin needs of this path
+        self._first = 0, 0  # a cache: the revision of the oldest change, and its size
 
     def add(self, total: int, row: Row) -> None:
         """Takes the next row, in the order of revisions and then of keys."""
@@ -110,16 +141,33 @@ class KeptPath:
     @property
     def is_overfull(self) -> bool:
         """The newest change always stays: it may be the large delete that somebody wants back."""
-        return self.size_bytes > self.max_bytes and len(self.changes) > 1
+        is_above = self.size_bytes > self.max_bytes and len(self.changes) > 1
+        return is_above and self.changes[0].revision <= self._last_to_drop()
+
+    def _last_to_drop(self) -> int:
+        """The change that a plan takes back may alone exceed any bound, so the oldest one is not counted."""
+        if self.pinned == MAX_INTEGER or not self.changes:
+            return MAX_INTEGER
+        if self._first[0] != self.changes[0].revision:
+            self._first = self.changes[0].revision, change_bytes(self.changes[0])
+        return (
+            self.pinned if self.size_bytes - self._first[1] <= pinned_bound(self.max_bytes) else MAX_INTEGER
+        )
 
     def make_room(self) -> None:
         """Frees a sixteenth more than it must, so that this is rarely needed."""
-        self._drop(self.changes[-2].revision, self.max_bytes - self.max_bytes // 16)
+        last_revision = min(self.changes[-2].revision, self._last_to_drop())
+        self._drop(last_revision, self.max_bytes - self.max_bytes // 16)
+
+    def older_than(self, age_ms: int, seconds: int) -> int:
+        """Returns the last revision that is older than a span; 0 if there is none."""
+        place = bisect_right(self.ages, age_ms - seconds * 1000, key=itemgetter(0))
+        return self.ages[place - 1][1] if place else 0
 
     def expired_revision(self, age_ms: int) -> int:
-        """Returns the last revision that is older than the span; 0 if there is none."""
-        place = bisect_right(self.ages, age_ms - self.seconds * 1000, key=itemgetter(0))
-        return self.ages[place - 1][1] if place else 0
+        """Returns the last revision that is to go because of its age; 0 if there is none."""
+        revision = min(self.older_than(age_ms, self.seconds), self._last_to_drop())
+        return revision if self.changes and self.changes[0].revision <= revision else 0
 
     def grow_older(self, age_ms: int) -> None:
         grain_ms = self.seconds * 1000 // GRAINS
@@ -163,7 +211,7 @@ class KeptPath:
             purged.add(version[3])
             return (key, PURGED_VALUE, 0, *version[3:])
 
-        rows = self.rows.get(key, [])
+        rows, self._first = self.rows.get(key, []), (0, 0)
         for number, row in enumerate(rows):
             rows[number] = (without_value(row[0]), without_value(row[1]))
             self._count(row, -1)
@@ -186,6 +234,47 @@ class Kept:
     def __init__(self) -> None:
         self.paths: dict[bytes, KeptPath] = {}  # in the order in which they were added
         self.age_ms = 0  # time that has passed for certain while there were changes to keep
+        self.pins: dict[tuple[int, int], Pin] = {}  # by revision and user
+
+    @property
+    def pinned(self) -> int:
+        """The oldest revision that a pin needs."""
+        return min(self.pins, default=(MAX_INTEGER,))[0]
+
+    def follow_pins(self) -> None:
+        """Called after each change of the paths or the pins."""
+        for kept in self.paths.values():
+            end = below(kept.path)[1]
+            near = (
+                at for (at, _), pin in self.pins.items() if pin.first_key < end and pin.last_key >= kept.path
+            )
+            kept.pinned = min(near, default=MAX_INTEGER)
+
+    def next_due_ms(self) -> int | None:
+        """Returns the next age at which a pin ends or bounds are lowered; 0 if one has no age yet."""
+        timers: list[Pin | Pending | None] = [
+            *self.pins.values(),
+            *(each.pending for each in self.paths.values()),
+        ]
+        return min((timer.due_ms for timer in timers if timer is not None), default=None)
+
+    def grow_older(self, age_ms: int) -> None:
+        self.age_ms = age_ms
+        begun = {
+            name: pin._replace(due_ms=pin.due_ms or age_ms + pin.delay_ms) for name, pin in self.pins.items()
+        }
+        self.pins = {name: pin for name, pin in begun.items() if pin.due_ms > age_ms}
+        self.follow_pins()
+        for kept in [*self.paths.values()]:
+            pending = kept.pending
+            if pending is not None and not pending.due_ms:
+                kept.pending = pending._replace(due_ms=age_ms + pending.delay_ms)
+            elif pending is not None and pending.due_ms <= age_ms:
+                kept.seconds, kept.max_bytes, kept.pending = pending.seconds, pending.max_bytes, None
+            if kept.seconds:
+                kept.grow_older(age_ms)
+            else:
+                del self.paths[kept.path]
 
     def feed(self, changes: Iterable[Change], record_before: RecordBefore) -> None:
         """Takes the store's new changes."""

@@ -4,6 +4,9 @@ May know: revisions, and what an author is. Consecutive revisions with the same 
 share an entry of 16 bytes. A compaction forgets nothing here, because old records keep their stamps. Entries
 that no version needs any more are found by the next snapshot, which looks at all versions anyway. So nodes
 differ in such entries, and no answer may depend on them.
+
+An operator may set the time back, which begins an *epoch*. So that the runs stay sorted, they hold *counted*
+times: the time that is shown, plus all the amounts by which it was set back before.
 """
 
 from __future__ import annotations
@@ -12,9 +15,10 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, MutableSequence
 from itertools import compress, repeat
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from kvstore.protocol.history import Author
+from kvstore.protocol_codes import MAX_INTEGER
 
 CHUNK_RUNS: Final = 4096  # that one step of a snapshot looks at
 
@@ -70,23 +74,56 @@ class Sieve(Generic[Value]):
             self._runs.starts, self._runs.values = starts, values
 
 
+class Epoch(NamedTuple):
+    revision: int  # the last one before it
+    from_ms: int  # the time at which it began
+    offset_ms: int  # a counted time is this much later than the one that is shown
+
+
 class Stamps:
     """Owned by one state machine. It outlives the store, which a raise of the revision replaces."""
 
     def __init__(self, began_revision: int = 0, began_ms: int = 0) -> None:
         self.began_revision = began_revision  # the last one without a stamp; 0: nothing is recorded yet
         self.began_ms = began_ms
-        self.time_ms = began_ms  # for the next revisions; never decreases
+        self.counted_ms = began_ms  # for the next revisions; never decreases
+        self.epochs = [Epoch(0, 0, 0)]  # the oldest first
         self.revision = began_revision  # the last one that is signed
         self.times: Runs[int] = Runs(array("q"))
         self.authors: Runs[Author] = Runs([])
 
+    @property
+    def time_ms(self) -> int:
+        """The history's time, which the next revisions get."""
+        return self.counted_ms - self.epochs[-1].offset_ms
+
+    def advance(self, time_ms: int) -> None:
+        counted_ms = min(time_ms + self.epochs[-1].offset_ms, MAX_INTEGER)
+        if counted_ms > self.counted_ms:
+            self.counted_ms = counted_ms
+
+    def set_back(self, time_ms: int) -> None:
+        if time_ms < self.time_ms and self.counted_ms < MAX_INTEGER:
+            self.counted_ms += 1
+            self.epochs.append(Epoch(self.revision, time_ms, self.counted_ms - time_ms))
+
+    def epoch_at(self, time_ms: int) -> Epoch:
+        """A time that has passed twice belongs to the later epoch."""
+        return next(each for each in reversed(self.epochs) if time_ms >= each.from_ms)
+
+    def _shown(self, counted_ms: int) -> int:
+        epoch = next(each for each in reversed(self.epochs) if counted_ms >= each.from_ms + each.offset_ms)
+        return counted_ms - epoch.offset_ms
+
+    def _counted(self, time_ms: int) -> int:
+        return time_ms + self.epoch_at(time_ms).offset_ms
+
     def sign(self, revision: int, author: Author) -> None:
         """Gives the present time and this author to all new revisions up to `revision`."""
         times, authors = self.times, self.authors
-        if not times.values or times.values[-1] != self.time_ms:
+        if not times.values or times.values[-1] != self.counted_ms:
             times.starts.append(self.revision + 1)
-            times.values.append(self.time_ms)
+            times.values.append(self.counted_ms)
         if not authors.values or authors.values[-1] != author:
             authors.starts.append(self.revision + 1)
             authors.values.append(author)
@@ -95,13 +132,17 @@ class Stamps:
     def of(self, revision: int) -> tuple[Any, ...] | None:
         """Returns the stamp of a revision that is not compacted, or of a version that still exists."""
         author = self.authors.at(revision)
-        return None if author is None else (revision, self.times.at(revision), *author)
+        return None if author is None else (revision, self.time_of(revision), *author)
 
     def time_of(self, floor: int) -> int:
         """Returns the first time at which the store is known to have had this revision or a later one."""
-        return self.times.at(floor) or self.began_ms
+        return self._shown(self.times.at(floor) or self.began_ms)
+
+    def had_reached(self, floor: int, time_ms: int) -> bool:
+        """Tells whether the store is known to have had this revision, or a later one, at this time."""
+        return self._counted(time_ms) >= (self.times.at(floor) or self.began_ms)
 
     def last_until(self, time_ms: int) -> int:
         """Returns the last revision up to this time, or a later one if those between have left no version."""
-        place = bisect_right(self.times.values, time_ms)
+        place = bisect_right(self.times.values, self._counted(time_ms))
         return self.times.starts[place] - 1 if place < len(self.times.starts) else self.revision

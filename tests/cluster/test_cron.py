@@ -106,7 +106,7 @@ def test_a_user_needs_only_the_path_of_its_job_and_gets_the_time_of_the_leader(t
 
 def test_nodes_of_the_last_release_serve_a_schedule(tmp_path, caplog):
     with (
-        MixedCluster(tmp_path, unpack_program(tmp_path / "released")) as cluster,
+        MixedCluster(tmp_path, unpack_program(tmp_path / "released", "0.2.0")) as cluster,
         Client(cluster.endpoints, keys=cluster.keys.root_client(), timeout_seconds=WAIT_SECONDS) as client,
     ):
         ran, schedule = threading.Event(), Schedule(client, "job", 0.1)

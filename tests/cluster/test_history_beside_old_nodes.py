@@ -1,4 +1,4 @@
-"""The client's history and the page, while a node of the last release leads."""
+"""The client's history and the page, while a node of release 0.2 leads."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def use(cluster: MixedCluster) -> None:
 
 @pytest.mark.slow
 def test_what_needs_no_record_works_and_the_rest_names_the_old_nodes(tmp_path: Path) -> None:
-    cluster = MixedCluster(tmp_path, unpack_program(tmp_path / "released"))
+    cluster = MixedCluster(tmp_path, unpack_program(tmp_path / "released", "0.2.0"))
     cluster.programs["n1"] = ROOT
     with cluster:
         asyncio.run(use(cluster))

@@ -1,4 +1,4 @@
-"""Limits and quotas in real clusters: the switch to the new rules, the clients and the command line."""
+"""Limits and quotas in real clusters: beside a node that knows none, the clients and the command line."""
 
 from __future__ import annotations
 
@@ -44,11 +44,9 @@ def client_of(cluster: KeyedCluster, key: str) -> Client:
 def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: Path) -> None:
     with KeyedCluster(tmp_path, 1) as cluster, root_of(cluster) as root:
         assent(cluster, "user", "add", "web", "--write", "/app")
-        assert root.status().rules == 2
         assert "limits\t2 leases, 9 watches\n" in assent(
             cluster, "user", "limit", "web", "--leases", "2", "--watches", "9"
         )
-        assert root.status().rules == 3
         assert root.users.limits() == {"web": Limits(leases=2, watches=9)}
         assert (
             assent(cluster, "quota", "set", "/app", "--bytes", "1KiB") == "/app\t0 bytes of 1.0 KiB\t0 keys\n"
@@ -84,8 +82,8 @@ def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: 
 
 
 @pytest.mark.slow
-def test_the_new_rules_wait_for_the_last_old_node_and_then_keep_old_nodes_out(tmp_path: Path) -> None:
-    released = unpack_program(tmp_path / "released")
+def test_quotas_wait_for_the_last_old_node_and_then_keep_old_nodes_out(tmp_path: Path) -> None:
+    released = unpack_program(tmp_path / "released", "0.2.0")
     cluster = MixedCluster(tmp_path, released)
     cluster.programs |= {"n1": ROOT, "n2": ROOT}
     with cluster, root_of(cluster) as root:

@@ -1,7 +1,7 @@
 """Nodes of the last release and of this version are one cluster, in which clients of both notice nothing.
 
 `tests/golden/program-VERSION.zip` has the packages of the last release. The cluster has keys, and each client
-is a user, whom the last release added.
+is a user, whom the last release added. It has a kept path, limits, a quota and an archive, too.
 """
 
 from __future__ import annotations
@@ -11,16 +11,20 @@ import os
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from kvstore import protocol
+from kvstore.archive.place import Directory, read_catalog
+from kvstore.archive.replay import Replay
 from kvstore.backup.backup_file import reading
 from kvstore.backup.restorable_check import restored_in_memory
-from kvstore.client import Client, PermissionDenied
+from kvstore.client import Client, PermissionDenied, QuotaExceeded, UpgradeNeeded
+from kvstore.client.ops.upkeep import set_time_steps
 from tests.cluster import steady_client
 from tests.golden.releases import unpack_program
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -29,6 +33,7 @@ from tests.harness.process_cluster import ROOT
 CLIENTS = "released", "present"
 PATHS = "/load", "/locks", "/alive", "/over"
 WAIT_SECONDS = 60.0
+ROOT_KEY = "--keys", "root.key", "--timeout", "30"
 SNAPSHOTS = ["--snapshot-interval-entries", "50", "--trailing-entries", "0"]
 
 
@@ -123,7 +128,7 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
     tmp_path: Path,
 ) -> None:
     """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
-    versions lead and follow. The cluster records from the last upgrade on, and then only a backup leads
+    versions lead and follow. The last upgrade raises the cluster version, and then only a backup leads
     back."""
     released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
@@ -133,6 +138,8 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         )
         run_command(released, cluster, "keys", "root", "cluster.key")
         key_files = {name: add_user(released, cluster, name, *PATHS) for name in CLIENTS}
+        first = set_up_with_last_release(client, cluster, released)
+        archiver = stack.enter_context(archiving(released, cluster))
         load = {
             name: start_client(program, ",".join(cluster.endpoints), key_files[name], name, other)
             for program, name, other in ((released, *CLIENTS), (ROOT, *reversed(CLIENTS)))
@@ -143,69 +150,119 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         names = sorted(cluster.names, key=lambda name: name != leader)
         for round_number, (program, count) in enumerate(((ROOT, 2), (released, 2), (ROOT, 3))):
             for name in names[:count]:
-                assert not any(is_recording(cluster, each) for each in names)
-                unstamped = client.put("/unstamped", "").revision
+                assert {cluster.number(each, "rules") for each in names} == {3}
                 cluster.replace(name, program)
                 client.cluster.move_leader(name)
                 wait_for_more(client, load)
                 check_metrics(client, cluster)
                 if name == leader:  # nodes of both versions run
                     check_new_user(program, cluster, f"user{round_number}")
-        check_stamps(client, cluster, unstamped)
+                    with pytest.raises(UpgradeNeeded, match=r"needs version 0\.4 .* has an older one"):
+                        client.lowlevel.run(set_time_steps())
+        for name in names:
+            cluster.wait_for("the raise", lambda each=name: cluster.number(each, "rules") == 4, WAIT_SECONDS)
+        wait_for_more(client, load)
         client.put("/over", "")
         results = [finish(process) for process in load.values()]
         check_results(client, results)
         check_states(cluster)
+        check_version_4(client, cluster, first)
+        check_archive(client, cluster, archiver)
         check_old_backups(client, cluster, released)
+        check_old_backups(client, cluster, unpack_program(tmp_path / "older", "0.2.0"))
         check_no_way_back(cluster, released)
 
 
-def is_recording(cluster: MixedCluster, name: str) -> bool:
-    status = cluster.wait_for(f"the status of {name}", lambda: cluster.status(name), WAIT_SECONDS)
-    return bool(status.get("history_time_ms"))
+def set_up_with_last_release(client: Client, cluster: MixedCluster, released: Path) -> int:
+    """Returns a revision that only the kept path will have."""
+    for words in (
+        ("history", "keep", "/kept", "30d"),
+        ("quota", "set", "/kept", "--keys", "1"),
+        ("user", "limit", "released", "--leases", "100"),
+        ("put", "/kept/a", "first", "-m", "by the last release"),
+    ):
+        run_command(released, cluster, *ROOT_KEY, *words)
+    (cluster.directory / "archive").mkdir()
+    first = client.get("/kept/a").mod_revision
+    client.put("/kept/a", "second")
+    return first
 
 
-def check_stamps(client: Client, cluster: MixedCluster, unstamped: int) -> None:
-    """A client of the last release has an author, too."""
-    cluster.wait_for(
-        "recording", lambda: all(is_recording(cluster, name) for name in cluster.names), WAIT_SECONDS
-    )
-    [entry] = client.history.log("/unstamped", limit=1).entries
-    assert (entry.revision, entry.stamp) == (unstamped, None)
+@contextmanager
+def archiving(program: Path, cluster: MixedCluster) -> Iterator[subprocess.Popen[bytes]]:
+    words = "snapshot", "schedule", "archive", "--continuous", "--every", "10s"
+    with subprocess.Popen(
+        [sys.executable, "-P", "-m", "kvstore.cli", *ROOT_KEY, *words],
+        env={**os.environ, "PYTHONPATH": str(program), "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)},
+        cwd=cluster.directory,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def check_version_4(client: Client, cluster: MixedCluster, first: int) -> None:
+    """What the last release has set up still holds, and its clients have authors."""
+    client.lowlevel.run(set_time_steps())
+    client.compact(client.put("/kept/a", "third").revision)
+    assert client.history.as_of(first, "/kept").get("/kept/a").value == b"first"
+    assert client.history.log("/kept").entries[-1].stamp.message == "by the last release"
+    assert client.users.limits()["released"].leases == 100
+    with pytest.raises(QuotaExceeded):
+        client.put("/kept/b", "")
     for name in CLIENTS:
-        stamp = cluster.wait_for(
-            f"a stamp of {name}",
-            lambda key=f"/load/{name}": client.history.log(key, limit=1).entries[0].stamp,
+        assert client.history.log(f"/load/{name}", limit=1).entries[0].stamp.user == name
+
+
+def check_archive(client: Client, cluster: MixedCluster, old_archiver: subprocess.Popen[bytes]) -> None:
+    """The archiver of the last release saves changes and a base of the raised cluster. Then this one does."""
+
+    def await_newest() -> None:
+        revision = client.put("/archived", "").revision
+        cluster.wait_for(
+            "a base backup and a change",
+            lambda: (
+                (found := read_catalog(Directory(cluster.directory / "archive"))).bases[-1].log_index > raised
+                and found.spans[-1].end.revision >= revision
+            ),
             WAIT_SECONDS,
         )
-        assert stamp.user == name
+
+    raised = client.status().applied_index
+    await_newest()
+    assert old_archiver.poll() is None
+    old_archiver.terminate()
+    old_archiver.wait(WAIT_SECONDS)
+    with archiving(ROOT, cluster):
+        await_newest()
+    run_command(ROOT, cluster, *ROOT_KEY, "snapshot", "verify", "archive")
+    rebuilt, why_short = Replay(Directory(cluster.directory / "archive")).newest()
+    [found] = protocol.split_results(rebuilt.machine.query([protocol.range_body(b"/load/", b"/load0")])[0], 1)
+    assert ([*map(tuple, found[4])], why_short) == (client.prefix("/load/").items, "")
+    assert rebuilt.machine.cluster_version == 4
 
 
 def check_old_backups(client: Client, cluster: MixedCluster, released: Path) -> None:
-    """The last release saves backups and restores them on trial, and this version finds all keys in them."""
-    root = "--keys", "root.key", "--timeout", "30"
-    (cluster.directory / "backups").mkdir()
-    run_command(released, cluster, *root, "snapshot", "schedule", "backups", "--once")
-    run_command(released, cluster, *root, "snapshot", "save", "backup")
-    with reading(cluster.directory / "backup") as reader:
-        machine = restored_in_memory(reader, cluster.directory / "backup")
+    """A release saves backups and restores them on trial, and this version finds all keys in them."""
+    (backups := released / "backups").mkdir()
+    run_command(released, cluster, *ROOT_KEY, "snapshot", "schedule", str(backups), "--once")
+    run_command(released, cluster, *ROOT_KEY, "snapshot", "save", str(released / "backup"))
+    with reading(released / "backup") as reader:
+        machine = restored_in_memory(reader, released / "backup")
     [found] = protocol.split_results(machine.query([protocol.range_body(b"/load/", b"/load0")])[0], 1)
     assert [*map(tuple, found[4])] == client.prefix("/load/").items
     assert len(machine.users) == len(client.users.list().users)
 
 
 def check_no_way_back(cluster: MixedCluster, released: Path) -> None:
-    """The last release refuses a snapshot with stamps on a node's disk, and says why."""
+    """The last release refuses the snapshot that followed the raise, and says why."""
     name = cluster.names[0]
-    recorded_index = cluster.number(name, "applied_index")
-    with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS) as client:
-        while cluster.number(name, "log_first_index") <= recorded_index:
-            client.put("/filler", "")
     assert cluster.terminate(name, WAIT_SECONDS) == 0
     cluster.programs[name] = released
     cluster.start(name)
     assert cluster._processes.pop(name).wait(WAIT_SECONDS) == 11
-    assert "version 7" in cluster.log(name).read_text()
+    assert "version 8" in cluster.log(name).read_text()
 
 
 def check_metrics(client: Client, cluster: MixedCluster) -> None:

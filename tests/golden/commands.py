@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import history, leases, limits
+from kvstore.protocol import archives, history, leases, limits
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import mark_of, user_body
-from tests.kvstore.state_machine.machine_log import Log
+from tests.kvstore.state_machine.machine_log import TO_VERSION_3, Log
 
 DATE_MS = 1_800_000_000_000
 # The reads whose answers the descriptions have. Stamps are in no result of a write, and in no fingerprint.
@@ -46,7 +46,7 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     ):
         apply(body)
     _users(log, apply)
-    for body in (history.keep_body(0, 0, 0, b"/early", 60, 0), *new_rules(), *kept_paths()):
+    for body in (history.keep_body(0, 0, 0, b"/early", 60, 0), *new_rules(), *kept_paths(), *version_4()):
         apply(body)
     half()
     for body in (*_leases(log), *_transactions(session), *_later_history(), *_endings(session)):
@@ -72,6 +72,30 @@ def kept_paths() -> list[bytes]:
     ]
 
 
+def version_4() -> list[bytes]:
+    """A command that comes too early, the raise, a clock that is ahead for a while, and all that is new."""
+    put, day_ms = protocol.put_body, 86_400_000
+    return [
+        history.set_time_body(0, 0, 0),
+        *history.version_bodies(4, DATE_MS + 3000),
+        history.step_body(DATE_MS + 3500, DATE_MS + day_ms, DATE_MS + 3500),
+        history.time_body(DATE_MS + day_ms),
+        put(0, 0, 0, b"/kept/ahead", b"1"),
+        history.time_body(DATE_MS + 4000),
+        history.set_time_body(0, 0, 0),
+        put(0, 0, 0, b"/kept/ahead", b"2"),
+        history.keep_later_body(0, 0, 0, b"/kept", 5, 0, 600),
+        history.pin_body(0, 0, 0, b"/kept/a", b"/kept/z", 12, 3600),
+        archives.note_body(0, 0, 0, "/archive", archives.BASE, 1000, 3_600_000),
+        archives.note_body(0, 0, 0, "/archive", archives.VERIFIED, 0, 0),
+        archives.note_body(0, 0, 0, "s3://ended", archives.BASE, 0, 3_600_000),
+        archives.forget_body(0, 0, 0, "s3://ended"),
+        leases.grant_body(0, 0, 0, 60, 81),
+        put(0, 0, 0, b"/full/claim", b"", lease=81),
+        put(0, 0, 0, b"/full/one too many", b"", lease=81),
+    ]
+
+
 def _later_history() -> list[bytes]:
     then = encode_list([(_PUT, b"/kept/a", b"1", 0, 0), (_PUT, b"elsewhere", b"1", 0, 0)])
     return [
@@ -84,12 +108,12 @@ def _later_history() -> list[bytes]:
 
 
 def new_rules() -> list[bytes]:
-    """A quota that comes too early, the switch, quotas and a limit, and commands that exceed them."""
+    """A quota that comes too early, cluster version 3, quotas and a limit, and commands that exceed them."""
     quota = limits.set_quota_body(0, 0, 0, b"/full", 20, 2)
     return [
         protocol.put_body(0, 0, 0, b"/full/a", b"1"),
         quota,
-        limits.switch_rules_body(protocol_codes.NEW_RULES),
+        TO_VERSION_3,
         quota,
         limits.set_quota_body(0, 0, 0, b"", 0, 1000),
         limits.count_quotas_body(1),

@@ -45,9 +45,10 @@ MODULES = (
 )
 # Programs get these from a client or a recipe, and cannot make them: the arguments are internal objects.
 HANDED_OUT = re.compile(
-    r"kvstore.client:((Async)?Lease|(Async|Blocking)(Cluster)?Watch|Attempt|Cluster|Txn|Users)"
-    r"|kvstore.recipes:(Job|Registration|Share)"
+    r"kvstore.client:((Async)?Lease|(Async|Blocking)(Cluster)?Watch|Attempt|Cluster|History|Past|Quotas|Txn|Users)"
+    r"|kvstore.recipes:(Job|Registration|Run|Share)"
 )
+NO_INTERFACE = {"lowlevel"}  # the docs say so
 # Methods that a program calls by `with`, `for`, `await`, `len()` and the like.
 SPECIAL = {
     f"__{name}__"
@@ -91,7 +92,7 @@ def members(kind: type) -> list[str]:
         names |= {*vars(base), *inspect.get_annotations(base)}
         if inspect.isfunction(maker := vars(base).get("__init__")):
             names |= attributes_set_by(maker)
-    return sorted(name for name in names if name in SPECIAL or not name.startswith("_"))
+    return sorted(name for name in names - NO_INTERFACE if name in SPECIAL or not name.startswith("_"))
 
 
 class _Default:

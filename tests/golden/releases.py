@@ -1,14 +1,18 @@
-"""The program of the last release, for tests that run it beside the present code."""
+"""The programs of releases, for tests that run them beside the present code.
+
+The last release runs in one cluster with this one. Of the one before, only the clients are promised to work.
+"""
 
 from __future__ import annotations
 
 from pathlib import Path
 from shutil import unpack_archive
 
-[PROGRAM] = Path(__file__).parent.glob("program-*.zip")
+LAST = "0.3.0"
+PROGRAM = Path(__file__).with_name(f"program-{LAST}.zip")
 
 
-def unpack_program(directory: Path) -> Path:
+def unpack_program(directory: Path, version: str = LAST) -> Path:
     """Returns `directory`. With it as PYTHONPATH, `python -P` imports the packages of the release."""
-    unpack_archive(PROGRAM, directory)
+    unpack_archive(PROGRAM.with_name(f"program-{version}.zip"), directory)
     return directory

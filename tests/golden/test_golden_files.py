@@ -279,6 +279,7 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         *(protocol_codes.SWITCH_RULES, protocol_codes.COUNT_QUOTAS),
         *(protocol_codes.BEGIN_HISTORY, protocol_codes.TELL_TIME),
         *(protocol_codes.NAME_SESSION, protocol_codes.AGE_KEPT),
+        *(protocol_codes.RAISE_VERSION, protocol_codes.CLOCK_STEPPED),
     }
 
 

@@ -1,24 +1,27 @@
-"""A node of this version starts on what a node of 0.2 left: users, key files and the keys of recipes."""
+"""A node of this version starts on what a released node left: users, key files and the keys of recipes."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from shutil import unpack_archive
 
 import pytest
 
+from kvstore.archive.place import Directory
+from kvstore.archive.replay import Replay
 from kvstore.client import Client, HeldByAnother, PermissionDenied
 from kvstore.key_files import ClientKeys, read_client_keys
-from kvstore.recipes import Counter, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
+from kvstore.recipes import Cache, Counter, Jobs, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
 from tests.harness.process_cluster import ProcessCluster
 
 WAIT_SECONDS = 30.0
 
 
 class LeftCluster(ProcessCluster):
-    def __init__(self, directory: Path) -> None:
-        unpack_archive(Path(__file__).with_name("released-0.2.0.zip"), directory)
+    def __init__(self, directory: Path, version: str) -> None:
+        unpack_archive(Path(__file__).with_name(f"released-{version}.zip"), directory)
         for key_file in directory.glob("*.key"):
             key_file.chmod(0o600)
         super().__init__(directory, 1, arguments=["--keys", str(directory / "cluster.key")])
@@ -30,9 +33,9 @@ class LeftCluster(ProcessCluster):
         return Client(self.endpoints, keys=self.directory / f"{user}.key", timeout_seconds=WAIT_SECONDS)
 
 
-@pytest.fixture(scope="module")
-def left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
-    with LeftCluster(tmp_path_factory.mktemp("released")) as cluster:
+@pytest.fixture(scope="module", params=["0.2.0", "0.3.0"])
+def left(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
+    with LeftCluster(tmp_path_factory.mktemp("released"), request.param) as cluster:
         yield cluster
 
 
@@ -71,3 +74,23 @@ def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> No
         ):
             with pytest.raises(HeldByAnother):
                 one_too_many.acquire()
+
+
+def test_history_limits_jobs_archive_and_cache_file_of_0_3_are_whole(tmp_path: Path) -> None:
+    with LeftCluster(tmp_path, "0.3.0") as left, left.client("root") as client:
+        [entry] = client.history.log("/app/02", limit=1).entries
+        assert (entry.stamp.user, entry.stamp.message) == ("root", "not needed")
+        assert client.history.as_of(2, "/app").get("/app/00").value == b"value 0"
+        assert (client.quotas.list()[0].max_keys, client.users.limits()["web"].leases) == (100, 5)
+        job = Jobs(client).get("/jobs/tick")
+        assert job.is_paused and job.last_ok and Queue(client, "/delayed").counts().delayed == 1
+        assert client.status().cluster_version == 4
+        endpoints = left.endpoints
+    archive = Replay(Directory(tmp_path / "archive"))
+    revision = json.loads(Path(__file__).with_name("released-0.3.0.json").read_text())["revision"]
+    assert (archive.verify(), archive.newest()[0].machine.revision) == ([], revision)
+    with (
+        Client(endpoints, keys=tmp_path / "root.key", timeout_seconds=0.2) as alone,
+        Cache(alone, "/app", file=tmp_path / "app.cache") as cache,
+    ):
+        assert cache.get("03") == b"value 43"

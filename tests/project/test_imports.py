@@ -87,7 +87,8 @@ TABLE = {
         ("kvstore.protocol_codes", "kvstore.protocol"), PURE | {"ipaddress", "msgpack", "reprlib", "socket"}
     ),
     "kvstore/store": Room(
-        ("kvstore.protocol", "kvstore.store", "raft.core"), PURE | {"msgpack", "sortedcontainers", "sys"}
+        ("kvstore.protocol_codes", "kvstore.protocol", "kvstore.store", "raft.core"),
+        PURE | {"msgpack", "sortedcontainers", "sys"},
     ),
     "kvstore/watch": Room(
         ("kvstore.protocol_codes", "kvstore.protocol", "kvstore.store", "kvstore.watch", "raft")
@@ -103,6 +104,8 @@ TABLE = {
         ),
         PURE | {"msgpack"},
     ),
+    # It writes times as dates, and reads no clock.
+    "kvstore/state_machine/doubtful_times.py": Room((*SERVICE, "kvstore.state_machine"), PURE | {"datetime"}),
     "kvstore/gateway": Room(
         (*SERVICE, "kvstore.gateway", "actors", "raft", "raft.core", "raft.changes", *RAFT_MESSAGES),
         ACTOR | {"msgpack"},

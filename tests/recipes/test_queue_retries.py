@@ -236,7 +236,7 @@ def test_a_worker_of_the_last_release_at_the_head_of_the_line_gets_a_delayed_job
 ):
     with subprocess.Popen(
         [sys.executable, "-P", "-c", OLD_WORKER, *cluster.endpoints],
-        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path))},
+        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path, "0.2.0"))},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

@@ -22,6 +22,7 @@ from kvstore.protocol_codes import (
     LEASE_KEEPALIVE,
     LEASE_REVOKE,
     LEASE_TICK,
+    RAISE_VERSION,
     SWITCH_RULES,
     UPGRADE_NEEDED,
     WITH_MESSAGE,
@@ -92,7 +93,7 @@ class StoreModel:
         self._index = index
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
-            self.has_new_rules |= operation == SWITCH_RULES
+            self.has_new_rules |= operation in (SWITCH_RULES, RAISE_VERSION)
             execute = {LEASE_TICK: self._tick, LEASE_EXPIRE: self._expire}.get(operation)
             return [protocol.OK, self.revision] if execute is None else execute(*arguments)
         session, sequence, floor, operation, *arguments = msgpack.unpackb(body)

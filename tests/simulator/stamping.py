@@ -42,9 +42,12 @@ class Stamping:
         is_internal = body[:1] == codes.INTERNAL_BYTE
         command = msgpack.unpackb(body[1:]) if is_internal else msgpack.unpackb(body)[3:]
         operation, may_tell = command[0], self._time_ms is not None or self._model.has_new_rules
-        if operation == codes.BEGIN_HISTORY or (operation == codes.TELL_TIME and may_tell):
-            self._trace.counts["time of a leader is behind"] += command[1] < (self._time_ms or 0)
-            self._time_ms = max(self._time_ms or 0, command[1])
+        begins = operation == codes.BEGIN_HISTORY or (
+            operation == codes.RAISE_VERSION and self._time_ms is None
+        )
+        if begins or (operation == codes.TELL_TIME and may_tell):
+            self._trace.counts["time of a leader is behind"] += command[-1] < (self._time_ms or 0)
+            self._time_ms = max(self._time_ms or 0, command[-1])
         message = command[1] if operation == codes.WITH_MESSAGE else ""
         while len(self._stamps) <= self._model.revision:
             cause = CAUSES.get(operation, BY_WRITE)

@@ -1,7 +1,7 @@
-"""Requests that are new in version 0.3: waits until the cluster takes them, or names the members in the way.
+"""Requests that need a cluster version: waits until the cluster takes them, or names the members in the way.
 
-May know: calls, steps and the status of nodes. The leader switches the new rules on when it first refuses a
-command that needs them, which takes less than a second.
+May know: calls, steps and the status of nodes. The leader raises the version as soon as it has heard from all
+members, so a refusal lasts only while one is too old or silent.
 """
 
 from __future__ import annotations
@@ -15,41 +15,36 @@ from kvstore.client.results import NodeStatus
 from kvstore.client.steps import Begin, Finish, Sleep, Steps
 from kvstore.errors import AssentError, BadRequest, UpgradeNeeded
 
-_PAUSE_SECONDS: Final = 0.1
-_ATTEMPTS: Final = 15  # between two looks at the members
-_LOOKS: Final = 3
+_PAUSE_SECONDS: Final = 0.2
+_ATTEMPTS: Final = 10  # while no member is too old
 _STATUS_SECONDS: Final = 1.0
 _ANSWERS_OF_OLD_NODES: Final = ("unknown operation", "no such change of a user")
 
 
-def once_upgraded(make_call: Callable[[], Call]) -> Steps[Any]:
+def once_upgraded(make_call: Callable[[], Call], version: int = 3) -> Steps[Any]:
     """Returns the result of the call. Raises UpgradeNeeded."""
+    reasons = ["the leader has not confirmed that yet: try again"]
     silent: list[str] = []
-    for _ in range(_LOOKS):
-        for _ in range(_ATTEMPTS):
-            try:
-                return (yield make_call())
-            except UpgradeNeeded:
-                yield Sleep(_PAUSE_SECONDS)
-            except BadRequest as error:
-                if not is_from_old_node(error):
-                    raise
+    for _ in range(_ATTEMPTS):
+        try:
+            return (yield make_call())
+        except (UpgradeNeeded, BadRequest) as error:
+            if isinstance(error, BadRequest) and not is_from_old_node(error):
+                raise
+        if not silent:  # asking a silent member takes long
+            outdated, silent = yield from _obstacles(version)
+            reasons = outdated + silent or reasons
+            if outdated:
                 break
-        outdated, silent = yield from _obstacles()
-        if outdated:
-            raise _refusal(outdated + silent)
-    raise _refusal(silent or ["the leader has not confirmed that yet: try again"])
+        yield Sleep(_PAUSE_SECONDS)
+    raise UpgradeNeeded(f"this needs version 0.{version} on all members, and {'; '.join(reasons)}")
 
 
 def is_from_old_node(error: BadRequest) -> bool:
     return error.message.startswith(_ANSWERS_OF_OLD_NODES)
 
 
-def _refusal(reasons: list[str]) -> UpgradeNeeded:
-    return UpgradeNeeded(f"this needs version 0.3 on all members, and {'; '.join(reasons)}")
-
-
-def _obstacles() -> Steps[tuple[list[str], list[str]]]:
+def _obstacles(version: int) -> Steps[tuple[list[str], list[str]]]:
     """Returns a sentence for each member that is too old, and for each that does not answer."""
     own: NodeStatus = yield status_call()
     endpoints = {**own.peers, own.node: own.client_endpoint}
@@ -64,6 +59,6 @@ def _obstacles() -> Steps[tuple[list[str], list[str]]]:
             status = None
         if status is None:
             silent.append(f"{name} does not answer: start it first, or remove it from the cluster")
-        elif not status.rules:
+        elif status.newest_cluster_version < version:
             outdated.append(f"{name} has an older one: upgrade it first")
     return outdated, silent

@@ -19,9 +19,9 @@ import msgpack
 import zmq
 
 from kvstore import protocol
-from kvstore.protocol import history, limits, watch
+from kvstore.protocol import history, watch
 from kvstore.protocol.admin import Member, Membership, encode_membership
-from kvstore.protocol_codes import NEW_RULES
+from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import MAX_STREAMS, WatchPlane
 from tests.kvstore.client.doorkeeper import Doorkeeper
@@ -328,9 +328,9 @@ class FakeCluster:
         self.do(change)
 
     def tell_time(self, unix_time: float) -> None:
-        """Later revisions have this time. The first call switches the new rules on, and begins to record."""
+        """Later revisions have this time. The first call raises the cluster version, and begins to record."""
         time_ms = round(unix_time * 1000)
-        first = [limits.switch_rules_body(NEW_RULES), history.begin_body(time_ms)]
+        first = history.version_bodies(CLUSTER_VERSION, time_ms)
         bodies = [history.time_body(time_ms)] if self._records else first
         self._records = True
         self.do(lambda: self.commit(self.nodes[self.leader or ""], bodies))

@@ -52,6 +52,8 @@ def test_each_alarm_has_a_cause() -> None:
         exceeded_quota_bytes=64 << 20,
         is_open=True,
         nearly_full=[Bound("leases", "", 90, 100, "web", 85)],
+        clock_offsets_ms={"n2": 6000, "n3": 0},
+        is_time_doubtful=True,
     )
     assert {name for name, _ in causes(everything)} == ALARMS.keys()
     assert causes(everything._replace(role="removed")) == {}

@@ -1,4 +1,4 @@
-"""A downgraded snapshot is the one that the same state would have without all that version 0.3 added."""
+"""Snapshots for clients of earlier releases: 0.2 gets the part that it knows, and 0.3 gets all."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from zlib import crc32
 
 import pytest
 
-from kvstore.protocol import history, leases, limits
-from kvstore.protocol_codes import NEW_RULES
+from kvstore.protocol import history, leases
 from kvstore.state_machine import snapshot_format
-from kvstore.state_machine.downgrade import Downgrade
+from kvstore.state_machine.downgrade import Downgrade, Relabel
 from kvstore.state_machine.snapshot_format import CorruptState
 from tests.golden.releases import PROGRAM, unpack_program
+from tests.kvstore.state_machine.machine_log import TO_VERSION_3
 from tests.kvstore.state_machine.test_store_snapshots import fresh, random_body, restored
 
 GOLDEN = sorted(PROGRAM.parent.glob("state-*.bin"))
@@ -31,9 +31,9 @@ sys.stdout.buffer.write(b"".join(machine.snapshot()))
 """
 
 
-def downgraded(content: bytes, size: int) -> bytes:
+def downgraded(content: bytes, size: int, converter=Downgrade) -> bytes:
     """Reads and writes in parts of this size."""
-    downgrade, result = Downgrade(len(content), crc32(content)), None
+    downgrade, result = converter(len(content), crc32(content)), None
     while result is None:
         result = downgrade.feed(content[downgrade.read_bytes :][:size])
     offsets = range(0, result.size_bytes + 2 * size, size)
@@ -48,8 +48,8 @@ def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatc
     monkeypatch.setattr(snapshot_format, "BATCH_BYTES", chance.choice([1, 3000, 1 << 16]))
     bodies = [random_body(chance, 5) for _ in range(chance.choice([0, 3, 150]))]
     bodies += [leases.grant_body(0, 0, 0, 60, lease) for lease in range(1, chance.randrange(4))]
-    news = [limits.switch_rules_body(NEW_RULES), history.begin_body(1_800_000_000_000)]
-    first = chance.choice([news, news[:1], news[1:]])
+    news = [TO_VERSION_3, history.begin_body(1_800_000_000_000)]
+    first = chance.choice([news, news[:1], news[1:], history.version_bodies(4, 1_800_000_000_000)])
     new, old = fresh(), fresh()
     new.apply(1, [*first, *bodies])
     old.apply(1, [*[None] * len(first), *bodies])
@@ -61,18 +61,36 @@ def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
-def test_the_last_release_restores_it_whole(path: Path, tmp_path: Path):
+def test_release_0_2_restores_it_whole(path: Path, tmp_path: Path):
     content = path.read_bytes()
     [result] = {downgraded(content, size) for size in (1, 7, len(content))}
     assert restored([result])._store.digest() == restored([content])._store.digest()
     done = subprocess.run(
         [sys.executable, "-P", "-c", WRITE_AGAIN],
-        env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path))},
+        env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path, "0.2.0"))},
         input=result,
         capture_output=True,
         timeout=60,
     )
     assert done.stdout == result, done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
+def test_release_0_3_restores_what_it_gets_and_this_version_finds_nothing_missing(path: Path, tmp_path: Path):
+    content = path.read_bytes()
+    [result] = {downgraded(content, size, Relabel) for size in (100, 777, len(content))}
+    assert restored([result]).digest() == restored([content]).digest()
+    assert restored([result]).cluster_version == restored([content]).cluster_version
+    done = subprocess.run(
+        [sys.executable, "-P", "-c", WRITE_AGAIN],
+        env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path, "0.3.0"))},
+        input=result,
+        capture_output=True,
+        timeout=60,
+    )
+    assert not done.returncode, done.stderr
+    assert restored([done.stdout])._store.digest() == restored([content])._store.digest()
 
 
 def test_a_snapshot_that_ends_before_its_history_is_refused():

@@ -14,7 +14,6 @@ from kvstore import protocol
 from kvstore import protocol_codes as codes
 from kvstore.protocol import history
 from kvstore.protocol.key_paths import tree_range
-from kvstore.protocol.limits import switch_rules_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.snapshot_format import CorruptState
@@ -22,9 +21,9 @@ from kvstore.store import kept
 from raft.core.errors import StateDamaged
 from raft.state_machine import restore_all
 from tests.golden.commands import DATE_MS, kept_paths
-from tests.kvstore.state_machine.machine_log import Log
+from tests.kvstore.state_machine.machine_log import TO_VERSION_3, Log
 
-SWITCH = switch_rules_body(codes.NEW_RULES)
+SWITCH = TO_VERSION_3
 ODD: list[Any] = [None, True, -1, 0, 1, 7, 2**63, 2**64 - 1, float("inf"), "", "x", b"", b"/x/", [], [[]], {}]
 READS = [
     history.log_body(b"\0", b"\0", since_ms=1, author="root"),

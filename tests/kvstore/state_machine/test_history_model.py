@@ -49,8 +49,8 @@ def played(seed: int, patch: pytest.MonkeyPatch) -> HistoryPair:
     if seed % 3 == 0:  # as in a new cluster; the others have revisions without stamps
         pair.lead(codes.BEGIN_HISTORY, DATE_MS)
     for number in range(LENGTH):
-        if pair.model.began and pair.machine.rules == codes.OLD_RULES:
-            pair.lead(codes.SWITCH_RULES, codes.NEW_RULES)
+        if pair.model.began and pair.machine.cluster_version < 3:
+            pair.lead(codes.SWITCH_RULES, 3)
         chance.choice(STEPS)(pair, chance)
         if number % 150 == 149:
             check_all(pair, chance)

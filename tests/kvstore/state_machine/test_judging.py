@@ -55,7 +55,7 @@ class World:
 
     def __init__(self) -> None:
         self.log = UserLog()
-        self.log.apply(limits.switch_rules_body(protocol_codes.NEW_RULES), history.begin_body(1000))
+        self.log.apply(*history.version_bodies(4, 1000))
         mark = mark_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
@@ -260,6 +260,25 @@ TABLE: dict[str, Row] = {
     "sum up the root": Row(protocol_codes.USAGE, lambda _: limits.usage_body(b""), {"admin"}),
     "keep a path": Row(
         protocol_codes.KEEP_HISTORY, write(protocol_codes.KEEP_HISTORY, b"/app", 9, 0), OPERATORS
+    ),
+    "keep less of a path later": Row(
+        protocol_codes.KEEP_LATER, write(protocol_codes.KEEP_LATER, b"/app", 9, 0, 600), OPERATORS
+    ),
+    "ask what would be discarded": Row(
+        protocol_codes.WOULD_DROP, lambda _: history.would_drop_body(b"/app", 9, 0), OPERATORS
+    ),
+    "set the time back": Row(protocol_codes.SET_TIME, write(protocol_codes.SET_TIME), OPERATORS),
+    "pin keys": Row(
+        protocol_codes.PIN_HISTORY, write(protocol_codes.PIN_HISTORY, b"/app/a", b"/app/b", 1, 9), WRITERS
+    ),
+    "pin keys up to another path": Row(
+        protocol_codes.PIN_HISTORY, write(protocol_codes.PIN_HISTORY, b"/app/a", b"/z", 1, 9), {"admin"}
+    ),
+    "note an archive": Row(
+        protocol_codes.NOTE_ARCHIVE, write(protocol_codes.NOTE_ARCHIVE, "a", 1, 0, 0), {"admin"}
+    ),
+    "forget an archive": Row(
+        protocol_codes.FORGET_ARCHIVE, write(protocol_codes.FORGET_ARCHIVE, ""), OPERATORS
     ),
     "purge a key": Row(
         protocol_codes.PURGE_HISTORY, write(protocol_codes.PURGE_HISTORY, b"/app/a"), OPERATORS

@@ -22,9 +22,10 @@ from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.sessions import Sessions
 from kvstore.store.store import SLICE_KEYS
 from raft.state_machine import restore_all
+from tests.kvstore.state_machine.machine_log import TO_VERSION_3
 from tests.kvstore.state_machine.test_users import APP, UserLog
 
-SWITCH = limits.switch_rules_body(codes.NEW_RULES)
+SWITCH = TO_VERSION_3
 LEASES = 2  # the place in Limits
 
 
@@ -50,32 +51,27 @@ def do_chores(log: UserLog) -> None:
         log.apply(*bodies)
 
 
-# ---------------------------------------------------------------- the switch
+# ---------------------------------------------------------------- cluster version 3
 
 
-def test_before_the_switch_a_new_command_changes_as_little_as_on_a_node_that_does_not_know_it() -> None:
+def test_before_version_3_a_new_command_changes_as_little_as_on_a_node_that_does_not_know_it() -> None:
     new, old = UserLog(), UserLog()
     for log in (new, old):
         log.add("web")
         session = log.open_session()
-    assert new.machine.take_rules_news() == (True, False, False)
     assert new.apply(limits.set_quota_body(session, 1, 1, b"/a", 5, 0))[0][0] == UPGRADE_NEEDED
     assert new.change(SET_LIMIT, "web", LEASES, 5)[0] == UPGRADE_NEEDED
     old.apply(b"\x90", b"\x90")
     assert b"".join(new.machine.snapshot()) == b"".join(old.machine.snapshot())
-    assert new.machine.take_rules_news() == (True, True, False)
-    assert new.machine.take_rules_news() == (True, False, False), "nobody has asked again"
     new.apply(SWITCH)
-    assert new.machine.take_rules_news() == (False, False, True)
     assert restored(new).apply(quota(b"/a", 5)) == [[OK, 1, 1]]
 
 
-def test_neither_a_removal_nor_a_user_without_the_right_asks_for_the_switch() -> None:
+def test_before_version_3_a_removal_succeeds_and_a_user_without_the_right_is_told_so() -> None:
     log = UserLog()
     mark = mark_of(log.add("web"))
     removal, refusal = log.apply(quota(b"/a"), mark + quota(b"/a", 5))
     assert (removal[:3], refusal[0]) == ([OK, 1, 0], codes.PERMISSION_DENIED)
-    assert not log.machine.take_rules_news()[1]
 
 
 # ---------------------------------------------------------------- quotas
@@ -205,8 +201,7 @@ def test_one_user_may_fill_the_leases_and_a_reserve_stays_for_others(monkeypatch
     monkeypatch.setattr(lease_commands, "RESERVED_LEASES", 24)
     log = UserLog()
     guest, second, web = (mark_of(log.add(name)) for name in ("guest", "second", "web"))
-    assert granted(log, guest, 49) == 49 and not log.machine.take_rules_news()[1]
-    assert granted(log, guest, 99) == 51 and log.machine.take_rules_news()[1]
+    assert granted(log, guest, 149) == 100
     assert granted(log, web, 1) == 0, "as on a node of 0.2"
     log.apply(SWITCH)
     log = restored(log)

@@ -9,6 +9,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
+from kvstore import protocol_codes as codes
 from kvstore.protocol import IGNORE_VALUE, MAX_PUT_BYTES, PREV_KV, put_body
 from kvstore.protocol.history import name_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
@@ -23,7 +24,6 @@ from kvstore.protocol_codes import (
     COUNT_QUOTAS,
     KEEP_HISTORY,
     NAME_SESSION,
-    NEW_RULES,
     PURGE_HISTORY,
     RAISE_RESTORED,
     SET_QUOTA,
@@ -82,13 +82,20 @@ OTHERS: dict[int, bytes] = {
     CHANGE_USER: user_body(0, 0, 0, ADD_USER, "web"),
     SET_QUOTA: of(SET_QUOTA, b"", 9, 9),
     COUNT_QUOTAS: internal(COUNT_QUOTAS, 1),
-    SWITCH_RULES: internal(SWITCH_RULES, NEW_RULES),
+    SWITCH_RULES: internal(SWITCH_RULES, 3),
     KEEP_HISTORY: of(KEEP_HISTORY, b"", 9, 9),
     PURGE_HISTORY: of(PURGE_HISTORY, b"k"),
     BEGIN_HISTORY: internal(BEGIN_HISTORY, 1),
     TELL_TIME: internal(TELL_TIME, 1),
     NAME_SESSION: name_body(1, "", "billing", "web1"),
     AGE_KEPT: internal(AGE_KEPT, 0, 1),
+    codes.RAISE_VERSION: internal(codes.RAISE_VERSION, 4, 1),
+    codes.CLOCK_STEPPED: internal(codes.CLOCK_STEPPED, 1, 2, 1),
+    codes.SET_TIME: of(codes.SET_TIME),
+    codes.KEEP_LATER: of(codes.KEEP_LATER, b"", 9, 9, 9),
+    codes.PIN_HISTORY: of(codes.PIN_HISTORY, b"a", b"b", 1, 9),
+    codes.NOTE_ARCHIVE: of(codes.NOTE_ARCHIVE, "a", 1, 0, 0),
+    codes.FORGET_ARCHIVE: of(codes.FORGET_ARCHIVE, ""),
 }
 
 

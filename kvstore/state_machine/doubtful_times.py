@@ -1,0 +1,42 @@
+"""Says why a time names no revision, and which revisions there are to choose from.
+
+May know: the history, and the calendar; no clock. Reads of nodes and restores of archives refuse alike.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.state_machine.history import History
+
+_LAST_SECOND: Final = 253_402_300_799  # of the year 9999
+
+
+class Doubt(NamedTuple):
+    """Why a time names no revision. The state of that time is one of `first_revision` to `last_revision`."""
+
+    text: str
+    first_revision: int
+    last_revision: int
+
+
+def doubt_about(history: History, time_ms: int, now_ms: int = 0) -> Doubt | None:
+    period = history.doubts.covering(history.stamps, time_ms, now_ms)
+    if period is None:
+        return None
+    first = min(history.stamps.last_until(period.from_ms - 1), period.revision)
+    end = "on" if period.to_ms == MAX_INTEGER else f"to {_in_words(period.to_ms)}"
+    choice = (
+        f"revision {first}" if first == period.revision else f"a revision from {first} to {period.revision}"
+    )
+    text = (
+        f"a clock of the cluster was wrong, so times from about {_in_words(period.from_ms)} {end} may "
+        f"name the wrong state. Name {choice} instead; `assent log` shows what each changed"
+    )
+    return Doubt(text, first, period.revision)
+
+
+def _in_words(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(min(time_ms // 1000, _LAST_SECOND), UTC):%Y-%m-%d %H:%M:%S} UTC"
