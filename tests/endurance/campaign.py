@@ -16,7 +16,15 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tests.endurance import clients
-from tests.endurance.deployment import ASSENT, JOURNAL, Deployment, issue_certificate, make_authority
+from tests.endurance.deployment import (
+    ARCHIVE_KEY,
+    ASSENT,
+    ENCRYPTED,
+    JOURNAL,
+    Deployment,
+    issue_certificate,
+    make_authority,
+)
 from tests.endurance.journal import Reader
 from tests.endurance.judges import Calls, Doctor, Growth, Jobs, Truth, differences, untruths
 from tests.endurance.outsiders import PASSWORD_FILE, USER
@@ -47,7 +55,7 @@ class Campaign:
         self.calls, self.jobs, self.doctor, self.growth = Calls(), Jobs(), Doctor(), Growth()
         self.complaints: list[str] = []
         self.counts: Counter[str] = Counter()
-        self.may_archiver_end = False
+        self.is_archive_full = False
         self._journal = Reader(JOURNAL)
         self._ticked_at = time.monotonic()
         self._measure_at = float("inf")  # nothing is measured before all has started
@@ -68,6 +76,7 @@ class Campaign:
         self.assent("user", "password", USER, typed=PASSWORD_FILE)
         self.assent("history", "keep", clients.KEPT_PATH, f"{round(self.times.seconds(10, least=60))}s")
         self.assent("quota", "set", clients.QUOTA_PATH, "--bytes", str(clients.QUOTA_BYTES))
+        self.assent("snapshot", "new-key", ARCHIVE_KEY)
         self.assent("put", clients.BEAT, "")
         for process in (deployment.archiver, *deployment.clients.values()):
             process.start()
@@ -92,7 +101,9 @@ class Campaign:
         self._supervise()
         if self.calls.now >= self._measure_at:
             self._measure_at = self.calls.now + self.times.seconds(0.25, least=2)
-            for name, life, amounts in self.deployment.measure():
+            # While the archiver cannot write, the nodes are right to keep their logs for it.
+            disks = () if self.is_archive_full else self.deployment.measure_disks()
+            for name, life, amounts in (*self.deployment.measure(), *disks):
                 self.growth.add(name, life, **amounts)
 
     def _supervise(self) -> None:
@@ -103,7 +114,7 @@ class Campaign:
             if process is not archiver:
                 raise NotRecovered(f"{name} ended by itself with {code}:\n{process.log_tail()}")
             ended = f"the archiver ended with {code}: {process.log_tail().splitlines()[-1:]}"
-            if not self.may_archiver_end or code == 0:
+            if not self.is_archive_full or code == 0:
                 self.complain([ended])
             elif not self.counts["ends of the archiver"]:
                 self.say(ended)
@@ -215,7 +226,7 @@ class Campaign:
         revision = 0
 
         def lacking() -> str:
-            listed = self.try_assent("-w", "json", "snapshot", "list", archive, host="backup")
+            listed = self.try_assent("-w", "json", "snapshot", "list", archive, *ENCRYPTED, host="backup")
             is_saved = not listed.code and json.loads(listed.output)["newest_revision"] >= revision
             return (
                 "" if is_saved else f"the archive lacks revision {revision}: {listed.output}{listed.errors}"
@@ -227,7 +238,7 @@ class Campaign:
         self.wait(lacking, pause_seconds=2)
         member = ["--name", "drill", "--data-dir", "drill", "--cluster", f"drill=tcp://127.0.0.1:{PEER_PORT}"]
         moment = ["--rev", str(revision), "--keep-revisions"]
-        self.assent("snapshot", "restore", archive, *moment, *member, host="backup")
+        self.assent("snapshot", "restore", archive, *ENCRYPTED, *moment, *member, host="backup")
         command = [*ASSENT, "node", "--keys", "cluster.key", *member]
         node = Supervised(self.deployment.hosts["desk"], command, Path("drill.log"))
         node.start()
@@ -235,7 +246,7 @@ class Campaign:
         node.kill()
         shutil.rmtree("drill")
         self.complain(differences(store["items"], restored["items"]))
-        self.assent("snapshot", "verify", archive, host="backup", keys="backup.key")
+        self.assent("snapshot", "verify", archive, *ENCRYPTED, host="backup", keys="backup.key")
         self.counts["restores"] += 1
 
     def _all_keys(self, *words: str) -> Any:

@@ -6,8 +6,10 @@ All hosts share the campaign's directory, which is the working directory, and ha
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict
@@ -30,6 +32,8 @@ DISK_BYTES: Final = 512 << 20
 ASSENT: Final = (sys.executable, "-m", "tests.endurance.program")
 JOURNAL: Final = Path("calls.journal")
 KEY_FILES: Final = ("cluster.key", "root.key", f"{USER}.key", "backup.key")
+ARCHIVE_KEY: Final = "archive.secret"
+ENCRYPTED: Final = ("--encryption-key", ARCHIVE_KEY)
 _NEW_KEY: Final = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 365"
 
 
@@ -39,6 +43,7 @@ class Deployment:
     def __init__(self, lab: Lab, times: Times, *, is_planted: bool) -> None:
         self.hosts = lab.hosts
         self._times = times
+        self._lost_disks: Counter[str] = Counter()
         self.addresses = [lab.hosts[name].address for name in NODES]
         self.endpoints = ",".join(f"tcp://{address}:{CLIENT_PORT}" for address in self.addresses)
         self.archive = lab.hosts["backup"].directory / "archive"
@@ -60,15 +65,14 @@ class Deployment:
             --heartbeat-interval-ms 125 --election-timeout-ms 1000
             --snapshot-interval-entries {times.count(6000, least=500)}
             --trailing-entries {times.count(1200, least=100)}
-            --history-revisions {times.count(18_000, least=1500)}"""
+            --history-revisions {times.count(14_000, least=1500)}"""
         command = ["env", f"{CLOCK}={name}.clock", *ASSENT, "node", *flags.split()]
         return Supervised(host, [*command, "--data-dir", str(host.directory / "data")], Path(f"{name}.log"))
 
     def _archiver(self) -> Supervised:
         every, kept = (round(self._times.seconds(minutes, least=5)) for minutes in (3, 6))
-        flags = (
-            f"--continuous --every {every}s --keep-changes {kept}s --keep 2 --keep-daily 0 --keep-weekly 0"
-        )
+        flags = f"""--continuous --every {every}s --keep-changes {kept}s --keep 2 --keep-daily 0
+            --keep-weekly 0 --give-up-after {round(self._times.seconds(10, least=30))}s {" ".join(ENCRYPTED)}"""
         command = [*ASSENT, "--keys", "backup.key", "snapshot", "schedule", str(self.archive), *flags.split()]
         return Supervised(self.hosts["backup"], command, Path("archiver.log"))
 
@@ -78,15 +82,19 @@ class Deployment:
         command = [sys.executable, "-m", "tests.endurance.clients", f"{name}.plan"]
         return Supervised(self.hosts["apps"], command, Path(f"{name}.log"))
 
-    def data_of(self, node: str) -> Path:
+    def _data_of(self, node: str) -> Path:
         host = self.hosts[node]
         return host.outside(host.directory / "data")
+
+    def lose_disk(self, node: str) -> None:
+        shutil.rmtree(self._data_of(node))
+        self._lost_disks[node] += 1
 
     def set_clock(self, node: str, wrong_seconds: float) -> None:
         write_whole(Path(f"{node}.clock"), {"seconds": wrong_seconds})
 
     def measure(self) -> Iterator[tuple[str, int, dict[str, int]]]:
-        """Yields the name, life and amounts of each process, also of the children of nodes, and each disk."""
+        """Yields the name, life and amounts of each process, also of the children of nodes."""
         for name, supervised in self.processes.items():
             if supervised.process is None:
                 continue
@@ -100,8 +108,10 @@ class Deployment:
                         "threads": each.num_threads(),
                     }
                     yield " ".join([name, *role]), each.pid, amounts
+
+    def measure_disks(self) -> Iterator[tuple[str, int, dict[str, int]]]:
         for name in NODES:
-            yield name, 0, {"disk": _size_bytes(self.data_of(name))}
+            yield name, self._lost_disks[name], {"disk": _size_bytes(self._data_of(name))}
         yield "archiver", 0, {"disk": _size_bytes(self.hosts["backup"].outside(self.archive))}
         yield "temporary files", 0, {"disk": _size_bytes(Path(os.environ["TMPDIR"]))}
 

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from tests.endurance.journal import BEGUN, DONE, FAILED, OWED, SUCCEEDED, Record
 from tests.endurance.times import CALL_SECONDS
-from tests.lab.report import LEAST_SAMPLES, MEMORY_BYTES, MIB, PARTS, only_grows
+from tests.lab.report import LEAST_SAMPLES, MIB, PARTS
 
 LONGEST_STEP_SECONDS: Final = 0.5  # between two looks; for the rest of a longer time the machine stood still
 GRACE_SECONDS: Final = 15.0  # after a deadline, until the process must have had its turn
@@ -19,8 +20,9 @@ EXCUSING_SECONDS: Final = CALL_SECONDS / 3  # if the machine stood still for so 
 ABOUT_THE_MACHINE: Final = frozenset({"round trips", "disk syncs"})  # checks of `doctor` that judge speed
 # A busy machine causes an election now and then, and `doctor` is right to tell of it.
 LOOKS_IN_A_ROW: Final = 3
-# What may be added from the second quarter of a life to the last one. Clients come back to a node one by one.
-TOLERATED: Final = {"memory": MEMORY_BYTES, "descriptors": 24, "threads": 6, "disk": 2 * MIB}
+# What may be added from each quarter of a life to the next. The first quarter warms up, and a single step is
+# no growth: a new leader gets all clients, and the first check of a password takes a block of memory.
+TOLERATED: Final = {"memory": 6 * MIB, "descriptors": 24, "threads": 3, "disk": MIB}
 
 
 class _Open(NamedTuple):
@@ -148,9 +150,9 @@ class Growth:
                 continue
             length = len(amounts) // PARTS
             lowest = [min(amounts[part * length : (part + 1) * length]) for part in range(PARTS)]
-            # A disk fills and empties with each rotation. One that only fills triples in that time.
-            tolerated = TOLERATED[what] + (lowest[1] if what == "disk" else 0)
-            if only_grows(amounts, tolerated):
+            # A disk fills and empties with each rotation. One that only fills adds `lowest[1]` a quarter.
+            tolerated = TOLERATED[what] + (lowest[1] // 2 if what == "disk" else 0)
+            if all(later - earlier > tolerated for earlier, later in pairwise(lowest[1:])):
                 yield f"{name} grows in {what}: the least of each quarter is {lowest}"
 
     def table(self) -> Iterator[str]:

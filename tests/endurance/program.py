@@ -2,6 +2,7 @@
 
 Its clock is wrong by the seconds in a file, if there is one. In a campaign of less than an hour, the times
 after which the product warns or gives up shrink with the campaign. In a whole hour they are the real ones.
+The segments of a node's log are always small, so that the light load fills and frees many of them.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+from functools import partialmethod
 from importlib import import_module
 from pathlib import Path
 from typing import Final
@@ -19,6 +21,7 @@ from tests.lab.files import read_whole
 MINUTES: Final = "ENDURANCE_MINUTES"  # variables of the environment
 CLOCK: Final = "ENDURANCE_CLOCK"
 LEAST_SECONDS: Final = 8.0  # no time of the product shrinks below this, so that a busy machine meets it
+SEGMENT_BYTES: Final = 1 << 20
 LOOK_SECONDS: Final = 0.2  # at the file of the clock
 # By a word of the command, the module and the name of each time. A dictionary has several.
 SHRINKING: Final = (
@@ -58,8 +61,10 @@ class WrongClock:
 
 
 def main() -> None:
-    if CLOCK in os.environ:
+    if CLOCK in os.environ:  # a node of the cluster
         time.time = WrongClock(Path(os.environ[CLOCK]))  # before the product is loaded
+        directory = import_module("raft.disk.data_directory").DataDirectory
+        directory.open_log = partialmethod(directory.open_log, segment_bytes=SEGMENT_BYTES)
     shrink(sys.argv, Times(float(os.environ[MINUTES])))
     import_module("kvstore.cli").main()
 

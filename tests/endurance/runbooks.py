@@ -64,7 +64,7 @@ def lost_disk(campaign: Campaign, random: Random) -> None:
     name = random.choice(NODES)
     campaign.say(f"  {name} loses its data")
     campaign.deployment.nodes[name].kill()
-    shutil.rmtree(campaign.deployment.data_of(name))
+    campaign.deployment.lose_disk(name)
     campaign.deployment.nodes[name].start()
     truth = Truth(wrong=("members", "quorum"), doubtful=("alarm", "lag"))
     campaign.see_doctor_say(truth)
@@ -97,7 +97,7 @@ def full_archive_disk(campaign: Campaign, random: Random) -> None:
         host.fill_disk()
 
     ends, truth = campaign.counts["ends of the archiver"], Truth(wrong=("archive",), doubtful=("alarm",))
-    campaign.may_archiver_end = True
+    campaign.is_archive_full = True
     for _ in range(3):  # a file may have been on its way
         fill()
         campaign.pause(1)
@@ -112,7 +112,7 @@ def full_archive_disk(campaign: Campaign, random: Random) -> None:
     host.free_disk()
     shutil.rmtree(links)
     campaign.see_doctor_say(WELL)
-    campaign.may_archiver_end = False
+    campaign.is_archive_full = False
 
 
 def renewed_certificate(campaign: Campaign, random: Random) -> None:

@@ -108,6 +108,7 @@ def test_what_only_grows_is_named_and_what_warms_up_or_swings_is_not(what: str, 
     [complaint] = grown(what, [step * number for number in range(100)])
     assert f"n1 grows in {what}" in complaint
     assert not grown(what, [step * min(number, 40) for number in range(100)])
+    assert not grown(what, [step * 50 * (number > 70) + number // 25 for number in range(100)])
     assert not grown(what, [5 * step * (number % 20) for number in range(100)])
 
 

@@ -137,13 +137,13 @@ def growth(measured: Sequence[Measured]) -> Iterator[str]:
     for (name, _), found in lives.items():
         if len(found) < LEAST_SAMPLES:
             continue
-        if only_grows(descriptors := [each.descriptors for each in found], DESCRIPTORS):
+        if _only_grows(descriptors := [each.descriptors for each in found], DESCRIPTORS):
             yield f"the open files of {name} only grow: {descriptors}"
-        if only_grows(memory := [each.memory_bytes for each in found], MEMORY_BYTES):
+        if _only_grows(memory := [each.memory_bytes for each in found], MEMORY_BYTES):
             yield f"the memory of {name} only grows: {[size // MIB for size in memory]} MiB"
 
 
-def only_grows(values: Sequence[int], tolerance: int) -> bool:
+def _only_grows(values: Sequence[int], tolerance: int) -> bool:
     """Whether the lowest value rises from each part of a life to the next. The first part warms up."""
     length = len(values) // PARTS
     lowest = [min(values[part * length : (part + 1) * length]) for part in range(1, PARTS)]
