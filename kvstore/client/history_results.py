@@ -121,7 +121,8 @@ class Plan(NamedTuple):
 
     `last_changes` has the stamp of the last change of each key in `changes` and `skipped`, where it is known.
     `revision` is the one to undo or to go back to, and `stamp` that of the revision to undo. `unseen` counts
-    its keys that the user may not read, or that are no longer known: they stay as they are.
+    its keys that the user may not read, or that are no longer known: they stay as they are. `source` is the
+    oldest revision that a repeated plan has to read, or 0 if it needs no history.
     """
 
     changes: list[KeyChange]
@@ -131,6 +132,7 @@ class Plan(NamedTuple):
     stamp: Stamp | None = None
     unseen: int = 0
     message: str = ""
+    source: int = 0
 
 
 class Applied(NamedTuple):
@@ -143,6 +145,14 @@ class Applied(NamedTuple):
     unseen: int = 0
 
 
+class PendingBounds(NamedTuple):
+    """Lower bounds of a kept path, which take effect `in_seconds`. With `seconds` 0, it is then released."""
+
+    seconds: int
+    max_bytes: int
+    in_seconds: int
+
+
 class KeptPath(NamedTuple):
     """A path that keeps its history, for how long, and how much it holds. `floor` is as in a Log."""
 
@@ -153,6 +163,7 @@ class KeptPath(NamedTuple):
     revisions: int
     floor: int
     floor_time: datetime | None
+    pending: PendingBounds | None = None
 
 
 class Purged(NamedTuple):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import exit_codes, output
+from kvstore.cli.history.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
@@ -31,13 +32,18 @@ if TYPE_CHECKING:
 @click.option(
     "--node", "names", multiple=True, metavar="NAME", help="With --log: only this node. Can be repeated."
 )
+@YES
 @click.pass_context
-def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple[str, ...]) -> None:
+def compact(
+    ctx: click.Context, revision: int | None, is_log: bool, names: tuple[str, ...], yes: bool
+) -> None:
     """Discard the history before revision REV, which becomes the oldest that can be read.
 
     The current values stay. With --log, each node in turn also takes a snapshot and drops most of its log
     before it. With both REV and --log, it drops all of that log: values that were replaced or deleted up to
     REV have then left its files. Backups and kept paths still have them: see `assent history purge`.
+
+    On a terminal, the command shows how much history goes, and asks.
     """
     if revision is None and not is_log:
         raise click.UsageError("give a revision REV, --log, or both")
@@ -47,6 +53,9 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
     shown: dict[str, object] = {}
     code = exit_codes.OK
     with invocation.client() as client:
+        discards = revision is not None and has_terminal() and say_compaction(client, revision)
+        if discards and not (yes or agrees("Discard them for good?")):
+            ctx.exit(exit_codes.GENERAL)
         if revision is not None:
             shown |= _compact_history(invocation, client, revision, is_log=is_log)
         if is_log:
@@ -54,6 +63,17 @@ def compact(ctx: click.Context, revision: int | None, is_log: bool, names: tuple
     if invocation.write_out == "json":
         output.write_json(shown)
     ctx.exit(code)
+
+
+def say_compaction(client: Client, revision: int) -> bool:
+    """Says how much a compaction up to this revision discards. Returns whether that is anything."""
+    status = client.status()
+    oldest = max(status.compact_revision, 1)
+    if revision <= oldest:
+        return False
+    count = f"{revision - oldest} of {max(status.revision, revision) - oldest + 1} revisions"
+    output.say(f"The store's own history loses {count}, for all keys: those before {revision}")
+    return True
 
 
 def _compact_history(

@@ -8,6 +8,8 @@ import click
 
 from kvstore.cli import output
 
+YES = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+
 
 def has_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()

@@ -1,25 +1,40 @@
-"""history keep, list, release and purge: the paths that keep their history. They know the blocking client."""
+"""history keep, list and release: the paths that keep their history. They know the blocking client."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import os
+import shlex
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from kvstore.cli import Group, escapes, output
-from kvstore.cli.admin.compact import compact_logs
+from kvstore.cli import Group, escapes, exit_codes, output
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.data.quotas import size_text
+from kvstore.cli.history.asking import agrees, has_terminal
+from kvstore.cli.history.purge import purge
 from kvstore.cli.moments import Period
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Size
-from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_duration, format_time
-from kvstore.errors import PermissionDenied
+from kvstore.errors import UpgradeNeeded
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeptPath
+    from kvstore.client.history_results import PendingBounds
+
+DELAY_SECONDS: Final = 600  # in which a slip of a script or a remote command can be taken back
+_YES = click.option("-y", "--yes", is_flag=True, help="Do not ask, and discard at once.")
+
+
+class _Bounds(NamedTuple):
+    """`seconds` 0 releases a path, and `max_bytes` 0 leaves that bound as it is."""
+
+    seconds: int
+    max_bytes: int
 
 
 @click.group("history", cls=Group)
@@ -40,37 +55,51 @@ def history() -> None:
     type=Size(1),
     help="At this size the oldest changes go early.  [default: as before, or 64MiB]",
 )
-@click.pass_obj
-def keep(invocation: Invocation, path: str, seconds: int, max_bytes: int | None) -> None:
+@_YES
+@click.pass_context
+def keep(ctx: click.Context, path: str, seconds: int, max_bytes: int | None, yes: bool) -> None:
     """Keep each change of PATH and of the keys below it for DURATION, from now on.
+
+    Lower bounds discard changes, so the command shows how many, and asks. Without a terminal they take effect
+    after ten minutes, unless you repeat the command with other bounds.
 
     Example: assent history keep /app 30d
     """
-    with invocation.client() as client:
+    with ctx.obj.client() as client:
         root = normal_path(path_bytes(client, path)) or SEPARATOR
-        client.history.keep(root, seconds, max_bytes=max_bytes)
-        _show(invocation, [each for each in client.history.kept() if (each.path or SEPARATOR) == root])
+        change = partial(client.history.keep, root, seconds, max_bytes=max_bytes)
+        _change(ctx, client, root, _Bounds(seconds, max_bytes or 0), change, yes=yes)
+        kept = _kept_at(client, root)
+    if kept and kept.pending:  # the answer is what was asked for
+        kept = kept._replace(seconds=kept.pending.seconds, max_bytes=kept.pending.max_bytes)
+    _show(ctx.obj, [kept] if kept else [], with_pending=False)
 
 
 @history.command("list")
 @click.pass_obj
 def list_kept(invocation: Invocation) -> None:
-    """Show the kept paths, their sizes, and how far back each can be read."""
+    """Show the kept paths, their sizes, how far back each can be read, and lower bounds that are pending."""
     with invocation.client() as client:
         kept = client.history.kept()
-    _show(invocation, kept)
+    _show(invocation, kept, with_pending=any(each.pending for each in kept))
     if not kept and invocation.write_out != "json":
         output.say("no path is kept. Example: assent history keep /app 30d")
 
 
 @history.command("release")
 @click.argument("path")
-@click.pass_obj
-def release(invocation: Invocation, path: str) -> None:
-    """Stop keeping the history of PATH, and discard its record. Its keys stay."""
-    with invocation.client() as client:
-        was_kept = client.history.release(key_bytes(path))
-    if invocation.write_out == "json":
+@_YES
+@click.pass_context
+def release(ctx: click.Context, path: str, yes: bool) -> None:
+    """Stop keeping the history of PATH, and discard its record. Its keys stay.
+
+    The command shows how many changes go, and asks. Without a terminal it takes effect after ten minutes,
+    unless `assent history keep` takes it back.
+    """
+    with ctx.obj.client() as client:
+        root = normal_path(key_bytes(path)) or SEPARATOR
+        was_kept = _change(ctx, client, root, _Bounds(0, 0), partial(client.history.release, root), yes=yes)
+    if ctx.obj.write_out == "json":
         output.write_json({"released": was_kept})
     elif was_kept:
         output.write_line(b"released " + key_bytes(path))
@@ -78,51 +107,86 @@ def release(invocation: Invocation, path: str) -> None:
         output.say(f"assent: {path} is not kept: `assent history list` shows the paths that are")
 
 
-@history.command("purge")
-@click.argument("key")
-@click.pass_context
-def purge(ctx: click.Context, key: str) -> None:
-    """Discard the earlier values of KEY for good, and take them off the disks of the nodes.
-
-    This is for a secret that was stored by mistake: delete or replace it first, because the current value
-    stays. The store's own history is compacted up to the last change of KEY, for all keys. Kept paths lose
-    only these values. Each node then takes a snapshot and drops its log.
-    """
-    invocation: Invocation = ctx.obj
-    is_json = invocation.write_out == "json"
-    with invocation.client() as client:
-        with Progress("purging"):
-            purged = client.history.purge(key_bytes(key))
-        if not is_json:
-            count = output.counted(purged.values, "earlier value")
-            output.write_line(f"purged {count} of {escapes.in_one_line(key)}".encode())
-        logs, code = compact_logs(invocation, client, (), purge=True)
-        has_value = _has_value(client, key_bytes(key))
-    if is_json:
-        output.write_json(purged._asdict() | {"logs": logs})
-    output.flush()
-    if has_value:
-        output.say(f"{key} still has its current value. If that is the secret, delete it and purge again")
-    if code:
-        output.say("assent: the nodes named above still have the values on their disks: purge again later")
-    output.say(
-        "A purge does not reach backups and their archives, free blocks of the disks, or clients that have "
-        "read or were answered with the value: change the secret, too"
-    )
-    ctx.exit(code)
+history.add_command(purge)
 
 
-def _has_value(client: Client, key: bytes) -> bool:
+def _change(
+    ctx: click.Context,
+    client: Client,
+    root: bytes,
+    bounds: _Bounds,
+    change: Callable[..., bool],
+    *,
+    yes: bool,
+) -> bool:
+    """Makes a change. If that lowers a bound, its user agrees first, or has time to take it back."""
+    kept = _kept_at(client, root)
+    is_lower = kept is not None and (bounds.seconds < kept.seconds or 0 < bounds.max_bytes < kept.max_bytes)
+    if kept is None or not (is_lower and kept.revisions):
+        was_kept = change()
+        if kept and kept.pending:
+            output.say(f"This takes the place of what was pending: {_pending_text(kept.pending)}")
+        return was_kept
+    _say_how_much(client, kept, bounds)
+    if yes or has_terminal():
+        if not (yes or agrees("Discard them for good?" if not bounds.seconds else "Lower the bounds?")):
+            ctx.exit(exit_codes.GENERAL)
+        return change()
     try:
-        return client.get(key) is not None
-    except PermissionDenied:  # an operator need not be allowed to read it
-        return False
+        was_kept = change(after_seconds=DELAY_SECONDS)
+    except UpgradeNeeded as error:  # scripts of 0.3 go on working
+        was_kept = change()
+        output.say(f"assent: this has taken effect at once, because a delay is not possible: {error}")
+        return was_kept
+    former = [
+        "assent",
+        "history",
+        "keep",
+        os.fsdecode(root),
+        f"{kept.seconds}s",
+        "--bytes",
+        str(kept.max_bytes),
+    ]
+    output.say(
+        f"This takes effect after {format_duration(DELAY_SECONDS)}, or at once with --yes. "
+        f"Until then, `{shlex.join(former)}` takes it back"
+    )
+    return was_kept
 
 
-def _show(invocation: Invocation, kept: list[KeptPath]) -> None:
+def _say_how_much(client: Client, kept: KeptPath, bounds: _Bounds) -> None:
+    from kvstore.client.ops.upkeep import would_drop_steps
+
+    count, size_bytes, about = kept.revisions, kept.size_bytes, ""
+    if bounds.seconds:
+        try:
+            _, count, size_bytes = client.lowlevel.run(would_drop_steps(normal_path(kept.path), *bounds))
+        except UpgradeNeeded:
+            about = "up to "
+        most = size_text(bounds.max_bytes or kept.max_bytes)
+        output.say(f"The new bounds are {format_duration(bounds.seconds)} and {most}")
+    of_all = f"{output.counted(kept.revisions, 'kept change')} of {escapes.in_one_line(kept.path)}"
+    output.say(f"This discards {about}{count} of the {of_all}, with {size_text(size_bytes)}")
+
+
+def _kept_at(client: Client, root: bytes) -> KeptPath | None:
+    return next((each for each in client.history.kept() if each.path == root), None)
+
+
+def _pending_text(pending: PendingBounds) -> str:
+    bounds = (
+        f"{format_duration(pending.seconds)} and {size_text(pending.max_bytes)}"
+        if pending.seconds
+        else "release"
+    )
+    return f"{bounds} in {format_duration(max(1, pending.in_seconds))}"
+
+
+def _show(invocation: Invocation, kept: list[KeptPath], *, with_pending: bool) -> None:
     if invocation.write_out == "json":
         output.write_json([_json(each) for each in kept])
         return
+    columns = 6 if with_pending else 5
     rows = [
         (
             each.path or SEPARATOR,
@@ -130,11 +194,12 @@ def _show(invocation: Invocation, kept: list[KeptPath]) -> None:
             f"{size_text(each.size_bytes)} of {size_text(each.max_bytes)}".encode(),
             output.counted(each.revisions, "change").encode(),
             _reach(each).encode(),
-        )
+            f"pending: {_pending_text(each.pending)}".encode() if each.pending else b"-",
+        )[:columns]
         for each in kept
     ]
     if invocation.write_out == "table":
-        output.write_table(("PATH", "KEPT FOR", "SIZE", "HAS", "READABLE"), rows)
+        output.write_table(("PATH", "KEPT FOR", "SIZE", "HAS", "READABLE", "PENDING")[:columns], rows)
     else:
         for row in rows:
             output.write_line(*row)
@@ -146,4 +211,5 @@ def _reach(kept: KeptPath) -> str:
 
 def _json(kept: KeptPath) -> dict[str, object]:
     floor_time = kept.floor_time and kept.floor_time.isoformat(timespec="milliseconds")
-    return kept._asdict() | {"path": output.json_bytes(kept.path or SEPARATOR), "floor_time": floor_time}
+    shown = {"path": output.json_bytes(kept.path or SEPARATOR), "floor_time": floor_time}
+    return kept._asdict() | shown | {"pending": kept.pending and kept.pending._asdict()}

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 FORMAT: Final = 1
 # For so long after a plan was saved, the same words for a time, such as "2h ago", mean the same moment.
 SAME_WORDS_SECONDS: Final = 3600
+_NUMBERS: Final = ("revision", "unseen", "source")
 
 
 class Saved(NamedTuple):
@@ -106,7 +107,7 @@ class SavedPlans:
 def encode(saved: Saved) -> bytes:
     """Of a key as it is now, only the revision is saved: the rest is read again."""
     plan = saved.plan
-    fields = saved._asdict() | {"revision": plan.revision, "unseen": plan.unseen, "message": plan.message}
+    fields = saved._asdict() | {name: getattr(plan, name) for name in (*_NUMBERS, "message")}
     del fields["plan"]
     fields["skipped"] = [[_text(key), reason] for key, reason in plan.skipped]
     fields["changes"] = [
@@ -132,9 +133,9 @@ def decode(data: bytes) -> Saved:
             after = None if value is None else KeyValue(key, _bytes(value), 1, 1, 1, 0)
             changes.append(change_of(key, before, after))
         skipped = [Skipped(_bytes(key), _typed(reason, str)) for key, reason in fields["skipped"]]
-        revision, unseen = (_typed(fields[name], int) for name in ("revision", "unseen"))
+        revision, unseen, source = (_typed(fields[name], int) for name in _NUMBERS)
         message, *words = (_typed(fields[name], str) for name in ("message", "title", "typed", "time"))
-        return Saved(Plan(changes, skipped, {}, revision, None, unseen, message), *words)
+        return Saved(Plan(changes, skipped, {}, revision, None, unseen, message, source), *words)
     except (KeyError, TypeError, RecursionError) as error:
         raise ValueError(f"a field is missing or wrong: {error}") from None
 

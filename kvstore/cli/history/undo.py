@@ -16,7 +16,7 @@ from kvstore.cli.admin.archive import archive_at, store_in
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.history import show, show_plan
-from kvstore.cli.history.asking import agrees, has_terminal
+from kvstore.cli.history.asking import YES, agrees, has_terminal
 from kvstore.cli.history.look import PREFIX, keys_of
 from kvstore.cli.history.saved_plans import Saved, SavedPlans
 from kvstore.cli.moments import MESSAGE, Moment, explained
@@ -54,11 +54,10 @@ class _TypedMoment(Moment):
 
 
 def _consent(command: Callable[..., None]) -> Callable[..., None]:
-    yes = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
     dry_run = click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
     jobs = click.option("--jobs", is_flag=True, help="Also take back the state of schedules and queues.")
     strict = click.option("--strict", is_flag=True, help="End with code 10 if any key is left out.")
-    return yes(dry_run(jobs(strict(MESSAGE(command)))))
+    return YES(dry_run(jobs(strict(MESSAGE(command)))))
 
 
 @click.command("undo")

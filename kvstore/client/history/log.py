@@ -47,6 +47,10 @@ def _decode_page(result: list[Any]) -> Page:
     return Page(revision, floor, following, [*map(decode_row, rows)], by_revision)
 
 
+def page_steps(body: bytes) -> Steps[Page]:
+    return read_steps(body, _decode_page)
+
+
 def _decode_revision(result: list[Any]) -> Revision:
     _, _, total, more, rows, stamp = fields(result, int, int, int, object, list, object)
     return Revision(total, bool(more), [*map(decode_row, rows)], stamp and decode_stamp(stamp))
@@ -78,7 +82,7 @@ def log_steps(
     while cursor is not None and not 0 < limit < len(entries):
         wanted = limit and limit + 1 - len(entries) + bool(cursor[1])
         asked = body(newest=cursor[0], from_key=cursor[1], limit=wanted)
-        page: Page = yield from read_steps(asked, _decode_page)
+        page = yield from page_steps(asked)
         cursor, floor, revision = page.next, max(floor, page.floor), revision or page.revision
         _add(entries, page, latest)
     shown = [each._replace(is_whole=each.revision > floor) for each in entries[: limit or None]]
@@ -118,7 +122,7 @@ def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tupl
         body = history.log_body(
             key, end, KEYS_ONLY, newest=newest, from_key=from_key, oldest=oldest, limit=limit
         )
-        page: Page = yield from read_steps(body, _decode_page)
+        page = yield from page_steps(body)
         for revision, change in page.rows:
             if change.key in missing:
                 missing.remove(change.key)

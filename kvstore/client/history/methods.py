@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import datetime
-from functools import partial
 from math import ceil
 from typing import Any, Generic, TypeAlias, TypeVar
 
@@ -16,13 +15,15 @@ from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.history import undo
 from kvstore.client.history.log import log_steps
 from kvstore.client.history.past import Past, diff_steps, revision_steps
+from kvstore.client.history.purge import purge_steps
 from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
-from kvstore.client.history.stamps import read_steps, stamps_steps
+from kvstore.client.history.stamps import read_steps, stamps_steps, write_steps
 from kvstore.client.history_results import (
     Applied,
     KeptPath,
     KeyChange,
     Log,
+    PendingBounds,
     Plan,
     Purged,
     Stamp,
@@ -30,15 +31,14 @@ from kvstore.client.history_results import (
     time_of,
 )
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call
 from kvstore.client.ops.messages import check_message
 from kvstore.client.ops.paths import check, checked
 from kvstore.client.ops.tree import tree_path
-from kvstore.client.ops.upgrades import once_upgraded
+from kvstore.client.ops.upkeep import keep_later_steps
 from kvstore.client.results import ChildrenResult, Event, KeyValue
 from kvstore.client.steps import Steps
 from kvstore.protocol import history, is_integer
-from kvstore.protocol_codes import MAX_TTL_SECONDS, WRITE
+from kvstore.protocol_codes import MAX_TTL_SECONDS
 
 Logged = TypeVar("Logged")
 Number = TypeVar("Number")
@@ -265,12 +265,13 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         seconds: float,
         *,
         max_bytes: int | None = None,
+        after_seconds: int = 0,
         timeout_seconds: float | None = None,
     ) -> Flag:
         """Keeps each change of a path from now on for so long, whatever is compacted. It needs `operate`.
 
-        At `max_bytes`, which is 64 MiB unless it was set, the oldest changes go. Returns whether the path was
-        kept before.
+        At `max_bytes`, which is 64 MiB unless it was set, the oldest changes go. Lower bounds take effect
+        `after_seconds`, unless another call replaces them. Returns whether the path was kept before.
         """
         check_seconds("seconds", seconds)
         if not 0 < seconds <= MAX_TTL_SECONDS:
@@ -278,13 +279,15 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
             raise ValueError(wrong("seconds", seconds, expected))
         if max_bytes is not None and not (is_integer(max_bytes) and max_bytes):
             raise ValueError(wrong("max_bytes", max_bytes, "a whole number from 1 on"))
-        steps = _write_steps(history.keep_body, _decode_flag, tree_path(path), ceil(seconds), max_bytes or 0)
+        steps = _keep_steps(tree_path(path), ceil(seconds), max_bytes or 0, after_seconds)
         was_kept: Flag = self._run(path, "tree", steps, timeout_seconds)
         return was_kept
 
-    def release(self, path: str | bytes, *, timeout_seconds: float | None = None) -> Flag:
-        """Ends the keeping of a path, and drops what was kept. Returns whether it was kept."""
-        steps = _write_steps(history.keep_body, _decode_flag, tree_path(path), 0, 0)
+    def release(
+        self, path: str | bytes, *, after_seconds: int = 0, timeout_seconds: float | None = None
+    ) -> Flag:
+        """Ends the keeping of a path and drops its record, `after_seconds`. Returns whether it was kept."""
+        steps = _keep_steps(tree_path(path), 0, 0, after_seconds)
         was_kept: Flag = self._carry_out(steps, timeout_seconds)
         return was_kept
 
@@ -293,12 +296,16 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         paths: Kept = self._carry_out(read_steps(history.kept_paths_body(), _decode_kept), timeout_seconds)
         return paths
 
-    def purge(self, key: str | bytes, *, timeout_seconds: float | None = None) -> Dropped:
+    def purge(
+        self, key: str | bytes, *, recursive: bool = False, timeout_seconds: float | None = None
+    ) -> Dropped:
         """Drops all values of a key but its current one, for good. It needs `operate`.
 
         It compacts the whole store as far as that takes. Backups and the nodes' files are not rewritten.
+        `recursive` also purges the keys below it, which the user must be allowed to read. Without it, a purge
+        that finds earlier values only below the key raises BadRequest.
         """
-        steps = _write_steps(history.purge_body, _decode_purged, kv.one_key(key)[0])
+        steps = purge_steps(kv.one_key(key)[0], recursive=recursive)
         dropped: Dropped = self._carry_out(steps, timeout_seconds)
         return dropped
 
@@ -319,25 +326,16 @@ def _applied(planning: Steps[Plan], message: str | None) -> Steps[Applied]:
     return (yield from undo.apply_steps((yield from planning), message))
 
 
-def _write_steps(body: Callable[..., bytes], decode: Callable[[list[Any]], Any], *given: Any) -> Steps[Any]:
-    return once_upgraded(partial(_write_call, body, decode, given))
-
-
-def _write_call(body: Callable[..., bytes], decode: Callable[[list[Any]], Any], given: Any) -> Call:
-    def encode(session_id: int, sequence: int, below: int, *_: bytes, flags: int) -> bytes:
-        return body(session_id, sequence, below, *given)
-
-    call = Call(WRITE, decode, 64 + len(given[0]))
-    call.encode = encode
-    return call
+def _keep_steps(path: bytes, seconds: int, max_bytes: int, after_seconds: int) -> Steps[bool]:
+    if not (is_integer(after_seconds) and after_seconds <= MAX_TTL_SECONDS):
+        raise ValueError(wrong("after_seconds", after_seconds, f"a whole number from 0 to {MAX_TTL_SECONDS}"))
+    if after_seconds:
+        return keep_later_steps(path, seconds, max_bytes, after_seconds)
+    return write_steps(history.keep_body, _decode_flag, path, seconds, max_bytes)
 
 
 def _decode_flag(result: list[Any]) -> bool:
     return bool(fields(result, int, int, int)[2])
-
-
-def _decode_purged(result: list[Any]) -> Purged:
-    return Purged(*fields(result, int, int, int, int)[1:])
 
 
 def _decode_kept(result: list[Any]) -> list[KeptPath]:
@@ -345,7 +343,10 @@ def _decode_kept(result: list[Any]) -> list[KeptPath]:
     for item in fields(result, int, int, int, list)[3]:
         path, seconds, max_bytes, size_bytes, revisions, floor, oldest_ms = fields(item, bytes, *[int] * 6)
         oldest = time_of(oldest_ms) if oldest_ms else None
-        paths.append(KeptPath(path or b"/", seconds, max_bytes, size_bytes, revisions, floor, oldest))
+        pending = PendingBounds(*fields(item[7:], int, int, int)) if item[7:] else None
+        paths.append(
+            KeptPath(path or b"/", seconds, max_bytes, size_bytes, revisions, floor, oldest, pending)
+        )
     return paths
 
 

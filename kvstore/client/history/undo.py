@@ -1,7 +1,8 @@
 """Plans that take changes back, and how they are carried out.
 
-May know: transactions, the log and reads of the past. Nodes know nothing of undo: a plan is a list of
-ordinary writes. Each is a nested transaction of its own that compares the mod_revision which the plan saw. So
+May know: transactions, the log and reads of the past. Nodes know nothing of undo but a pin of its
+source: a plan is a list of ordinary writes.
+Each is a nested transaction of its own that compares the mod_revision which the plan saw. So
 a key that has changed since stays as it is, and the others are written all the same, in the same revision.
 """
 
@@ -32,14 +33,16 @@ from kvstore.client.history_results import (
     Stamp,
     change_of,
 )
+from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.messages import noted_steps
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
+from kvstore.client.ops.upkeep import pin_call
 from kvstore.client.results import KeyValue, PutResult
 from kvstore.client.steps import Steps
-from kvstore.errors import AssentError, QuotaExceeded, TooLarge, UpgradeNeeded
+from kvstore.errors import AssentError, BadRequest, QuotaExceeded, TooLarge, UpgradeNeeded
 from kvstore.protocol.history import is_purged
-from kvstore.protocol_codes import MAX_BODY_BYTES, MAX_MESSAGE_BYTES, MAX_TXN_OPERATIONS
+from kvstore.protocol_codes import MAX_BODY_BYTES, MAX_MESSAGE_BYTES, MAX_PIN_SECONDS, MAX_TXN_OPERATIONS
 
 # A key takes three of a transaction's MAX_TXN_ITEMS, and the lists of all levels share MAX_TXN_OPERATIONS.
 KEYS_AT_ONCE: Final = 2700
@@ -73,7 +76,8 @@ def undo_plan_steps(revision: int, *, force: bool, jobs: bool = False) -> Steps[
             wanted.append(change)
     plan = _plan(wanted, skipped, {each.key: (revision, known.stamp) for each in changes} | last, of_jobs)
     unseen = known.total - len(undone)
-    return plan._replace(revision=revision, stamp=known.stamp, unseen=unseen, message=f"undo {revision}")
+    plan = plan._replace(revision=revision, stamp=known.stamp, unseen=unseen, source=revision - 1)
+    return plan._replace(message=f"undo {revision}")
 
 
 def revert_plan_steps(keys: Keys, when: When, *, jobs: bool = False) -> Steps[Plan]:
@@ -81,7 +85,9 @@ def revert_plan_steps(keys: Keys, when: When, *, jobs: bool = False) -> Steps[Pl
     plan = yield from restore_plan_steps(
         keys, (yield from records_steps(keys, revision)), revision, jobs=jobs
     )
-    return plan._replace(revision=revision, message=_short("revert {} to " + str(revision), keys))
+    return plan._replace(
+        revision=revision, source=revision, message=_short("revert {} to " + str(revision), keys)
+    )
 
 
 def restore_plan_steps(
@@ -194,6 +200,7 @@ def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
     batches = revisions_of(plan)[::-1]
     if len(batches) > 1:  # one revision is written whole, or not at all
         yield from check_steps(plan)
+        yield from _pin_steps(plan, MAX_PIN_SECONDS)
     said = plan.message if message is None else message
     while batches:
         batch = batches.pop()
@@ -213,9 +220,25 @@ def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
                 done = f"{len(applied.done)} of {len(plan.changes)} keys"
                 error.add_note(f"{done} were written before this error: repeat this to write the rest")
             raise
+    with suppress(AssentError):  # the plan is done, and a pin ends by itself
+        yield from _pin_steps(plan, 0)  # even one revision may be the rest of an earlier attempt
     applied.done.sort()
     applied.skipped.sort()
     return applied
+
+
+def _pin_steps(plan: Plan, seconds: int) -> Steps[None]:
+    """Lets the nodes hold the plan's source, which its own writes could push out. 0 seconds end that."""
+    if not (plan.source and plan.changes):
+        return
+    keys = [change.key for change in plan.changes]
+    try:
+        yield pin_call(min(keys), max(keys), plan.source, seconds)
+    except (BadRequest, UpgradeNeeded, TooLarge) as error:  # an older member, or too many pins
+        if seconds:  # a repair that cannot be repeated is still better than none
+            client_log().warning(
+                'event=history_not_pinned error="%s" remedy="keep the plan until it is done"', error
+            )
 
 
 def _batch_steps(batch: list[KeyChange], message: str, applied: Applied) -> Steps[None]:

@@ -177,7 +177,7 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
         )
     assert "slash" in desk(f"get --prefix ~ --rev {revision}", expect=exit_codes.COMPACTED).stderr
     desk("get ~/a --at 2001-01-01T00:00Z", expect=exit_codes.COMPACTED)
-    desk("history release ~")
+    desk("history release ~ --yes")
     assert "--from FILE" in desk(f"undo {revision}", expect=exit_codes.COMPACTED).stderr
     assert "newest" in desk("revert ~ --to 99999999", expect=exit_codes.REFUSED).stderr
     desk(f"ls ~ --rev {revision}", expect=exit_codes.COMPACTED)
@@ -186,7 +186,7 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
 @pytest.mark.parametrize("read", ["get ~/a", "get --prefix ~/", "ls ~", "tree ~", "export ~"])
 @pytest.mark.parametrize("is_kept", [False, True])
 def test_a_read_of_a_compacted_past_names_the_oldest_revision_that_it_can_read(desk, read, is_kept):
-    desk("history release ~")
+    desk("history release ~ --yes")
     gone = desk.put("a", "1")
     desk.forget()
     if is_kept:
@@ -240,14 +240,81 @@ def test_an_undo_needs_consent_names_what_it_leaves_and_can_be_undone(desk):
     assert desk.values == {"a": b"secret", "b": b"2"}
 
 
-@pytest.mark.parametrize(("answer", "code", "values"), [("y", 0, {}), ("", exit_codes.GENERAL, {"a": b"1"})])
-def test_on_a_terminal_the_answer_decides(desk, answer, code, values):
-    words = [sys.executable, "-m", "assentd", "--endpoints", desk.endpoint, "undo", str(desk.put("a", "1"))]
+def on_terminal(desk, typed, answer):
+    """Returns the exit code, and what the command has said."""
+    words = [
+        sys.executable,
+        "-m",
+        "assentd",
+        "--endpoints",
+        desk.endpoint,
+        *typed.replace("~", desk.path).split(),
+    ]
     ours, theirs = pty.openpty()
     with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb"):
         keyboard.write(f"{answer}\n".encode())
-        ended = subprocess.run(words, cwd=ROOT, stdin=theirs, stdout=theirs, timeout=WAIT_SECONDS)
-    assert (ended.returncode, desk.values) == (code, values)
+        ended = subprocess.run(
+            words, cwd=ROOT, stdin=theirs, stdout=theirs, stderr=subprocess.PIPE, timeout=WAIT_SECONDS
+        )
+    return ended.returncode, ended.stderr.decode()
+
+
+@pytest.mark.parametrize(("answer", "code", "values"), [("y", 0, {}), ("", exit_codes.GENERAL, {"a": b"1"})])
+def test_on_a_terminal_the_answer_decides(desk, answer, code, values):
+    assert (on_terminal(desk, f"undo {desk.put('a', '1')}", answer)[0], desk.values) == (code, values)
+
+
+@pytest.mark.parametrize(
+    ("typed", "how_much"),
+    [
+        ("history keep ~ 30d --bytes 1", "2 of the 3 kept changes"),
+        ("history release ~", "3 of the 3 kept changes"),
+        ("history purge ~ --recursive", "2 earlier values of 1 key"),
+        ("compact {last}", "3 of 4"),
+    ],
+)
+def test_on_a_terminal_nothing_is_discarded_before_its_amount_is_shown_and_agreed_to(desk, typed, how_much):
+    def known():
+        kept = [each[:3] for each in desk.client.history.kept()]
+        return kept, desk.client.history.log(desk.path).entries, desk.client.status().compact_revision
+
+    desk.forget()
+    typed, before = typed.format(last=[desk.put("a", value) for value in "123"][-1]), known()
+    code, said = on_terminal(desk, typed, "")
+    assert (code, known()) == (exit_codes.GENERAL, before) and how_much in said
+    assert on_terminal(desk, typed, "y")[0] == 0 and known() != before
+
+
+@pytest.mark.parametrize("slip", ["history keep ~ 30d --bytes 1", "history keep ~ 1s", "history release ~"])
+def test_without_a_terminal_a_slip_is_pending_and_the_named_command_takes_it_back(desk, slip):
+    def kept():
+        return next((each for each in desk.json("history list") if each["path"] == desk.path), None)
+
+    for value in "123":
+        desk.put("a", value)
+    before, said = kept(), desk(slip).stderr
+    assert kept() | {"pending": None} == before and kept()["pending"]["in_seconds"] > 0
+    assert "pending: " in desk("history list").stdout
+    desk(re.search("`assent (.*)` takes it back", said)[1])
+    assert kept() == before
+    desk(f"{slip} --yes")
+    assert kept() is None or (kept() != before and not kept()["pending"])
+
+
+def test_a_purge_that_leaves_values_below_its_name_fails_and_a_recursive_one_takes_them(desk):
+    desk.put("db/password", "hunter2")
+    desk.put("db-x", "neighbour")
+    desk.put("db-x", "")
+    assert "current values" in desk("history purge ~/db", expect=exit_codes.REFUSED).stderr
+    desk.put("db/deep/token", "hunter2")
+    desk("del --recursive ~/db")
+    for name in ("~/db", "~/db/"):
+        assert "--recursive" in desk(f"history purge {name}", expect=exit_codes.REFUSED).stderr
+    desk(f"history purge {desk.path[1:]}/db --recursive", expect=exit_codes.BAD_KEY)
+    assert desk.json("history purge ~/db/ --recursive")["values"] == 2
+    shown = desk("log ~ --patch").stdout
+    assert "hunter2" not in shown and "neighbour" in shown
+    assert "no earlier value" in desk("history purge ~/db").stderr
 
 
 def test_a_key_that_changes_while_the_question_is_open_stays_and_is_named(desk, monkeypatch):

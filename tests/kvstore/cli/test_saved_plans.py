@@ -24,7 +24,7 @@ def some_plan(chance: random.Random) -> Saved:
         before = KeyValue(key, b"", 1, chance.randrange(1, 1 << 62), 1, 0)
         after = KeyValue(key, data()[: chance.randrange(9)], 1, 1, 1, 0)
         changes.append(change_of(key, *chance.choice([(before, after), (None, after), (before, None)])))
-    plan = Plan(changes, [Skipped(data(), "changed since")], {}, chance.randrange(99), None, 2, "undo")
+    plan = Plan(changes, [Skipped(data(), "changed since")], {}, chance.randrange(99), None, 2, "undo", 7)
     return Saved(plan, "a title", "2h ago", "2030-01-31T14:05:00+00:00")
 
 

@@ -239,6 +239,34 @@ def test_running_it_again_finishes_what_was_interrupted(client, monkeypatch, met
     assert state(client) == before
 
 
+@pytest.mark.parametrize("method", ["undo", "revert"])
+@pytest.mark.parametrize("revisions", [1, 2])
+def test_the_source_of_an_interrupted_plan_is_held_until_it_is_done(
+    cluster, client, monkeypatch, method, revisions
+):
+    monkeypatch.setattr(undo, "KEYS_AT_ONCE", 4)
+    before = fill(client, 10)
+    client.history.keep("/app", 3600, max_bytes=6000)  # has room for the deletion alone
+    deleted = client.delete_tree("/app").revision
+    arguments = [deleted] if method == "undo" else ["/app", deleted - 1]
+    interrupt(client, getattr(client.history, f"plan_{method}")(*arguments), revisions)
+    client.compact(client.put("/other", "").revision)
+    getattr(client.history, method)(*arguments)
+    assert state(client, "/app") == before
+    client.put("/app/next", "")
+    assert client.history.kept()[0].floor >= deleted
+
+
+def test_a_purge_that_would_miss_all_values_of_a_path_is_refused_unless_it_is_recursive(client):
+    client.history.keep("/app", 3600)
+    fill(client, 3, "secret")
+    client.compact(client.delete_tree("/app").revision)
+    with pytest.raises(errors.BadRequest, match="recursive"):
+        client.history.purge("/app")
+    assert [client.history.purge("/app", recursive=True).values for _ in range(2)] == [3, 0]
+    assert "secret" not in repr(client.history.log("/app"))
+
+
 @pytest.mark.parametrize("seed", range(8))
 def test_a_revert_reaches_any_state_that_fits_the_quotas_and_begins_no_other(client, monkeypatch, seed):
     def scramble():
