@@ -71,8 +71,9 @@ class Deployment:
 
     def _archiver(self) -> Supervised:
         every, kept = (round(self._times.seconds(minutes, least=5)) for minutes in (3, 6))
-        flags = f"""--continuous --every {every}s --keep-changes {kept}s --keep 2 --keep-daily 0
-            --keep-weekly 0 --give-up-after {round(self._times.seconds(10, least=30))}s {" ".join(ENCRYPTED)}"""
+        give_up = round(self._times.seconds(10, least=30))
+        flags = f"""--continuous --every {every}s --keep-changes {kept}s --keep 2
+            --keep-daily 0 --keep-weekly 0 --give-up-after {give_up}s {" ".join(ENCRYPTED)}"""
         command = [*ASSENT, "--keys", "backup.key", "snapshot", "schedule", str(self.archive), *flags.split()]
         return Supervised(self.hosts["backup"], command, Path("archiver.log"))
 
