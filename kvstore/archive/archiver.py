@@ -74,6 +74,7 @@ class Archiver:
                 f"{place.address} has backups, but does not say of which cluster. {NEW_ARCHIVE}"
             )
         self.owner: Owner | None = None  # None until the cluster has been found to be the archive's
+        self.status: NodeStatus | None = None  # the last one of that cluster
         # Behind the last piece or gap: a base may be ahead, and the entries before it are wanted.
         ends = [(piece.last_index, piece.mark) for piece in catalog.pieces[-1:]]
         ends += [(gap.last_index, ends[0][1] if ends else Mark()) for gap in catalog.gaps]
@@ -177,10 +178,11 @@ class Archiver:
                 self._place.write(FORKED_NAME, b"")
             raise forked(self._place, why)
         if self._has_met_fork:  # these nodes have proved to be the right ones
-            self._place.delete(FORKED_NAME)
+            with suppress(PlaceFailed):
+                self._place.delete(FORKED_NAME)
             self._has_met_fork = False
         self._sure_until = self._now() + SURE_SECONDS
-        self.owner = self._stored_owner
+        self.status, self.owner = status, self._stored_owner
 
     def _why_forked(self, endpoint: str, status: NodeStatus) -> str:
         base = self._last_base

@@ -58,6 +58,7 @@ class Keeper:
         self._damaged: set[Piece] = set()  # found while merging
         self._unchecked: Base | None = None  # it may be stored, and has not been read back
         self._has_noted_policy = False
+        self.newest_base: Base | None = None  # in the last catalog
 
     def catalog(self, owner: Owner) -> Catalog:
         """Also makes sure that no other cluster's archiver has begun here at the same moment."""
@@ -75,7 +76,9 @@ class Keeper:
         for name in empty:  # version 0.3 stored such objects on macOS
             self._warn(f"{name} in {self._place.address} is empty, so it is deleted")
             self._place.delete(name)
-        return read_catalog(self._place) if empty else catalog
+        catalog = read_catalog(self._place) if empty else catalog
+        self.newest_base = max(catalog.bases, default=None)
+        return catalog
 
     def is_emptied(self) -> bool:
         """Reads one small file, so it may be asked often. Other failures are for the next round to tell."""

@@ -25,7 +25,7 @@ from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Bodies, Stop
 from kvstore.backup.backup_file import reading
 from kvstore.backup.encryption import GIVE_THE_KEY, key_id_in
 from kvstore.backup.restorable_check import restored_in_memory
-from kvstore.protocol_codes import NEW_RULES
+from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import EntryBatch, EntryKind
 from raft.storage import CorruptSnapshot, UnknownFormat
@@ -306,7 +306,7 @@ class Replay:
     def _batches_in(self, piece: Piece, data: Future[bytes], cluster_id: str) -> Iterator[EntryBatch]:
         self._read.add(piece.name)
         content = decode_piece(piece, data.result())
-        if content.rules > NEW_RULES:
+        if content.rules > CLUSTER_VERSION:
             raise WrongArchive(f"{piece.name} {LATER_VERSION}")
         if content.cluster_id != cluster_id:
             raise damaged(piece, f"it is of another cluster, {content.cluster_id}")

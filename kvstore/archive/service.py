@@ -16,6 +16,7 @@ from typing import Final
 from kvstore.archive.archiver import LASTING, Archiver
 from kvstore.archive.catalog import Base
 from kvstore.archive.errors import NothingSaved, PlaceFailed
+from kvstore.archive.expectation import Expectation
 from kvstore.archive.feed import Feed
 from kvstore.archive.keeper import TIDY_SECONDS, Keeper
 from kvstore.archive.place import Place
@@ -52,6 +53,7 @@ class Service:
         seconds = clients[0].lowlevel.timeout_seconds
         self._archiver = Archiver(feed, endpoints, place, timeout_seconds=seconds, warn=warn)
         self._keeper = Keeper(clients[1], place, policy, warn=warn)
+        self._expectation = Expectation(clients[1], place.address, policy.every, warn)
         self._place, self._policy, self._warn, self._on_base = place, policy, warn, on_base
         self._is_stopping = threading.Event()
         self._threads: list[threading.Thread] = []
@@ -143,7 +145,11 @@ class Service:
                 due_at = time.monotonic() + (retry_seconds or min(TIDY_SECONDS, self._policy.every))
 
     def _keep(self) -> None:
-        keep_up(self._archiver, self._keeper, self._on_base)
+        try:
+            keep_up(self._archiver, self._keeper, self._on_base)
+        finally:  # an archive whose bases fail is to be missed, too
+            assert self._archiver.status is not None
+            self._expectation.note(self._archiver.status, self._keeper.newest_base)
 
 
 def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None]) -> None:

@@ -145,6 +145,29 @@ def test_only_who_may_read_all_keys_gets_the_log(assent, tmp_path):
     )
 
 
+def test_the_cluster_expects_an_archive_until_an_operator_ends_that(assent, tmp_path):
+    def expected():
+        with client_of(assent.cluster) as client:
+            client.get("/")
+            return [row for row in client.status().archives if row.name == str(archive.resolve())]
+
+    (archive := tmp_path / "archive").mkdir()
+    assent.run("user", "add", "reader", "--read-prefix", "", "--file", key := tmp_path / "reader.key")
+    reader = "--keys", key, "--endpoints", assent.cluster.endpoints[0], "snapshot"
+    assent.run(*reader, "schedule", archive, "--continuous", "--once", "--every", "2h")
+    assert [(row.base_every_ms, row.is_verified) for row in expected()] == [(7_200_000, False)]
+    assert assent.run(*reader, "verify", f"{archive}/../archive/").stderr == ""
+    assert expected()[0].is_verified
+    assent.run(*reader, "forget", archive, expect=exit_codes.REFUSED)
+    assert (
+        str(archive.resolve())
+        in assent.run("snapshot", "forget", "/other", expect=exit_codes.KEY_NOT_FOUND).stderr
+    )
+    shutil.rmtree(archive)
+    assent.run("snapshot", "forget", archive)
+    assert expected() == []
+
+
 def test_an_encrypted_archive_in_object_storage(assent, tmp_path):
     address, key = f"s3://{BUCKET}/secret", ("--encryption-key", tmp_path / "key")
     assent.run("snapshot", "new-key", tmp_path / "key")
@@ -211,7 +234,7 @@ def test_a_wrong_address_ends_the_archiver_at_once(assent, address, variables, c
 
 
 def test_one_upgraded_node_is_enough_for_an_archive(tmp_path):
-    cluster = MixedCluster(tmp_path / "cluster", unpack_program(tmp_path / "released"))
+    cluster = MixedCluster(tmp_path / "cluster", unpack_program(tmp_path / "released", "0.2.0"))
     cluster.programs["n3"] = ROOT
     (archive := tmp_path / "archive").mkdir()
     with cluster, Commands(cluster) as assent, client_of(cluster) as client:

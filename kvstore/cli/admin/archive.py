@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from kvstore.archive.replay import Replay
     from kvstore.state_machine.state_machine import StoreMachine
 
+TELL_SECONDS = 3.0  # for a node to answer after a check; the cluster may be gone for good
 ARCHIVE = click.argument("address", metavar="ARCHIVE", type=Address(exists=True, file_okay=False))
 Command = TypeVar("Command", bound=Callable[..., None])
 
@@ -233,8 +234,10 @@ def verify(ctx: click.Context, address: Path | str, key_file: str) -> None:
 
     Each base backup is restored in memory, and the changes behind it are applied. They must lead to the next
     base. This takes as much memory as a node. Nothing is changed, and the archiver may go on meanwhile.
+
+    The cluster is told of a good result, so that it can warn when the checks stop. It need not be running.
     """
-    with replaying(opened(address, key_file)) as (replay, _):
+    with replaying(place := opened(address, key_file)) as (replay, _):
         problems = replay.verify()
     if ctx.obj.write_out == "json":
         _show(ctx.obj, replay.catalog, {"problems": problems})
@@ -244,7 +247,22 @@ def verify(ctx: click.Context, address: Path | str, key_file: str) -> None:
     for problem in problems:
         warn(problem)
     output.flush()
+    if not problems:
+        _tell_the_cluster(ctx.obj, place)
     ctx.exit(exit_codes.CORRUPT if problems else exit_codes.OK)
+
+
+def _tell_the_cluster(invocation: Invocation, place: Place) -> None:
+    from kvstore.archive.expectation import note_verified
+    from kvstore.errors import AssentError
+
+    try:
+        with invocation.client() as client:
+            why_not = note_verified(client, place, min(invocation.timeout_seconds, TELL_SECONDS))
+    except (AssentError, click.UsageError) as error:
+        why_not = str(error)
+    if why_not:
+        warn(f"the archive is sound, but the cluster was not told so: {why_not}")
 
 
 def _show(invocation: Invocation, catalog: Catalog, more: dict[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The commands that change an archive: snapshot schedule --continuous, and snapshot prune.
+"""The commands that change an archive: snapshot schedule --continuous, prune and forget.
 
 Each function imports what it needs when it runs, so that other commands start quickly.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,6 +17,7 @@ import click
 from kvstore.cli import exit_codes, output
 from kvstore.cli.admin.archive import ARCHIVE, Command, opened, replaying, warn
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
+from kvstore.cli.history.asking import agrees, has_terminal
 from kvstore.cli.moments import Period
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
@@ -121,12 +121,39 @@ def _end(service: Service, error: Exception | None) -> int:
     return code
 
 
+@click.command("forget")
+@click.argument("address", metavar="[ARCHIVE]", required=False)
+@click.pass_context
+def forget(ctx: click.Context, address: str | None) -> None:
+    """Let the cluster no longer expect an archive, or any archive if none is named.
+
+    The cluster expects each archive that was written, and `assent doctor` warns when one stops. So stop its
+    archiver for good first: one that runs makes the archive expected again. No file is deleted.
+    """
+    from kvstore.archive.expectation import name_of
+    from kvstore.client.ops.upkeep import forget_archive_steps
+
+    if address == "":  # an unset variable in a script would end the watch over all archives
+        raise click.BadParameter("it is empty. Leave it out to forget all archives", param_hint="ARCHIVE")
+    with ctx.obj.client() as client:
+        known = [row.name for row in client.status().archives if row.name]
+        name = "" if address is None else address if address in known else name_of(address)
+        count = client.lowlevel.run(forget_archive_steps(name))
+    if name and not count:
+        warn(f"the cluster expects no archive at {name}. It expects {', '.join(known) or 'none by name'}")
+        ctx.exit(exit_codes.KEY_NOT_FOUND)
+    if ctx.obj.write_out == "json":
+        output.write_json({"forgotten": count})
+    else:
+        output.write_line(f"the cluster no longer expects {name or 'any archive'}".encode())
+
+
 @click.command("prune")
 @ARCHIVE
 @keep_options
 @ENCRYPTION_KEY
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @click.pass_context
 def prune(
     ctx: click.Context, /, address: Path | str, key_file: str, dry_run: bool, yes: bool, **options: int | None
@@ -137,7 +164,7 @@ def prune(
     own holds. The newest moment always stays. The command shows how much would go, and asks. It needs no
     cluster and no room, and the archiver may go on meanwhile.
     """
-    from kvstore.archive.catalog import Catalog
+    from kvstore.archive.catalog import PREFIXES, Catalog
     from kvstore.archive.policy import read_policy
     from kvstore.archive.rotation import surplus
 
@@ -152,12 +179,14 @@ def prune(
         f"{output.counted(len(left.bases), 'base backup')}, and each moment from {start} on"
     )
     if names and not (dry_run or yes):
-        if not (sys.stdin is not None and sys.stdin.isatty()):
+        if not has_terminal():
             raise click.UsageError(f"this would delete {what}. Give --yes for that")
-        click.confirm(f"This deletes {what}. Go on?", err=True, abort=True)
+        if not agrees(f"This deletes {what}. Go on?"):
+            ctx.exit(exit_codes.GENERAL)
     with Progress("deleting"):
         for name in () if dry_run else names:
             place.delete(name)
+        place.sweep(() if dry_run else PREFIXES)
     if ctx.obj.write_out == "json":
         facts = {"files": len(names), "bytes": size_bytes, "bases_left": len(left.bases)}
         output.write_json({**facts, "from_revision": start.revision, "deleted": not dry_run})

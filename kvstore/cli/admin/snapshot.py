@@ -44,6 +44,7 @@ snapshot.add_command(archive.list_moments)
 snapshot.add_command(archive.verify)
 snapshot.add_command(archive.export)
 snapshot.add_command(archiver.prune)
+snapshot.add_command(archiver.forget)
 snapshot.add_command(new_key)
 
 

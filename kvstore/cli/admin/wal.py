@@ -353,7 +353,7 @@ def _operation(operation: list[Any], values: bool) -> dict[str, Any]:
 
 
 def _history_fields(kind: int, arguments: list[Any]) -> dict[str, Any]:
-    """Names the arguments of a command about times, authors or kept paths. Empty for all others."""
+    """Names the arguments of a command about versions, the history or archives. Empty for all others."""
     from datetime import UTC, datetime
 
     from kvstore import protocol_codes as codes
@@ -367,6 +367,12 @@ def _history_fields(kind: int, arguments: list[Any]) -> dict[str, Any]:
         codes.KEEP_HISTORY: ("key", "seconds", "max_bytes"),
         codes.PURGE_HISTORY: ("key",),
         codes.AGE_KEPT: ("from_ms", "to_ms"),
+        codes.RAISE_VERSION: ("version", "time_ms"),
+        codes.CLOCK_STEPPED: ("before_ms", "after_ms", "since_ms"),
+        codes.KEEP_LATER: ("key", "seconds", "max_bytes", "after_seconds"),
+        codes.PIN_HISTORY: ("key", "last_key", "revision", "seconds"),
+        codes.NOTE_ARCHIVE: ("name", "what", "age_ms", "every_ms"),
+        codes.FORGET_ARCHIVE: ("name",),
     }
     return dict(zip(names.get(kind, ()), _plain(arguments)))
 

@@ -31,7 +31,7 @@ from kvstore.errors import (
 )
 from kvstore.protocol import NONCE_BYTES, SNAPSHOT
 from kvstore.protocol.snapshot_requests import (
-    READS_FORMAT_7,
+    READS_FORMAT_8,
     SLICE_BYTES,
     Close,
     Follow,
@@ -185,7 +185,7 @@ def take_steps(
 
 
 def _new_nonce() -> bytes:
-    return READS_FORMAT_7 + secrets.token_bytes(NONCE_BYTES - len(READS_FORMAT_7))
+    return READS_FORMAT_8 + secrets.token_bytes(NONCE_BYTES - len(READS_FORMAT_8))
 
 
 def _open(

@@ -16,6 +16,7 @@ from kvstore.archive.replay import Replay
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin.archive import store_in
 from kvstore.cli.admin.backup_files import key_in
+from kvstore.errors import NoLeader
 from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import tick_body
 from kvstore.protocol.users import user_body
@@ -34,8 +35,13 @@ def in_a_folder_with_keys(tmp_path, monkeypatch):
     run("new-key", "key"), run("new-key", "other")
 
 
+class NoCluster:
+    def client(self, endpoints, timeout_seconds):
+        raise NoLeader("the cluster is gone")
+
+
 def run(*words, expect=0):
-    done = CliRunner().invoke(cli, ["snapshot", *map(str, words)], catch_exceptions=False)
+    done = CliRunner().invoke(cli, ["snapshot", *map(str, words)], obj=NoCluster(), catch_exceptions=False)
     assert done.exit_code == expect, done.output
     return done
 

@@ -3,16 +3,19 @@
 import json
 import threading
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
 from kvstore.archive import service
 from kvstore.archive.catalog import Base, Mark
 from kvstore.archive.errors import DamagedArchive, NoSuchMoment, NothingSaved, PlaceFailed, WrongArchive
+from kvstore.archive.expectation import Expectation
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
 from kvstore.errors import NoLeader
+from kvstore.protocol.archives import ExpectedArchive
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, MemoryPlace, World
 
 YEAR_MS = 365 * 24 * HOUR * 1000
@@ -255,6 +258,31 @@ def test_a_log_that_cannot_be_compared_gets_a_new_base():
     world.save()
     assert store_at(Replay(world.place), None).machine.digest() == world.machine.digest()
     assert "do not lead" in Replay(world.place).verify()[0]
+
+
+def test_the_cluster_hears_of_each_new_base_and_of_no_age_that_is_not_known(monkeypatch):
+    told, warnings, base = [], [], Base(1, Mark(1, 4000))
+    monkeypatch.setattr(
+        "kvstore.archive.expectation.note_base_steps", lambda name, age_seconds, _: age_seconds
+    )
+    client = SimpleNamespace(lowlevel=SimpleNamespace(run=told.append))
+    expectation = Expectation(client, "s3://b/a", HOUR, warnings.append, lambda: 10)
+    hidden = ExpectedArchive("", 1, 1, 1, False, False)
+
+    def ages(newest, rows=(hidden,), version=4):
+        told.clear()
+        expectation.note(SimpleNamespace(cluster_version=version, archives=rows), newest)
+        return told
+
+    assert ages(base, (), version=3) == ages(None) == ages(Base(1, Mark(1, YEAR_MS))) == []
+    assert ages(None, ()) == [0]
+    client.lowlevel.run = refuse
+    assert ages(base) == ages(base) == [] and len(warnings) == 1
+    client.lowlevel.run = told.append
+    assert ages(base) == [6]
+    assert ages(base) == []
+    for row in (hidden._replace(name="another"), hidden._replace(is_of_lost_cluster=True)):
+        assert ages(base, [row]) == [6]
 
 
 # -- standstill

@@ -9,7 +9,7 @@ from kvstore.archive.piece import block_of, decode_piece, encode_piece
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import moment_of, store_at
 from kvstore.protocol.users import mark_of, user_body
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
+from kvstore.protocol_codes import ADD_KEY, ADD_USER, CLUSTER_VERSION, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
 from raft.core.entries import EntryBatch
 from tests.kvstore.archive.world import HOUR, World, records
 
@@ -132,7 +132,7 @@ def test_commands_of_a_later_version_are_not_passed_over():
     world = busy_world()
     piece = world.catalog.pieces[-1]
     content = decode_piece(piece, world.place.files[piece.name])
-    world.place.files[piece.name] = encode_piece(piece, content._replace(rules=content.rules + 1))
+    world.place.files[piece.name] = encode_piece(piece, content._replace(rules=CLUSTER_VERSION + 1))
     with pytest.raises(WrongArchive, match="later version"):
         store_at(Replay(world.place), None)
 
