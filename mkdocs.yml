@@ -83,6 +83,7 @@ nav:
       - docs/cli.md
       - docs/web-ui.md
       - docs/history.md
+      - docs/clocks.md
       - docs/backup.md
       - docs/deployment.md
       - docs/configuration.md
@@ -115,8 +116,8 @@ nav:
           - docs/decisions/0006-watch-as-history-then-stream.md
           - docs/decisions/0018-what-nobody-waits-for-comes-later.md
           - docs/decisions/0019-restore-raises-to-the-time.md
-          - docs/decisions/0020-new-rules-when-first-needed.md
           - docs/decisions/0021-save-work-never-wait.md
           - docs/decisions/0022-stamps-in-runs.md
           - docs/decisions/0023-the-archive-is-the-log.md
+          - docs/decisions/0024-one-cluster-version.md
       - CHANGELOG.md

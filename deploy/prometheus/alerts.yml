@@ -160,15 +160,30 @@ groups:
           runbook: docs/operations.md#clients-that-are-turned-away
 
       - alert: AssentArchiveBehind
-        # For `assent snapshot schedule --continuous`. A node that restarts forgets that there was one.
+        # For `assent snapshot schedule --continuous`. A node that restarts knows no lag until it is told one.
         expr: >-
           min by (job) (assent_archive_lag_milliseconds > 0) > 60000
-          or (max by (job) (max_over_time(assent_archive_lag_milliseconds[1d])) > 0
-          unless on (job) assent_archive_lag_milliseconds > 0)
+          or (max by (job) (assent_archives_expected) > 0 unless on (job) assent_archive_lag_milliseconds > 0)
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The continuous backup has saved nothing for minutes"
+          runbook: docs/operations.md#the-archive-is-behind
+
+      - alert: AssentArchiveBaseTooOld
+        expr: min by (job) (assent_archive_base_age_milliseconds - 2 * assent_archive_base_interval_milliseconds) > 60000
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup has missed a base backup"
+          runbook: docs/operations.md#the-archive-is-behind
+
+      - alert: AssentArchiveNotVerified
+        expr: min by (job) (assent_archive_verify_age_milliseconds) > 31 * 86400000
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup has not been verified for a month"
           runbook: docs/operations.md#the-archive-is-behind
 
       - alert: AssentBackupTooOld

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore import protocol_codes as codes
+from kvstore.archive.errors import NoSuchMoment
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import expire_body
+from kvstore.state_machine.doubtful_times import doubt_about
 from kvstore.state_machine.state_machine import StoreMachine
 
 Bodies = list[bytes | None]
@@ -42,19 +44,35 @@ class AtIndex(Stop):
 
 
 class AtTime(Stop):
-    """Stops before the first entry that tells a later time."""
+    """Stops before the first entry that tells a later time, once the time was set back `set_backs` times."""
 
-    def __init__(self, time_ms: int) -> None:
-        self._time_ms = time_ms
+    def __init__(self, time_ms: int, set_backs: int = 0) -> None:
+        self._time_ms, self._set_backs = time_ms, set_backs
+
+    @classmethod
+    def by(cls, newest: StoreMachine, time_ms: int) -> AtTime:
+        """Only the newest store knows whether a clock turned out to be wrong. Raises NoSuchMoment."""
+        if doubt := doubt_about(newest.history, time_ms):
+            raise NoSuchMoment(doubt.text)
+        stamps = newest.history.stamps
+        return cls(time_ms, stamps.epochs.index(stamps.epoch_at(time_ms)))
+
+    def is_passed(self, machine: StoreMachine) -> bool:
+        """Tells whether a store is beyond the stop already."""
+        stamps = machine.history.stamps
+        return (len(stamps.epochs) - 1, stamps.time_ms) > (self._set_backs, self._time_ms)
 
     def apply(self, machine: StoreMachine, bodies: Bodies) -> None:
+        start = 0
         for place, body in enumerate(bodies):
             if body and body.startswith(_TELLS_TIME):
                 command = decode_write(body)
                 if not isinstance(command, bytes) and command[4] > self._time_ms:
-                    bodies, self.is_reached = bodies[:place], True
-                    break
-        super().apply(machine, bodies)
+                    super().apply(machine, bodies[start:place])
+                    start, self.is_reached = place, len(machine.history.stamps.epochs) > self._set_backs
+                    if self.is_reached:
+                        return
+        super().apply(machine, bodies[start:])
 
 
 class AtRevision(Stop):

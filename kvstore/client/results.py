@@ -209,6 +209,7 @@ class NodeStatus(NamedTuple):
     origin: int = 0  # differs between clusters that were begun with the same id. 0: not known
     cluster_version: int = 2  # says which rules are in force
     newest_cluster_version: int = 2  # that this node knows
+    clock_ms: int = 0  # the cluster's clock as this node knows it, since 1970. 0: not reported
     # How far the clocks of the other members are ahead of this node's, as far as it has compared them lately.
     clock_offsets_ms: Mapping[str, int] = MappingProxyType({})
     doubtful_since_ms: int = 0  # since then, the cluster's clock is behind the history's time. 0: it is not

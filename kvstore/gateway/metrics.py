@@ -13,6 +13,7 @@ from typing import Any, Final
 from actors import System
 from actors.histogram import Histogram
 from kvstore.protocol import CODE_NAMES, OK, REQUEST_KINDS
+from kvstore.protocol.archives import ExpectedArchive
 
 # The series that are a field of the status.
 _FIELDS: Final = {
@@ -116,6 +117,20 @@ def series_of_status(fields: Mapping[str, Any]) -> dict[str, object]:
         "raft_is_leader": int(fields.get("role") == "leader"),
         "raft_members": dict(Counter(fields.get("members", {}).values())),
         "alarm": alarms,
+        "peer_clock_offset_milliseconds": fields.get("clock_offsets_ms", {}),
+        **_series_of_archives([ExpectedArchive(*row) for row in fields.get("archives", ())]),
+    }
+
+
+def _series_of_archives(archives: list[ExpectedArchive]) -> dict[str, int]:
+    """They have no labels, because everybody may see the metrics, and a name is an address."""
+    own = [each for each in archives if not each.is_of_lost_cluster]
+    latest = max(own, key=lambda each: each.base_age_ms - 2 * each.base_every_ms, default=None)
+    return {
+        "archives_expected": len(archives),
+        "archive_base_age_milliseconds": 0 if latest is None else latest.base_age_ms,
+        "archive_base_interval_milliseconds": 0 if latest is None else latest.base_every_ms,
+        "archive_verify_age_milliseconds": max((each.verify_age_ms for each in own), default=0),
     }
 
 

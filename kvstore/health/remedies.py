@@ -104,6 +104,20 @@ REMEDIES: Final = {
         "lists the programs:",
         "assent clients",
     ),
+    "time_doubtful": Remedy(
+        "warning",
+        "The clock is behind the history's time",
+        "Either the clock is wrong, or it was ahead earlier. Set the clocks of the nodes. If they are right "
+        "now, set the history's time back:",
+        "assent history set-time",
+    ),
+    "clock_wrong": Remedy(
+        "warning",
+        "The clock of {subject} differs from the others",
+        "Set the clock of that machine, and let a service such as chrony keep it right. This shows the "
+        "differences:",
+        "assent doctor",
+    ),
     "quota_near": Remedy(
         "warning",
         "The quota of a path is nearly used up",

@@ -272,7 +272,8 @@ class StoreApplier(ApplierActor):
 
     def _report(self, message: QueryStatus) -> None:
         lag_ms: Any = message.fields.get("archive_lag_ms", 0)
-        message.fields.update(self._store.history.archives.status(self._now_ms(), lag_ms))
+        now_ms = self._now_ms()
+        message.fields.update(self._store.history.archives.status(now_ms, lag_ms), clock_ms=now_ms)
         if message.metrics is not None:
             measured = {
                 "leases_expired_total": self._store.expired_leases,

@@ -58,6 +58,15 @@ SERIES: Final = (
     Series("wal_bytes", "gauge", "Bytes of committed entries since the last snapshot"),
     Series("snapshot_seconds", "histogram", "Time that writing a snapshot took"),
     Series("archive_lag_milliseconds", "gauge", "Age of the continuous backup; 0: none has asked this node"),
+    Series("archives_expected", "gauge", "Continuous backups that the cluster expects"),
+    Series(
+        "archive_base_age_milliseconds", "gauge", "Age of the newest base, in the archive that is most late"
+    ),
+    Series("archive_base_interval_milliseconds", "gauge", "Time between two bases of that archive"),
+    Series(
+        "archive_verify_age_milliseconds", "gauge", "Longest time since an archive was verified, or began"
+    ),
+    Series("peer_clock_offset_milliseconds", "gauge", "How far the peer's clock is ahead", ("peer",)),
     Series("disk_free_bytes", "gauge", "Free space of the data directory's disk"),
     Series("disk_wanted_bytes", "gauge", "With less free space, writes that grow the store are refused"),
     Series("store_keys", "gauge", "Keys in the store"),

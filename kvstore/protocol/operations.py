@@ -51,7 +51,7 @@ WRITES: Final = {
     ),  # the other facts are those of the wrapped command
     codes.SET_TIME: Operation("set_time", allowed_when_full=True, audited=True, since=4),
     codes.KEEP_LATER: Operation("keep_later", allowed_when_full=True, audited=True, since=4),
-    codes.PIN_HISTORY: Operation("pin_history", allowed_when_full=True, since=4),
+    codes.PIN_HISTORY: Operation("pin_history", Keys.RANGE, allowed_when_full=True, since=4),
     codes.NOTE_ARCHIVE: Operation("note_archive", allowed_when_full=True, since=4),
     codes.FORGET_ARCHIVE: Operation("forget_archive", allowed_when_full=True, audited=True, since=4),
     codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),

@@ -25,7 +25,7 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Ask, Change, Sleep, Steps
-from kvstore.errors import AssentError, LeaseNotFound, NotApplied, SpaceExceeded, TooLarge
+from kvstore.errors import AssentError, LeaseNotFound, NotApplied, QuotaExceeded, SpaceExceeded, TooLarge
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.queue_keys import CLAIM, MOST_JOB_BYTES, MOVED_JOBS, QueueCounts, QueueKeys
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, commit, numbers_of
@@ -229,7 +229,10 @@ class Job(Held[Face]):
             client_log().warning("event=job_dead key=%r", self.key)
         elif seconds := queue._seconds_after(self.attempt):
             later = Operation.put(queue._places.later_key(self._id, (yield Sleep()) + seconds), self.value)
-            yield from self._delete(later, Operation.put(self._tried_key(), str(self.attempt)))
+            try:
+                yield from self._delete(later, Operation.put(self._tried_key(), str(self.attempt)))
+            except QuotaExceeded:  # a move always fits. Otherwise the job would block those behind it
+                yield from self._delete(later)
         self._is_over = True
 
     def _has_failed(self, kind: type[BaseException] | None) -> bool:

@@ -146,7 +146,7 @@ class KeptPath:
 
     def _last_to_drop(self) -> int:
         """The change that a plan takes back may alone exceed any bound, so the oldest one is not counted."""
-        if self.pinned == MAX_INTEGER or not self.changes:
+        if not (self.floor <= self.pinned < MAX_INTEGER and self.changes):
             return MAX_INTEGER
         if self._first[0] != self.changes[0].revision:
             self._first = self.changes[0].revision, change_bytes(self.changes[0])

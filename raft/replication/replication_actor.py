@@ -282,6 +282,7 @@ class ReplicationActor(Actor):
         self._tell_attended()
 
     def peer_found(self, node: str) -> None:
+        self._measured.awaited.pop(node, None)  # its absence is no round trip
         if node == self._core.leader_id:
             self._tell_attended(is_new_connection=True)
         self._core.peer_found(node)

@@ -8,9 +8,9 @@ from shutil import unpack_archive
 
 from kvstore.client import AsyncClient, Membership
 from tests.cluster.growing import GrowingCluster
+from tests.golden.releases import PROGRAM
 from tests.harness.process_cluster import ROOT
 
-[RELEASED] = (ROOT / "tests/golden").glob("program-*.zip")
 WAIT_SECONDS = 60.0
 
 
@@ -38,7 +38,7 @@ def roles(membership: Membership) -> dict[str, str]:
 def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that_takes_over(
     tmp_path: Path,
 ) -> None:
-    unpack_archive(RELEASED, tmp_path / "released")
+    unpack_archive(PROGRAM, tmp_path / "released")
     with MixedCluster(tmp_path / "nodes", tmp_path / "released") as cluster:
         cluster.begin("n1", "n2", "n3")
         cluster.launch("n4")

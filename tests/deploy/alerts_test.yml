@@ -278,6 +278,9 @@ tests:
       - {series: 'assent_archive_lag_milliseconds{job="a", instance="n2"}', values: 0+60000x31}
       - {series: 'assent_archive_lag_milliseconds{job="none", instance="n1"}', values: 0x31}
       - {series: 'assent_archive_lag_milliseconds{job="b", instance="n1"}', values: 2000x10 0x20}
+      - {series: 'assent_archives_expected{job="b", instance="n1"}', values: 1x31}
+      - {series: 'assent_archive_lag_milliseconds{job="forgotten", instance="n1"}', values: 2000x10 0x20}
+      - {series: 'assent_archives_expected{job="forgotten", instance="n1"}', values: 1x10 0x20}
     alert_rule_test:
       - {eval_time: 10m, alertname: AssentArchiveBehind}
       - eval_time: 20m
@@ -289,3 +292,27 @@ tests:
               runbook: docs/operations.md#the-archive-is-behind
           - exp_labels: {job: b, severity: warning}
             exp_annotations: *archive
+
+  - name: the changes are saved, but no base backup, and nobody verifies
+    interval: 1m
+    input_series:
+      - {series: 'assent_archive_base_age_milliseconds{job="a", instance="n1"}', values: 0+60000x31}
+      - {series: 'assent_archive_base_interval_milliseconds{job="a", instance="n1"}', values: 300000x31}
+      - {series: 'assent_archive_verify_age_milliseconds{job="a", instance="n1"}', values: 2677800000+60000x31}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: AssentArchiveBaseTooOld}
+      - {eval_time: 10m, alertname: AssentArchiveNotVerified}
+      - eval_time: 20m
+        alertname: AssentArchiveBaseTooOld
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations:
+              summary: The continuous backup has missed a base backup
+              runbook: docs/operations.md#the-archive-is-behind
+      - eval_time: 20m
+        alertname: AssentArchiveNotVerified
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations:
+              summary: The continuous backup has not been verified for a month
+              runbook: docs/operations.md#the-archive-is-behind

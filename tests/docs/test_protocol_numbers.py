@@ -16,7 +16,7 @@ from tests.docs import markdown
 PAGE = markdown.ROOT / "docs" / "protocol.md"
 TEXT = PAGE.read_text(encoding="utf-8")
 OF_A_LEADER = {"lease_tick", "lease_expire", "raise_restored", "switch_rules", "count_quotas"}
-OF_A_LEADER |= {"begin_history", "tell_time", "name_session", "age_kept"}
+OF_A_LEADER |= {"begin_history", "tell_time", "name_session", "age_kept", "raise_version", "clock_stepped"}
 WRITES = [each.name.upper() for each in operations.WRITES.values() if each.name not in OF_A_LEADER]
 READS = [each.name.upper() for each in operations.READS.values()]
 CODE = r"^\| (\d+) \| ([a-z_]+) \|"

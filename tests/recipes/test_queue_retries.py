@@ -1,4 +1,4 @@
-"""Jobs that wait, fail and die, by a clock that the test moves, and beside workers of the last release."""
+"""Jobs that wait, fail and die, by a clock that the test moves, and beside workers of release 0.2."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.client import AsyncClient, Client, NotHeld, Operation
-from kvstore.errors import TooLarge
+from kvstore.errors import QuotaExceeded, TooLarge
 from kvstore.recipes import Party, Queue, QueueCounts, QueueEmpty
 from kvstore.recipes.queue_keys import MOST_JOB_BYTES, MOVED_BYTES, MOVED_JOBS, QueueKeys
 from tests.golden.releases import unpack_program
@@ -279,3 +279,21 @@ def test_a_dead_job_that_fails_again_still_counts_as_dead(client):
     queue.take().fail()
     queue.dead.take().fail()
     assert (queue.counts().dead, queue.length()) == (1, 0)
+
+
+@pytest.mark.parametrize("quota", [{"keys": 6}, {"keys": 1}, {"size_bytes": 10}])
+def test_a_queue_at_or_far_above_its_quota_is_drained(cluster, client, clock, quota):
+    cluster.tell_time(clock.now)
+    queue = Queue(client, "/queue", max_attempts=2)
+    queue.put("broken", *"abcde")
+    client.quotas.set("/queue", **quota)
+    with pytest.raises(QuotaExceeded):
+        queue.put("more")
+    queue.take(wait_seconds=0).fail()
+    jobs = [queue.take(wait_seconds=0) for _ in range(5)]
+    assert is_empty(queue) and [job.value for job in jobs] == [b"a", b"b", b"c", b"d", b"e"]
+    for job in jobs:
+        job.done()
+    clock.now += 2
+    Queue(client, "/queue", max_attempts=1).take(wait_seconds=0).fail()
+    assert queue.counts() == QueueCounts(0, 0, 0, 1)

@@ -21,7 +21,9 @@ def test_replicas_agree_and_a_jump_of_the_date_expires_nothing() -> None:
 
 
 def test_a_time_that_runs_backwards_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(History, "tell_time", lambda self, time_ms: setattr(self.stamps, "time_ms", time_ms))
+    monkeypatch.setattr(
+        History, "tell_time", lambda self, time_ms: setattr(self.stamps, "counted_ms", time_ms)
+    )
     assert re.search(
         "runs backwards|has stamp|begins after its end", first_failure(SEEDS, SECONDS, "keeping")
     )
@@ -32,4 +34,4 @@ def test_a_path_that_ages_with_the_date_is_caught(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(
         Chores, "_ageing", lambda self, _: ageing(self, self._machine.history.stamps.time_ms / 1000)
     )
-    assert "drops kept revision" in first_failure(range(4, 30), SECONDS, "keeping")
+    assert "drops kept revision" in first_failure(range(28, 120), SECONDS, "keeping")

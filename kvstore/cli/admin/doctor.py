@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.cli import escapes, exit_codes, output
-from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
+from kvstore.cli.admin.doctor_checks import check
+from kvstore.cli.admin.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.default_endpoints import LOCAL_CLUSTER

@@ -7,30 +7,23 @@ to judge. Nodes of earlier versions report less.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvstore.cli.admin import doctor_time
 from kvstore.cli.admin.alarms import ToldAlarm, merged
-from kvstore.cli.times import format_duration
-from kvstore.health.findings import Finding, findings, newest_of
+from kvstore.cli.admin.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
+from kvstore.health.findings import Finding, findings
 from kvstore.health.remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 if TYPE_CHECKING:
-    from kvstore.client import KeptPath, NodeStatus
-    from kvstore.errors import AssentError
-
-OK: Final = "ok"
-WARNING: Final = "warning"
-ERROR: Final = "error"
+    from kvstore.client import NodeStatus
 
 MOST_LAG_ENTRIES: Final = 10_000  # beyond this a node may need a snapshot: the others keep no more entries
 MOST_SYNC_SECONDS: Final = 0.1
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
-FULL_SHARE: Final = 0.8  # of the open files, or of a kept path's bound
-MOST_AHEAD_SECONDS: Final = 60  # of the history's time
-MOST_ARCHIVE_LAG_SECONDS: Final = 60
 SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
 
 
@@ -45,51 +38,6 @@ _LOST_FRAMES: Final = {
     "mailbox_full": "It gets more than it can handle. Look at its processor, and at `assent top`.",
     "peer_frame_too_large": "Look whether all nodes run the same version.",
 }
-
-
-class CheckResult(NamedTuple):
-    """One line of the output of `assent doctor`."""
-
-    result: str  # OK, WARNING or ERROR
-    check: str
-    found: str
-    remedy: str = ""
-
-
-class AskedNode(NamedTuple):
-    """What a node answered, or why it did not."""
-
-    endpoint: str
-    name: str = ""  # empty if unknown
-    status: NodeStatus | None = None
-    metrics: Mapping[str, Any] = {}  # empty if the node runs an earlier version
-    error: AssentError | None = None  # not None if and only if there is no status
-    why_silent: str = ""
-
-    @property
-    def is_silent(self) -> bool:
-        """True if the node sent no answer at all, not even a refusal of this client."""
-        from kvstore.client import ClusterMismatch, KeyRefused
-
-        return self.error is not None and not isinstance(self.error, ClusterMismatch | KeyRefused)
-
-
-class SeenCluster(NamedTuple):
-    """Everything that the checks judge."""
-
-    nodes: Sequence[AskedNode]
-    read_error: AssentError | None  # why a read that needs a majority failed
-    has_keys: bool  # the client has encryption keys
-    kept: Sequence[KeptPath] = ()
-    now_seconds: float = 0.0  # since 1970, by this machine's clock, after all answers
-
-    @property
-    def statuses(self) -> list[NodeStatus]:
-        return [node.status for node in self.nodes if node.status is not None]
-
-    @property
-    def newest(self) -> NodeStatus:
-        return newest_of(self.statuses)
 
 
 class Absence(NamedTuple):
@@ -115,8 +63,9 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _disks(cluster)
     yield from _open_files(cluster)
     yield from _frames(cluster)
-    yield from _history(cluster)
-    yield from _archive(cluster)
+    yield from doctor_time.clocks(cluster)
+    yield from doctor_time.history(cluster)
+    yield from doctor_time.archives(cluster)
     yield from _alarms(cluster, absent)
 
 
@@ -159,11 +108,17 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
     for status in cluster.statuses:
         nodes.setdefault(status.version, []).append(status.node)
     found = "; ".join(f"{_listed(names)}: {version}" for version, names in sorted(nodes.items()))
-    if len(nodes) == 1:
-        yield CheckResult(OK, "versions", f"all have {next(iter(nodes))}")
-    else:
+    known = {status.newest_cluster_version for status in cluster.statuses}
+    in_force = max(status.cluster_version for status in cluster.statuses)
+    if len(nodes) > 1 or len(known) > 1:
         remedy = "Finish the upgrade. What is new works once all nodes have it."
         yield CheckResult(WARNING, "versions", found, remedy)
+    elif in_force < min(known) >= 4 and cluster.newest.leader:
+        found = f"the nodes that answer have {next(iter(nodes))}, but the cluster version is still {in_force}"
+        remedy = "The leader raises it once it has heard from each member. Start or remove the missing ones."
+        yield CheckResult(WARNING, "versions", found, remedy)
+    else:
+        yield CheckResult(OK, "versions", f"all have {next(iter(nodes))}")
 
 
 # ---------------------------------------------------------------- member participation
@@ -351,53 +306,6 @@ def _open_files(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(WARNING, "open files", found, remedy)
     else:
         yield CheckResult(OK, "open files", found)
-
-
-def _history(cluster: SeenCluster) -> Iterator[CheckResult]:
-    time_seconds = max(status.history_time_ms for status in cluster.statuses) / 1000
-    if not time_seconds:
-        return
-    warnings = []
-    if (ahead_seconds := time_seconds - cluster.now_seconds) > MOST_AHEAD_SECONDS:
-        found = f"its time is {_roughly(ahead_seconds)} ahead of this machine's clock"
-        remedy = (
-            "Check the clocks of this machine and of the nodes. If a leader's clock was ahead, all changes "
-            "get the same time until that time is reached: name revisions instead of times meanwhile."
-        )
-        warnings.append(CheckResult(WARNING, "history", found, remedy))
-    for kept in cluster.kept:
-        if kept.floor_time is None or kept.size_bytes < FULL_SHARE * kept.max_bytes:
-            continue
-        reach_seconds = max(time_seconds, cluster.now_seconds) - kept.floor_time.timestamp()
-        if reach_seconds < kept.seconds:
-            path = kept.path.decode(errors="backslashreplace") or "/"
-            found = (
-                f"{path} is at or near its bound of {kept.max_bytes} bytes, and reaches back only "
-                f"{_roughly(reach_seconds)} of its {format_duration(kept.seconds)}"
-            )
-            remedy = "Raise the bound with `assent history keep --bytes`, or move busy keys out of the path."
-            warnings.append(CheckResult(WARNING, "history", found, remedy))
-    found = f"times and authors are recorded; kept paths: {len(cluster.kept)}"
-    yield from warnings or [CheckResult(OK, "history", found)]
-
-
-def _archive(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """A node knows of an archive only if its archiver has spoken since the node started."""
-    lags = [status.archive_lag_ms / 1000 for status in cluster.statuses if status.archive_lag_ms]
-    if not lags:
-        if any(status.rules for status in cluster.statuses):
-            yield CheckResult(OK, "archive", "no continuous backup has asked these nodes since they started")
-    elif min(lags) > MOST_ARCHIVE_LAG_SECONDS:
-        remedy = "Start `assent snapshot schedule --continuous`. If it runs, read what it reports."
-        yield CheckResult(
-            WARNING, "archive", f"the continuous backup is {_roughly(min(lags))} behind", remedy
-        )
-    else:
-        yield CheckResult(OK, "archive", f"the continuous backup is {min(lags):.1f} s behind")
-
-
-def _roughly(seconds: float) -> str:
-    return " ".join(format_duration(max(0, round(seconds))).split()[:4])
 
 
 def _advice(name: str, subject: str, revision: int = 0) -> str:

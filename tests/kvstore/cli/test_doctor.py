@@ -14,9 +14,11 @@ from click.testing import CliRunner, Result
 
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.admin.doctor_checks import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster, check
+from kvstore.cli.admin.doctor_checks import check
+from kvstore.cli.admin.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.client import Alarm, ClusterMismatch, KeptPath, KeyRefused
 from kvstore.gateway.alarm_list import ALARMS, View, causes
+from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.metric_names import BUCKETS
 from kvstore.testing.ports import free_ports
 from raft import Configuration
@@ -239,6 +241,53 @@ def test_the_lag_of_the_archive_is_that_of_the_node_that_heard_of_it_last(lags_m
     nodes = [seen(number, rules=3, archive_lag_ms=lag) for number, lag in enumerate(lags_ms, 1)]
     [found] = [each for each in check(SeenCluster(nodes, None, True)) if each.check == "archive"]
     assert found.result == result and said in found.found
+
+
+def lines(name, *nodes, now=0.0):
+    found = [each for each in check(SeenCluster(nodes, None, True, (), now)) if each.check == name]
+    return {each.result for each in found} - {OK}, " ".join(f"{each.found} {each.remedy}" for each in found)
+
+
+HOUR_MS = 3_600_000
+SOUND = ExpectedArchive("/archive", HOUR_MS, HOUR_MS, 24 * HOUR_MS, True, False)
+
+
+@pytest.mark.parametrize(
+    ("lag_ms", "archive", "results", "said"),
+    [
+        (900, SOUND, set(), "/archive: the newest base backup is 1 hour old; verified 1 day ago"),
+        (0, SOUND, {WARNING}, "is expected, and none has asked"),
+        (900, SOUND._replace(base_age_ms=3 * HOUR_MS), {WARNING}, "is due every 1 hour"),
+        (900, SOUND._replace(is_verified=False), set(), "not verified in its 1 day"),
+        (900, SOUND._replace(verify_age_ms=800 * HOUR_MS), {WARNING}, "snapshot verify"),
+        (0, SOUND._replace(name="", is_of_lost_cluster=True), {WARNING}, "with a new address"),
+    ],
+)
+def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, results, said):
+    found, text = lines("archive", seen(1, rules=4, archive_lag_ms=lag_ms, archives=(archive,)))
+    assert found == results and said in text
+
+
+@pytest.mark.parametrize(
+    ("offsets", "ahead_seconds", "results", "said"),
+    [
+        ({"n2": 240, "n3": -4}, 0, set(), "n1 +0.0 s, n2 +0.2 s, n3 +0.0 s"),
+        ({"n2": -HOUR_MS, "n3": -HOUR_MS}, 0, {WARNING}, "wrong on n1: n1 +1 hour, n2 +0.0 s"),
+        ({"n2": 7000}, 0, {WARNING}, "wrong on n1 or n2"),
+        ({}, -7200, {WARNING}, "2 hours behind this machine's"),
+    ],
+)
+def test_it_shows_the_differences_of_the_clocks(offsets, ahead_seconds, results, said):
+    node = seen(1, clock_ms=(1_800_000_000 + ahead_seconds) * 1000, clock_offsets_ms=offsets)
+    found, text = lines("clocks", node, now=1_800_000_000)
+    assert found == results and said in text
+
+
+def test_it_warns_while_the_cluster_version_is_behind_or_times_are_refused():
+    assert lines("versions", seen(1, cluster_version=3, newest_cluster_version=4))[0] == {WARNING}
+    assert lines("versions", seen(1, cluster_version=4, newest_cluster_version=4))[0] == set()
+    node = seen(1, history_time_ms=9 * HOUR_MS, clock_ms=8 * HOUR_MS, doubtful_since_ms=8 * HOUR_MS)
+    assert "1 hour ahead, so recent times are refused" in lines("history", node)[1]
 
 
 # ---------------------------------------------------------------- the command

@@ -13,13 +13,14 @@ from kvstore.client.ops.kv import metrics_call
 from kvstore.gateway.metrics import total
 from kvstore.key_files import ClusterKeys, pair_of
 from kvstore.node.store_applier import StoreApplier
+from kvstore.protocol import archives
 from kvstore.protocol.admin import MoveLeader, RemoveMember
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.metric_names import BOUNDS_SECONDS, SERIES
 from kvstore.protocol.snapshot_requests import Follow, Open, encode_snapshot_request
 from kvstore.protocol.watch import stream_topic
 from raft.storage import Space
-from tests.harness.memory_cluster import MemoryCluster
+from tests.harness.memory_cluster import DATE, MemoryCluster
 from tests.kvstore.client.fake_wire import Desk
 
 KEYS = ClusterKeys(pair_of(b"the secret of nodes of one test."))
@@ -132,6 +133,17 @@ def tell_of_archive(cluster: MemoryCluster, leader: str) -> None:
     cluster.client(leader).call(protocol.SNAPSHOT, [encode_snapshot_request(request)])
 
 
+def expect_archive(cluster: MemoryCluster, leader: str) -> None:
+    note = archives.note_body(0, 0, 0, "/archive", archives.BASE, 7000, 60_000)
+    cluster.client(leader).call(protocol.WRITE, [note])
+    cluster.run(1.0)
+
+
+def set_clock_ahead(cluster: MemoryCluster, leader: str) -> None:
+    cluster.dates = {name: DATE + 100 for name in cluster.names if name != leader}
+    cluster.run(2.0)
+
+
 def fill_disk(cluster: MemoryCluster, leader: str) -> None:
     space = Space(free_bytes=LARGE, wanted_bytes=LARGE, gave_up=False)
     cluster.disks[leader].check_space = lambda: space  # type: ignore[method-assign]
@@ -199,6 +211,13 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     remove_member: {"raft_members": -1},
     take_snapshot: {"snapshot_seconds": 1},
     tell_of_archive: {"archive_lag_milliseconds": 4999},
+    expect_archive: {
+        "archives_expected": 1,
+        "archive_base_age_milliseconds": 7000,
+        "archive_base_interval_milliseconds": 60_000,
+        "archive_verify_age_milliseconds": 900,
+    },
+    set_clock_ahead: {"peer_clock_offset_milliseconds": 199_000},
     fill_disk: {"disk_free_bytes": -LARGE, "disk_wanted_bytes": LARGE},
     start_with_quota: {"store_quota_bytes": QUOTA_MIB << 20},
     ask_without_a_key: {"auth_refused_total": 1},
@@ -219,7 +238,7 @@ def amount(value: Any) -> float:
 def test_a_series_changes_when_that_happens_which_it_counts(
     cause: Callable[[MemoryCluster, str], None],
 ) -> None:
-    cluster = MemoryCluster(seed=5, keys=KEYS)
+    cluster = MemoryCluster(seed=5, keys=KEYS, records_history=cause in (expect_archive, set_clock_ahead))
     leader = cluster.leader()
     cluster.run(0.5)
     before = metrics_of(cluster, leader)

@@ -13,7 +13,7 @@ from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.history import BY_EXPIRY, Author
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.leases import grant_body
-from kvstore.protocol_codes import CLIENTS, TREE_ONLY, UPGRADE_NEEDED
+from kvstore.protocol_codes import CLIENTS, TREE_ONLY
 from tests.harness.memory_cluster import DATE, MemoryCluster
 
 DAY = 86_400
@@ -45,9 +45,7 @@ class Writer:
         return self.write(protocol.put_body, key, value)[1]
 
     def keep(self, path: bytes, seconds: int) -> None:
-        if self.write(history.keep_body, path, seconds, 0)[0] == UPGRADE_NEEDED:
-            self._cluster.run(1.0)
-            assert self.write(history.keep_body, path, seconds, 0)[0] == protocol.OK
+        assert self.write(history.keep_body, path, seconds, 0)[0] == protocol.OK
 
     def log(self, path: bytes) -> list[Any]:
         """Returns the stamps, the newest first."""

@@ -1,0 +1,123 @@
+"""The checks of `assent doctor` that concern time: the clocks, the history, and the age of archives. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from kvstore.cli.admin.doctor_results import FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
+from kvstore.cli.times import format_duration
+from kvstore.protocol.archives import ExpectedArchive
+from kvstore.protocol.history import wrong_clocks
+
+MOST_AHEAD_SECONDS: Final = 60  # beside this machine's clock, which is read some seconds after the nodes'
+MOST_ARCHIVE_LAG_SECONDS: Final = 60
+MOST_UNVERIFIED_DAYS: Final = 31
+
+_SET_CLOCK: Final = "Set the clock that is wrong, and let a service such as chrony keep it right."
+_READ_ARCHIVER: Final = "Start `assent snapshot schedule --continuous`. If it runs, read what it reports."
+_IF_ENDED: Final = " If that archive has ended for good: `assent snapshot forget`."
+
+
+def clocks(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """Takes the view of the node that has compared the most clocks."""
+    status = max(cluster.statuses, key=lambda each: (len(each.clock_offsets_ms), each.clock_ms > 0))
+    if not status.clock_ms:
+        return
+    offsets = {**status.clock_offsets_ms, status.node: 0}
+    median = sorted(offsets.values())[(len(offsets) - 1) // 2]
+    listed = ", ".join(f"{name} {_signed(offset - median)}" for name, offset in sorted(offsets.items()))
+    ahead_seconds = status.clock_ms / 1000 - cluster.now_seconds
+    if wrong := wrong_clocks(offsets):
+        yield CheckResult(WARNING, "clocks", f"wrong on {' or '.join(wrong)}: {listed}", _SET_CLOCK)
+    elif abs(ahead_seconds) > MOST_AHEAD_SECONDS:
+        side = "ahead of" if ahead_seconds > 0 else "behind"
+        found = f"the cluster's clock is {_roughly(abs(ahead_seconds))} {side} this machine's"
+        yield CheckResult(WARNING, "clocks", found, _SET_CLOCK)
+    elif len(offsets) > 1:
+        yield CheckResult(OK, "clocks", f"they agree: {listed}")
+    else:
+        yield CheckResult(OK, "clocks", f"that of {status.node} agrees with this machine's")
+
+
+def history(cluster: SeenCluster) -> Iterator[CheckResult]:
+    newest = max(cluster.statuses, key=lambda status: status.applied_index)
+    time_seconds = newest.history_time_ms / 1000
+    if not time_seconds:
+        return
+    warnings = []
+    remedy = "Check the clocks of the nodes. If they are right now, run `assent history set-time`."
+    if newest.doubtful_since_ms:
+        ahead = _roughly(time_seconds - newest.clock_ms / 1000)
+        cause = f"its time is {ahead} ahead" if ahead != _roughly(0) else "a clock has stepped back"
+        found = f"{cause}, so recent times are refused: name revisions instead"
+        warnings.append(CheckResult(WARNING, "history", found, remedy))
+    elif (ahead_seconds := time_seconds - cluster.now_seconds) > MOST_AHEAD_SECONDS:
+        found = f"its time is {_roughly(ahead_seconds)} ahead of this machine's clock"
+        warnings.append(CheckResult(WARNING, "history", found, remedy))
+    for kept in cluster.kept:
+        if kept.floor_time is None or kept.size_bytes < FULL_SHARE * kept.max_bytes:
+            continue
+        reach_seconds = max(time_seconds, cluster.now_seconds) - kept.floor_time.timestamp()
+        if reach_seconds < kept.seconds:
+            path = kept.path.decode(errors="backslashreplace") or "/"
+            found = (
+                f"{path} is at or near its bound of {kept.max_bytes} bytes, and reaches back only "
+                f"{_roughly(reach_seconds)} of its {format_duration(kept.seconds)}"
+            )
+            remedy = "Raise the bound with `assent history keep --bytes`, or move busy keys out of the path."
+            warnings.append(CheckResult(WARNING, "history", found, remedy))
+    found = f"times and authors are recorded; kept paths: {len(cluster.kept)}"
+    yield from warnings or [CheckResult(OK, "history", found)]
+
+
+def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """A node knows the lag only if an archiver has spoken since the node started."""
+    expected = max(cluster.statuses, key=lambda status: status.applied_index).archives
+    lags = [status.archive_lag_ms / 1000 for status in cluster.statuses if status.archive_lag_ms]
+    if any(each.is_of_lost_cluster for each in expected):
+        found = "this cluster was restored from one with a continuous backup, and has none of its own yet"
+        remedy = (
+            "Start `assent snapshot schedule --continuous` with a new address, or: `assent snapshot forget`."
+        )
+        yield CheckResult(WARNING, "archive", found, remedy)
+        return
+    if not lags and not expected:
+        if any(status.rules for status in cluster.statuses):
+            yield CheckResult(OK, "archive", "no continuous backup is expected")
+        return
+    if not lags:
+        found = "a continuous backup is expected, and none has asked these nodes since they started"
+        yield CheckResult(WARNING, "archive", found, _READ_ARCHIVER + _IF_ENDED)
+    elif min(lags) > MOST_ARCHIVE_LAG_SECONDS:
+        found = f"the continuous backup is {_roughly(min(lags))} behind"
+        yield CheckResult(WARNING, "archive", found, _READ_ARCHIVER + _IF_ENDED)
+    else:
+        yield CheckResult(OK, "archive", f"the continuous backup is {min(lags):.1f} s behind")
+    yield from map(_ages, expected)
+
+
+def _ages(archive: ExpectedArchive) -> CheckResult:
+    since_verify = _roughly(archive.verify_age_ms / 1000)
+    verified = (
+        f"verified {since_verify} ago" if archive.is_verified else f"not verified in its {since_verify}"
+    )
+    found = f"the newest base backup is {_roughly(archive.base_age_ms / 1000)} old; {verified}"
+    found = f"{archive.name}: {found}" if archive.name else found
+    if archive.base_age_ms > 2 * archive.base_every_ms + 1000 * MOST_ARCHIVE_LAG_SECONDS:
+        due = f"A base backup is due every {_roughly(archive.base_every_ms / 1000)}. "
+        return CheckResult(WARNING, "archive", found, due + _READ_ARCHIVER + _IF_ENDED)
+    if archive.verify_age_ms > MOST_UNVERIFIED_DAYS * 86_400_000:
+        remedy = "Run `assent snapshot verify` on it, with the endpoints and a key of this cluster."
+        return CheckResult(WARNING, "archive", found, remedy)
+    return CheckResult(OK, "archive", found)
+
+
+def _signed(milliseconds: int) -> str:
+    if abs(milliseconds) < 60_000:
+        return f"{round(milliseconds / 1000, 1) + 0.0:+.1f} s"  # the sum turns -0.0 into 0.0
+    return ("+" if milliseconds > 0 else "-") + _roughly(abs(milliseconds) / 1000)
+
+
+def _roughly(seconds: float) -> str:
+    return " ".join(format_duration(max(0, round(seconds))).split()[:4])
