@@ -132,18 +132,25 @@ class Replay:
             del rebuilt
         raise NoSuchMoment(f"the store never had revision {revision}: it was raised beyond it, to {after}")
 
-    def at_time(self, time_ms: int) -> Rebuilt:
+    def at_time(self, time_ms: int, stop: AtTime | None = None) -> Rebuilt:
+        """A caller that has had the newest store passes the stop that it gave, which saves a replay."""
         wanted = f"{time_of(time_ms).astimezone():%Y-%m-%d %H:%M:%S %z}"
+        stop = stop or AtTime.by(self.newest()[0].machine, time_ms)
         bases = [base for base in self.catalog.bases if base.mark.time_ms <= time_ms]
         self._check_start(bases, wanted)
-        rebuilt = self._run(bases, stop := AtTime(time_ms))
+        rebuilt = self._start(bases)
+        while stop.is_passed(rebuilt.machine):  # the archiver's clock, which named the base, was behind
+            bases = [base for base in bases if base.log_index < rebuilt.machine.applied_index]
+            if not bases:
+                raise NoSuchMoment(
+                    f"by the cluster's clocks the archive begins at {rebuilt.mark}, after {wanted}. If they "
+                    f"were wrong, name a revision. {_LIST}"
+                )
+            del rebuilt  # one store at a time
+            rebuilt = self._start(bases)
+        self._apply(rebuilt, stop)
         if not rebuilt.machine.history.is_recorded:
             raise NoSuchMoment(f"the cluster recorded no times at {wanted}: name a revision. {_LIST}")
-        if rebuilt.mark.time_ms > time_ms:
-            raise NoSuchMoment(
-                f"at {wanted} the history's time was ahead of the archiver's clock, at {rebuilt.mark}. So "
-                f"that time does not tell which changes you mean: name a revision. {_LIST}"
-            )
         span = self._span_of(bases[-1])
         was_quiet = rebuilt.machine.applied_index >= span.last_index and time_ms <= span.last_time_ms
         if not (stop.is_reached or was_quiet):
@@ -244,9 +251,12 @@ class Replay:
     def _run(self, bases: Sequence[Base], stop: Stop) -> Rebuilt:
         """Begins with the last of `bases` that is intact, and goes as far as the stop and the pieces
         allow."""
+        self._apply(rebuilt := self._start(bases), stop)
+        return rebuilt
+
+    def _start(self, bases: Sequence[Base]) -> Rebuilt:
         for base in reversed(bases):
             if (rebuilt := self._restore(base)) is not None:
-                self._apply(rebuilt, stop)
                 return rebuilt
         why = "; ".join(self.damages[base.name] for base in bases[-3:])
         raise DamagedArchive(f"no base backup up to then can be restored: {why}. {_LIST}")

@@ -15,6 +15,7 @@ from zlib import crc32
 from kvstore.archive.catalog import Mark, ms_of
 from kvstore.archive.errors import DamagedArchive
 from kvstore.archive.replay import Rebuilt, Replay
+from kvstore.archive.stops import AtTime
 from kvstore.backup.backup_file import BackupFile
 from kvstore.backup.restore import RestoredNode, write_node
 from kvstore.protocol.users import User
@@ -61,8 +62,9 @@ def moment_of(replay: Replay, when: When, *, keeps_users: bool = False) -> Momen
     rebuilt, why_short = replay.newest()
     later, known_to = rebuilt.machine.users.frozen(), rebuilt.mark
     last_index = rebuilt.machine.applied_index
+    stop = None if isinstance(when, int) else AtTime.by(rebuilt.machine, ms_of(when))
     del rebuilt  # one store at a time
-    rebuilt = replay.settled_at(when) if isinstance(when, int) else store_at(replay, when)
+    rebuilt = replay.settled_at(when) if isinstance(when, int) else replay.at_time(ms_of(when), stop)
     machine, is_earlier = rebuilt.machine, last_index > rebuilt.machine.applied_index
     added = _added(machine.users.frozen(), later) if is_earlier else []
     removed, changed = _remove_users(machine, later) if is_earlier and not keeps_users else ([], [])

@@ -7,15 +7,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvstore import protocol
 from kvstore.archive import service
-from kvstore.archive.catalog import Base, Mark
+from kvstore.archive.catalog import Base, Mark, time_of
 from kvstore.archive.errors import DamagedArchive, NoSuchMoment, NothingSaved, PlaceFailed, WrongArchive
 from kvstore.archive.expectation import Expectation
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy
 from kvstore.archive.replay import Replay
-from kvstore.archive.restore import store_at
+from kvstore.archive.restore import moment_of, store_at
 from kvstore.errors import NoLeader
 from kvstore.protocol.archives import ExpectedArchive
+from kvstore.protocol.history import set_time_body, time_body, version_bodies
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, MemoryPlace, World
 
 YEAR_MS = 365 * 24 * HOUR * 1000
@@ -154,6 +156,51 @@ def test_a_time_at_which_the_history_was_ahead_is_refused():
     run_for(world, 1)
     with pytest.raises(NoSuchMoment, match="name a revision"):
         Replay(world.place).at_time(BEGAN_MS + 2000 * HOUR)
+
+
+def world_with_a_wrong_clock(ahead_ms):
+    """Returns it with a time before the wrong write."""
+    world = World()
+    world.write(*version_bodies(4, world.now_ms))
+    run_for(world, 3)
+    before_ms = world.now_ms - 1000 * HOUR
+    world.write(time_body(world.now_ms + ahead_ms), protocol.put_body(0, 0, 0, b"/wrong", b""))
+    return world, before_ms
+
+
+def test_a_time_at_which_the_clock_was_behind_is_refused():
+    world, _ = world_with_a_wrong_clock(-600_000)
+    doubtful_ms = world.now_ms - 300_000
+    run_for(world, 2)
+    for restore in (store_at, moment_of):
+        with pytest.raises(NoSuchMoment, match="clock of the cluster was wrong"):
+            restore(Replay(world.place), time_of(doubtful_ms))
+    assert Replay(world.place).at_time(world.now_ms).machine.revision == world.machine.revision
+
+
+def test_after_a_clock_was_ahead_times_are_refused_until_the_time_is_set_back():
+    world, before_ms = world_with_a_wrong_clock(24 * HOUR * 1000)
+    run_for(world, 2)
+    doubtful_ms = world.now_ms - 1000
+    with pytest.raises(NoSuchMoment, match="clock of the cluster was wrong"):
+        Replay(world.place).at_time(doubtful_ms)
+    world.write(set_time_body(0, 0, 0))
+    for seconds in (60, 60, HOUR, 60):
+        run_for(world, 1, seconds)
+    replay = Replay(world.place)
+    assert replay.catalog.spans[-1].end.time_ms == world.now_ms
+    for time_ms in (before_ms, *list(world.revision_at)[-4:]):
+        assert moment_of(replay, time_of(time_ms)).mark.revision == world.revision_at[time_ms]
+    with pytest.raises(NoSuchMoment, match="clock of the cluster was wrong"):
+        replay.at_time(doubtful_ms)
+
+
+def test_an_archiver_whose_clock_is_behind_does_not_shift_the_times():
+    world = World()
+    world.clock_ahead_ms = -2000 * HOUR
+    run_for(world, 4)
+    for time_ms, revision in list(world.revision_at.items())[1:]:
+        assert Replay(world.place).at_time(time_ms).machine.revision == revision
 
 
 def test_bases_with_names_from_the_future_are_rotated():

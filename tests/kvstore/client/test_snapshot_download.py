@@ -51,6 +51,7 @@ from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.disk.snapshot_files import CHUNK_BYTES
+from raft.replication.log_export import LIVE_SECONDS
 from raft.replication.snapshot_export import STREAM_SLICE_BYTES
 
 A, B = "tcp://127.0.0.1:1", "tcp://127.0.0.1:2"
@@ -455,3 +456,14 @@ def test_without_a_majority_the_error_names_the_way_that_works(error: AssentErro
     nodes.fault = lambda endpoint, request: error
     with pytest.raises(type(error), match="assent snapshot salvage"):
         nodes.save(lambda data: None)
+
+
+def test_a_purge_outwaits_the_log_that_is_held_for_an_archiver_that_has_stopped() -> None:
+    nodes, opened = Nodes(), Opened("n1", "00ff", 5, 2, 1, 0, b"{}")
+
+    def held(endpoint: str, request: SnapshotRequest) -> object:
+        nodes.wait(1)
+        return Pending(0) if nodes.seconds < LIVE_SECONDS else opened
+
+    nodes.fault = held
+    assert nodes.run(take_steps(A, timeout_seconds=5, now=lambda: nodes.seconds, purge=True)).log_index == 5
