@@ -15,6 +15,7 @@ from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.data.quotas import size_text
 from kvstore.cli.history.asking import agrees, has_terminal
 from kvstore.cli.history.purge import purge
+from kvstore.cli.history.set_time import set_time
 from kvstore.cli.moments import Period
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Size
@@ -108,6 +109,7 @@ def release(ctx: click.Context, path: str, yes: bool) -> None:
 
 
 history.add_command(purge)
+history.add_command(set_time)
 
 
 def _change(

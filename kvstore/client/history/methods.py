@@ -7,7 +7,7 @@ of them for asyncio.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
 from math import ceil
 from typing import Any, Generic, TypeAlias, TypeVar
 
@@ -34,7 +34,7 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.messages import check_message
 from kvstore.client.ops.paths import check, checked
 from kvstore.client.ops.tree import tree_path
-from kvstore.client.ops.upkeep import keep_later_steps
+from kvstore.client.ops.upkeep import keep_later_steps, set_time_steps
 from kvstore.client.results import ChildrenResult, Event, KeyValue
 from kvstore.client.steps import Steps
 from kvstore.protocol import history, is_integer
@@ -50,9 +50,10 @@ Done = TypeVar("Done")
 Flag = TypeVar("Flag")
 Kept = TypeVar("Kept")
 Dropped = TypeVar("Dropped")
+Span = TypeVar("Span")
 
 
-class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag, Kept, Dropped]):
+class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag, Kept, Dropped, Span]):
     """Who changed what and when, the keys as they were, and undo.
 
     A moment is a revision, or a datetime with a time zone. A `path` stands for its own key and all below it.
@@ -309,6 +310,14 @@ class History(Generic[Logged, Number, View, Changes, Stamps, Planned, Done, Flag
         dropped: Dropped = self._carry_out(steps, timeout_seconds)
         return dropped
 
+    def set_time(self, *, timeout_seconds: float | None = None) -> Span:
+        """Sets the history's time back to the cluster's clock, after a clock was ahead. It needs `operate`.
+
+        No stamp is rewritten. Returns how far the time went back.
+        """
+        back: Span = self._carry_out(_set_time_steps(), timeout_seconds)
+        return back
+
 
 def _checked(plan: Plan) -> Plan:
     if not isinstance(plan, Plan):
@@ -324,6 +333,11 @@ def _undo_plan(revision: int, force: bool, jobs: bool) -> Steps[Plan]:
 
 def _applied(planning: Steps[Plan], message: str | None) -> Steps[Applied]:
     return (yield from undo.apply_steps((yield from planning), message))
+
+
+def _set_time_steps() -> Steps[timedelta]:
+    before_ms, after_ms = yield from set_time_steps()
+    return timedelta(milliseconds=max(0, before_ms - after_ms))
 
 
 def _keep_steps(path: bytes, seconds: int, max_bytes: int, after_seconds: int) -> Steps[bool]:
@@ -355,7 +369,17 @@ _Soon: TypeAlias = Coroutine[Any, Any, _Result]
 BlockingPast: TypeAlias = Past[KeyValue | None, ChildrenResult, list[KeyValue]]
 AsyncPast: TypeAlias = Past[_Soon[KeyValue | None], _Soon[ChildrenResult], _Soon[list[KeyValue]]]
 BlockingHistory: TypeAlias = History[
-    Log, int, BlockingPast, list[KeyChange], list[Stamp | None], Plan, Applied, bool, list[KeptPath], Purged
+    Log,
+    int,
+    BlockingPast,
+    list[KeyChange],
+    list[Stamp | None],
+    Plan,
+    Applied,
+    bool,
+    list[KeptPath],
+    Purged,
+    timedelta,
 ]
 AsyncHistory: TypeAlias = History[
     _Soon[Log],
@@ -368,4 +392,5 @@ AsyncHistory: TypeAlias = History[
     _Soon[bool],
     _Soon[list[KeptPath]],
     _Soon[Purged],
+    _Soon[timedelta],
 ]
