@@ -81,8 +81,15 @@ class SavedPlans:
         return 0
 
     def save(self, saved: Saved) -> Path:
-        """Raises OSError. The file is whole, or as it was before."""
-        file = self.file(saved.plan.revision)
+        """Raises OSError. The file is whole, or as it was before.
+
+        The file of an earlier attempt stays if it has all these keys: it may have the last copy of others.
+        """
+        file, earlier = self.file(saved.plan.revision), self.load(saved.plan.revision)
+        if earlier and {each.key for each in earlier.plan.changes} >= {
+            each.key for each in saved.plan.changes
+        }:
+            return file
         file.parent.mkdir(0o700, parents=True, exist_ok=True)
         descriptor, unfinished = tempfile.mkstemp(".part", file.name, file.parent)  # only its owner reads it
         try:

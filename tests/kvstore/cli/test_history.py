@@ -369,10 +369,9 @@ def test_an_interrupted_repair_is_finished_from_its_file_when_its_history_is_gon
 
 def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, monkeypatch):
     typed, wanted, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
-    for name in "def":
-        desk.put(name, "later")
+    desk.put("f", "later")
     assert str(file) in desk(typed).stderr
-    assert desk.values == wanted | dict.fromkeys("def", b"later")
+    assert desk.values == wanted | {"f": b"later"}
     desk(f"{typed} --force")
     assert desk.values == wanted and not file.exists()
 

@@ -6,7 +6,8 @@ from base64 import b64encode
 
 import pytest
 
-from kvstore.client import Operation
+from kvstore.client import DeadlineExceeded, Operation
+from kvstore.client.history import undo
 from kvstore.http import access, plans
 from kvstore.recipes import Jobs, Schedule
 from tests.kvstore.http.conftest import World
@@ -135,6 +136,31 @@ def test_an_admin_operates(world: World, site: Site) -> None:
     listed = boss.ok("users")
     [ann] = [each for each in listed["users"] if each["name"] == "ann"]
     assert (ann["rights"], ann["limits"]["leases"]) == (["write /app"], 3) and "scrypt" not in repr(listed)
+
+
+def test_an_interrupted_undo_is_finished_by_the_same_button(
+    world: World, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def only_one(batch, message):
+        if written:
+            raise DeadlineExceeded("the connection is lost")
+        written.append(batch)
+        return write(batch, message)
+
+    root, ann, write, written = world.root, site.browser("ann"), undo._write_steps, []
+    for name in "abc":
+        root.put(f"/app/large/{name}", name * 900_000)
+    root.history.keep("/app/large", 3600, max_bytes=1)
+    asked = {"action": "undo", "revision": root.delete_tree("/app/large").revision}
+    with monkeypatch.context() as patch:
+        patch.setattr(undo, "_write_steps", only_one)
+        failed = ann.ask("plan/apply", asked | {"digest": ann.ok("plan", asked)["digest"]})
+    assert failed.status == 503 and "1 of 3 keys" in failed.body["error"]
+    root.compact(root.put("/app/elsewhere", "").revision)
+    rest = ann.ok("plan/apply", asked | {"digest": ann.ok("plan", asked)["digest"]})
+    assert (rest["done"], rest["skipped"], root.usage("/app/large").keys) == (2, [], 3)
+    root.history.release("/app/large")
+    root.delete_tree("/app/large")
 
 
 def test_bad_input_is_refused(world: World, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
