@@ -17,7 +17,7 @@ import click
 from kvstore.cli import exit_codes, output
 from kvstore.cli.admin.archive import ARCHIVE, Command, opened, replaying, warn
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
-from kvstore.cli.history.asking import agrees, has_terminal
+from kvstore.cli.asking import agrees, has_terminal
 from kvstore.cli.moments import Period
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE

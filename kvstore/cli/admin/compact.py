@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import exit_codes, output
-from kvstore.cli.history.asking import YES, agrees, has_terminal
+from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress

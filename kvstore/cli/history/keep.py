@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from kvstore.cli import Group, escapes, exit_codes, output
+from kvstore.cli.asking import agrees, has_terminal
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.data.quotas import size_text
-from kvstore.cli.history.asking import agrees, has_terminal
 from kvstore.cli.history.purge import purge
 from kvstore.cli.history.set_time import set_time
 from kvstore.cli.moments import Period

@@ -9,8 +9,8 @@ import click
 
 from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.compact import compact_logs, say_compaction
+from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.data.kv import key_bytes
-from kvstore.cli.history.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.client.history.purge import Earlier, below_steps, earlier_steps, keys_steps

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import click
 
 from kvstore.cli import exit_codes, output
-from kvstore.cli.history.asking import YES, agrees, has_terminal
+from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.times import format_duration, format_time
 from kvstore.client.history_results import time_of

@@ -15,8 +15,8 @@ from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.archive import archive_at, store_in
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
 from kvstore.cli.admin.wal import BACKUP
+from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.history import show, show_plan
-from kvstore.cli.history.asking import YES, agrees, has_terminal
 from kvstore.cli.history.look import PREFIX, keys_of
 from kvstore.cli.history.saved_plans import Saved, SavedPlans
 from kvstore.cli.moments import MESSAGE, Moment, explained

@@ -257,6 +257,17 @@ def test_the_source_of_an_interrupted_plan_is_held_until_it_is_done(
     assert client.history.kept()[0].floor >= deleted
 
 
+def test_a_client_under_a_path_finishes_its_interrupted_revert(client, monkeypatch):
+    monkeypatch.setattr(undo, "KEYS_AT_ONCE", 4)
+    before, part = fill(client, 10), client.under("/app")
+    client.history.keep("/app", 3600, max_bytes=6000)
+    then = client.delete_tree("/app").revision - 1
+    interrupt(part, part.history.plan_revert("/", then), 1)
+    client.compact(client.put("/other", "").revision)
+    part.history.revert("/", then)
+    assert state(client, "/app") == before
+
+
 def test_a_purge_that_would_miss_all_values_of_a_path_is_refused_unless_it_is_recursive(client):
     client.history.keep("/app", 3600)
     fill(client, 3, "secret")
