@@ -72,6 +72,7 @@ nav:
           - docs/recipes/celery.md
           - docs/recipes/groups.md
           - docs/recipes/cache.md
+          - docs/recipes/settings.md
           - docs/recipes/keys.md
       - docs/library.md
       - docs/actors.md

@@ -94,7 +94,6 @@ WOULD_DROP: Final = 50
 # The cluster version says which rules hold. Release 0.N brought version N.
 FIRST_CLUSTER_VERSION: Final = 2  # that of a log without a raise, as releases 0.1 and 0.2 wrote it
 CLUSTER_VERSION: Final = 4  # the newest that this program knows
-NEW_RULES: Final = CLUSTER_VERSION
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this mark may do everything.
 MARK: Final = INTERNAL_BYTE + INTERNAL_BYTE

@@ -32,7 +32,7 @@ from kvstore.client.results import Event, KeyValue, WatchBatch
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
 from kvstore.recipes.background_steps import Background, Bell, CallBack, Next, OffLoop
-from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State
+from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State, why_older
 from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, is_awaited
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
 
 Items = dict[bytes, KeyValue]
+Changes = list[tuple[bytes, KeyValue | None, KeyValue | None]]  # each name with its new and former record
 # A cache, or a subclass such as the instances of a service.
 Blocking = TypeVar("Blocking", bound="Cache[Client]")
 Awaited = TypeVar("Awaited", bound="Cache[AsyncClient]")
@@ -70,6 +71,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     Exceptions that it raises are logged.
 
     With a `file`, the cache keeps its last state there, and starts from it if the cluster does not answer.
+    It keeps that state, and warns, if the cluster comes back empty or older.
     """
 
     def __init__(
@@ -89,6 +91,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._file = None if file is None else CacheFile(file, client.lowlevel.path, self._prefix)
         self._copy: Items | None = None  # None until start()
         self._revision = 0
+        self._filed: State | None = None  # what the file had at the start, until the cluster has answered
         self._is_outdated = False  # changes are missing, so everything has to be read again
         self._fresh_at = float("-inf")  # at this time, the copy had all changes
         self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
@@ -229,6 +232,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
         if self._copy is None or self._end is not None:
             kept = None if self._file is None else (yield OffLoop(self._file.load))
+            self._filed = kept if isinstance(kept, State) else None
             try:
                 yield from self._read()
             except (Unreachable, RequestRefused) as error:
@@ -288,19 +292,44 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 break
             except Compacted:  # between two pages
                 items.clear()
-        yield from self._replace(State(items, revision, asked_at), is_read=True)
+        state = State(items, revision, asked_at)
+        yield from self._guard_file(state)
+        yield from self._replace(state, is_read=True)
+
+    def _guard_file(self, read: State) -> Steps[None]:
+        """Keeps the file if the cluster seems to have lost what is in it."""
+        former = self._filed or (self._state() if self._void is not None else None)
+        if self._file is not None and former is not None and former.items:
+            reason = why_older(former, read)
+            if not (reason or read.items or (yield from self._was_here(former))):
+                reason = "the cluster has none of these keys"
+            if reason:
+                yield OffLoop(partial(self._file.keep, former.revision, reason))
+        self._filed = None
+
+    def _was_here(self, state: State) -> Steps[bool]:
+        """Tells whether the cluster's own history has this state, so that its keys were merely deleted."""
+        item = next(iter(state.items.values()))
+        try:
+            return bool((yield kv.get_call(item.key, "linearizable", state.revision)) == item)
+        except Compacted:
+            return False
 
     def _replace(self, state: State, *, is_read: bool = False) -> Steps[None]:
         """Takes a state that was read from the cluster or from the file, and reports the differences."""
         former, items = self._copy or {}, state.items
+        self._accept(items, state.revision)
         self._copy, self._revision, self._fresh_at = state
         if is_read:
             self._is_outdated, self._void = False, None
         self._bell.ring()
         if is_read and self._file is not None:
             yield OffLoop(self._save)
-        for name in sorted(former.keys() | items.keys()):
-            yield from self._tell(name, items.get(name), former.get(name))
+        names = sorted(former.keys() | items.keys())
+        yield from self._report([(name, items.get(name), former.get(name)) for name in names])
+
+    def _accept(self, items: Items, revision: int) -> None:
+        """For a subclass: called with each new state, before anybody can wait for its revision."""
 
     def _save(self) -> None:
         """Writes the file, unless the cache has nothing that came from the cluster and still holds."""
@@ -386,19 +415,20 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             elif former is not None:
                 del items[name]
             changes.append((name, item, former))
+        if events:
+            self._accept(items, batch.revision)
         self._copy, self._revision = items, max(self._revision, batch.revision)
         if events and self._file is not None:
             self._file.note_change()
         self._note_freshness()
         self._bell.ring()
-        for change in changes:
-            yield from self._tell(*change)
+        yield from self._report(changes)
 
-    def _tell(self, name: bytes, item: KeyValue | None, former: KeyValue | None) -> Steps[None]:
-        if self._on_change is None or item == former:
-            return
-        value, previous = (None if each is None else each.value for each in (item, former))
-        yield CallBack("on_change", self._on_change, Changed(name, value, previous))
+    def _report(self, changes: Changes) -> Steps[None]:
+        for name, item, former in changes:
+            if self._on_change is not None and item != former:
+                value, previous = (None if each is None else each.value for each in (item, former))
+                yield CallBack("on_change", self._on_change, Changed(name, value, previous))
 
     def _check(self, watch: Any) -> Steps[None]:
         """Asks the cluster for its revision. If the cache has not yet reached the revision of the previous

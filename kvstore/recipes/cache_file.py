@@ -60,6 +60,17 @@ class State(NamedTuple):
     fresh_at: float
 
 
+def why_older(former: State, read: State) -> str:
+    """Returns how a state shows that the cluster has lost writes, or nothing. A restore raises the revision
+    of the store, but not those of the keys."""
+    if read.revision < former.revision:
+        return f"the cluster is at revision {read.revision}, and the file at {former.revision}"
+    for name, item in read.items.items():
+        if name in former.items and item.mod_revision < former.items[name].mod_revision:
+            return f"the cluster has an older value of {item.key.decode(errors='replace')}"
+    return ""
+
+
 class CacheFile:
     """Owned by one cache. Any thread may call its methods."""
 
@@ -75,6 +86,8 @@ class CacheFile:
         self._tried_at = -math.inf
         self._is_unusable = False  # the file has something else, which must not be lost
         self._is_failing = False
+        self._is_held = False  # the file has a state that the cluster has lost, and nothing has changed since
+        self._former = ""  # the name that this state gets, too, before the file is replaced
         register(self)
 
     def _on_fork(self) -> None:
@@ -117,8 +130,23 @@ class CacheFile:
         # A clock that was set back cannot tell the age.
         return State(items, revision, time.monotonic() - age_seconds if age_seconds >= 0 else -math.inf)
 
+    def keep(self, revision: int, reason: str) -> None:
+        """Leaves the file as it is until the keys change, and keeps its state under another name for good."""
+        self._is_held, self._former = True, f"{self.path}.former-{revision}"
+        text = "event=cache_file_kept file=%r reason=%r copy=%r"
+        client_log().warning(text, self.path, reason, self._former)
+        with self._writing, suppress(OSError):  # the next save tries again, and says why it cannot
+            self._copy_former()
+
+    def _copy_former(self) -> None:
+        """Another worker may have been first, and may have replaced the file since."""
+        if self._former and not os.path.exists(self._former):
+            with suppress(FileNotFoundError), open(self.path, "rb") as file:
+                self._replace(self._former, file.read())
+        self._former = ""
+
     def note_change(self) -> None:
-        self._is_changed = True
+        self._is_changed, self._is_held = True, False
 
     def lags(self, fresh_at: float) -> bool:
         return self._is_changed or fresh_at > self._saved_fresh_at
@@ -126,18 +154,21 @@ class CacheFile:
     def due_at(self, fresh_at: float) -> float:
         """Returns when the file should be written next, by the monotonic clock."""
         is_outdated = self._is_changed or fresh_at - self._saved_fresh_at >= REFRESH_SECONDS
-        return self._tried_at + SAVE_SECONDS if is_outdated else math.inf
+        return self._tried_at + SAVE_SECONDS if is_outdated and not self._is_held else math.inf
 
     def save(self, state: Callable[[], State]) -> None:
         """Writes the newest state. A failure is logged, because the cache works without its file."""
         with self._writing:  # so that no older state replaces a newer one
+            if self._is_held:
+                return
             self._is_changed = False
             items, revision, fresh_at = state()
             rows = [(name, *item[1:]) for name, item in items.items()]
             fresh_time = time.time() - (time.monotonic() - fresh_at)
             body = msgpack.packb((self._whole_prefix, revision, fresh_time, rows))
             try:
-                self._replace(b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body)
+                self._copy_former()
+                self._replace(self.path, b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body)
             except OSError as error:
                 if not self._is_failing:
                     client_log().warning("event=cache_file_not_written file=%r error=%r", self.path, error)
@@ -146,7 +177,7 @@ class CacheFile:
                 self._saved_fresh_at, self._is_failing = fresh_at, False
             self._tried_at = time.monotonic()
 
-    def _replace(self, *parts: bytes) -> None:
+    def _replace(self, path: str, *parts: bytes) -> None:
         folder = os.path.dirname(self.path)
         os.makedirs(folder, 0o700, exist_ok=True)
         descriptor, partial = tempfile.mkstemp(dir=folder, prefix=".cache-")  # of mode 0600
@@ -159,7 +190,7 @@ class CacheFile:
                 with suppress(FileNotFoundError):
                     os.replace(self.path, self.path + ".unusable")
                 self._is_unusable = False
-            os.replace(partial, self.path)
+            os.replace(partial, path)
         except BaseException:
             with suppress(OSError):
                 os.unlink(partial)

@@ -37,6 +37,7 @@ from kvstore.client.steps import FOREVER, Change, Steps
 from kvstore.errors import AssentError, ClientClosed, LeaseNotFound
 from kvstore.recipes.background_steps import Background, Bell, CallBack
 from kvstore.recipes.cache import Cache, Changed
+from kvstore.recipes.cache_file import FileName
 from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, commit, is_awaited
 
 if TYPE_CHECKING:
@@ -85,10 +86,19 @@ class Registry(Recipe[Face]):
         return registration
 
     def find(
-        self, service: str | bytes, *, on_change: Callable[[Changed], object] | None = None
+        self,
+        service: str | bytes,
+        *,
+        on_change: Callable[[Changed], object] | None = None,
+        file: FileName | None = None,
     ) -> Instances[Face]:
-        """Returns a cache of the instances of a service, to be started like any other Cache."""
-        return Instances(self._client, self._path(service) + b"/", prefix=True, on_change=on_change)
+        """Returns a cache of the instances of a service, to be started like any other Cache.
+
+        With a `file`, it can start from the instances that it knew last, while the cluster does not answer.
+        """
+        return Instances(
+            self._client, self._path(service) + b"/", prefix=True, on_change=on_change, file=file
+        )
 
     def _path(self, service: str | bytes) -> bytes:
         name = _name("service", service)

@@ -129,7 +129,7 @@ def python_blocks() -> list[str]:
 
 
 def test_the_client_example_runs(cluster: ProcessCluster) -> None:
-    [example] = [text for text in python_blocks() if "kvstore.client" in text]
+    [example] = [text for text in python_blocks() if "client.put" in text]
     done = subprocess.run(
         [sys.executable, "-c", undocumented(example, cluster)],
         capture_output=True,
@@ -140,6 +140,18 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     assert done.stderr == ""
     assert "KeyValue(key=b'/app/config/timeout', value=b'60'" in done.stdout
     assert re.search(r"^\d+ b'/app/config/timeout' b'60'$", done.stdout, re.MULTILINE)
+
+
+def test_the_example_of_settings_has_ten_lines_and_runs(cluster: ProcessCluster) -> None:
+    [example] = [text for text in python_blocks() if "Settings(" in text]
+    assert len(example.splitlines()) <= 10
+    with Client(cluster.endpoints) as client:
+        client.put("/app/config/timeout", "60")
+    command = [sys.executable, "-c", example]
+    done = subprocess.run(
+        command, capture_output=True, text=True, env=environment(cluster), timeout=COMMAND_SECONDS
+    )
+    assert (done.stdout, done.stderr) == ("60.0\n", "")
 
 
 def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:

@@ -21,7 +21,10 @@ TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 
 @pytest.mark.parametrize(
     "name",
-    ["recipes", "recipes/locks", "recipes/queues", "recipes/groups", "recipes/cache", "recipes/schedules"],
+    [
+        "recipes",
+        *(f"recipes/{name}" for name in ("locks", "queues", "groups", "cache", "schedules", "settings")),
+    ],
 )
 def test_its_code_runs(name):
     code = "\n".join(block.text for block in blocks(DOCS / f"{name}.md") if block.info == "python")

@@ -195,6 +195,12 @@ TABLE = {
         )
         for name in ("cluster_clock", "job_run", "jobs", "schedule", "timetable")
     },
+    **{
+        f"kvstore/recipes/{name}.py": Room(
+            ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"pydantic", "pydantic_settings"}
+        )
+        for name in ("settings", "settings_fields")
+    },
     "kvstore/recipes/celery_beat.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"celery", "datetime", "logging", "time"},

@@ -13,9 +13,9 @@ import pytest
 
 from kvstore.client import Client, KeyValue
 from kvstore.errors import RequestRefused
-from kvstore.recipes import Cache, CacheFileUnusable, Changed, cache_file
+from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
 from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
-from tests.kvstore.client.fake_server import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, wait_for
 from tests.recipes.faces import WAIT_SECONDS
 from tests.recipes.test_cache import caught_up, started
 
@@ -140,3 +140,49 @@ def test_each_cut_and_each_changed_byte_is_noticed(file):
             assert isinstance(loaded(file), CacheFileUnusable)
     file.write_bytes(whole.replace(b"cache 1", b"cache 99"))
     assert "has format 99" in loaded(file).reason
+
+
+@pytest.mark.parametrize("how", ["empty", "older revision", "empty, and further", "older key"])
+def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer, file, caplog, how):
+    for value in "234":
+        revision = writer.put("/app/a", value).revision
+    with started(face, "/app", file=file):
+        good = file.read_bytes()
+    with FakeCluster(1) as other, Client(other.endpoints) as client:
+        if how.startswith("older"):
+            client.put("/app/a", "1")
+        for _ in range(10 if how in ("empty, and further", "older key") else 0):
+            client.put("/other", "")
+        cache = face.do(Cache(face.client(other.endpoints), "/app", file=file).start)
+        assert cache.get("a") == (b"1" if how.startswith("older") else None)
+        face.do(cache.close)
+        assert file.read_bytes() == good and "event=cache_file_kept" in caplog.text
+        face.do(cache.start)
+        client.put("/app/b", "new")
+        caught_up(face, cache)
+        face.do(cache.close)
+    assert b"b" in loaded(file).items
+    former = Path(f"{file}.former-{revision}")
+    assert former.read_bytes() == good and former.stat().st_mode & 0o777 == 0o600
+
+
+def test_keys_that_were_merely_deleted_leave_no_former_file(face, writer, file, caplog):
+    with started(face, "/app", file=file):
+        pass
+    writer.delete("/app/a")
+    with started(face, "/app", file=file):
+        assert loaded(file).items == {}
+    assert [*file.parent.iterdir()] == [file] and not caplog.text
+
+
+def test_the_instances_of_a_service_start_from_a_file(cluster, writer, file):
+    services = Registry(writer, "/services")
+    with services.register("web", "10.0.0.7:80"), services.find("web", file=file):
+        saved = file.read_bytes()
+    file.write_bytes(saved)
+    cluster.lead(None)
+    with (
+        Client(cluster.endpoints, timeout_seconds=0.2) as client,
+        Registry(client, "/services").find("web", file=file) as web,
+    ):
+        assert web.choose() == b"10.0.0.7:80"

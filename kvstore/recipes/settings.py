@@ -1,0 +1,287 @@
+"""Typed settings that change while the program runs: a pydantic model over a Cache.
+
+May know: the cache, the history, and pydantic, which comes with the extra `settings`. It uses no keys of its
+own. Each revision of the cache is validated as a whole, and only a valid one replaces the model.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, overload
+
+from kvstore.client.arguments import check_function, wrong
+from kvstore.client.history.log import log_steps
+from kvstore.client.history.spans import Keys
+from kvstore.client.history.stamps import stamps_call
+from kvstore.client.logger import client_log
+from kvstore.client.steps import Steps
+from kvstore.errors import AssentError, NotApplied
+from kvstore.recipes.background_steps import CallBack
+from kvstore.recipes.cache import Cache, Changes, Items
+from kvstore.recipes.cache_file import FileName, State
+from kvstore.recipes.recipe_base import Face, is_awaited
+
+try:
+    from pydantic import BaseModel, ValidationError
+    from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
+
+    from kvstore.recipes.settings_fields import fields_of, names_of
+except ModuleNotFoundError as missing:
+    raise ModuleNotFoundError(f"{missing}: install it with `pip install 'assentd[settings]'`") from None
+
+if TYPE_CHECKING:
+    from kvstore.client.aio.client import AsyncClient
+    from kvstore.client.blocking.client import Client
+
+__all__ = ["CacheSource", "InvalidSettings", "Settings"]
+
+SEARCHED_REVISIONS: Final = 100  # of the path, for the last valid state
+NAMED_KEYS: Final = 5  # in a line of the log
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+class InvalidSettings(NotApplied):
+    """The keys do not make a valid model, and no earlier state is known that does."""
+
+    __slots__ = ()
+
+
+class CacheSource(PydanticBaseSettingsSource):
+    """A source for pydantic-settings that reads a started Cache, for `settings_customise_sources`."""
+
+    def __init__(self, settings_cls: type[BaseSettings], cache: Mapping[bytes, bytes]) -> None:
+        super().__init__(settings_cls)
+        self._cache = cache
+
+    def get_field_value(self, field: Any, field_name: str) -> tuple[Any, str, bool]:
+        return self().get(field_name), field_name, False
+
+    def __call__(self) -> dict[str, Any]:
+        """Other programs may have keys of their own below the path, which a BaseSettings would refuse."""
+        fields = fields_of(self.settings_cls, dict(self._cache.items()))
+        is_open = self.config.get("extra") == "allow"
+        known = names_of(self.settings_cls)
+        return {name: value for name, value in fields.items() if is_open or name in known}
+
+
+class Settings(Generic[Face, Model]):
+    """A pydantic `model` of the keys below a path: `with Settings(client, path, model) as settings`.
+
+    Nested fields are paths. An invalid change is logged, and the last valid model stays. If `model` is a
+    BaseSettings, its own sources, such as the environment, override the keys. `on_change` is called with each
+    new model, and first with the one at the start. `file` is that of a Cache, and gets only valid states.
+    """
+
+    def __init__(
+        self,
+        client: Face,
+        path: str | bytes,
+        model: type[Model],
+        *,
+        on_change: Callable[[Model], object] | None = None,
+        file: FileName | None = None,
+    ) -> None:
+        if not (isinstance(model, type) and issubclass(model, BaseModel)):
+            raise TypeError(wrong("model", model, "a class of pydantic, such as a BaseModel"))
+        check_function("on_change", on_change, may_be_awaited=is_awaited(client))
+        self._cache: _Validated[Face] = _Validated(client, path, _maker(model), on_change, file)
+
+    @property
+    def current(self) -> Model:
+        """The newest valid model. It never blocks. Keep the object to read several fields of one revision."""
+        model: Model = self._cache.valid().model
+        return model
+
+    @property
+    def revision(self) -> int:
+        """The revision of the keys that `current` was made of."""
+        return self._cache.valid().revision
+
+    @property
+    def error(self) -> str | None:
+        """Why the newest keys are not used; None if they are."""
+        return self._cache.error
+
+    def age_seconds(self) -> float:
+        """As for a Cache: how long ago all changes were certainly seen, valid or not."""
+        return self._cache.age_seconds()
+
+    @overload
+    def catch_up(self: Settings[Client, Model], *, timeout_seconds: float = ...) -> bool: ...
+
+    @overload
+    def catch_up(
+        self: Settings[AsyncClient, Model], *, timeout_seconds: float = ...
+    ) -> Coroutine[Any, Any, bool]: ...
+
+    def catch_up(self: Any, *, timeout_seconds: float = float("inf")) -> Any:
+        """Waits until all that was written before this call has been seen. Returns False on timeout."""
+        return self._cache.catch_up(timeout_seconds=timeout_seconds)
+
+    @overload
+    def start(self: Settings[Client, Model]) -> Settings[Client, Model]: ...
+
+    @overload
+    def start(self: Settings[AsyncClient, Model]) -> Coroutine[Any, Any, Settings[AsyncClient, Model]]: ...
+
+    def start(self) -> Any:
+        """Reads the keys, and follows them until close(). Returns this object. Raises InvalidSettings."""
+        return self._cache._client.lowlevel.run(self._start())
+
+    def _start(self) -> Steps[Any]:
+        yield from self._cache._start(may_be_empty=False)
+        return self
+
+    def close(self) -> None:
+        """Stops following the keys. The last model can still be read."""
+        self._cache.close()
+
+    def __enter__(self: Settings[Client, Model]) -> Settings[Client, Model]:
+        self._cache._check_block(is_async=False)
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self: Settings[AsyncClient, Model]) -> Settings[AsyncClient, Model]:
+        self._cache._check_block(is_async=True)
+        return await self.start()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+
+Maker = Callable[[dict[bytes, bytes]], Any]
+
+
+def _maker(model: type[BaseModel]) -> Maker:
+    if not issubclass(model, BaseSettings):
+        return lambda values: model.model_validate(fields_of(model, values))
+    own_sources, given = model.settings_customise_sources, dict[bytes, bytes]()
+
+    def with_keys(_: type, settings_cls: type[BaseSettings], *sources: Any, **named: Any) -> tuple[Any, ...]:
+        return *own_sources(settings_cls, *sources, **named), CacheSource(settings_cls, given)
+
+    about = {"__module__": model.__module__, "settings_customise_sources": classmethod(with_keys)}
+    extended = type(model.__name__, (model,), about)
+
+    def make(values: dict[bytes, bytes]) -> Any:
+        given.clear()
+        given.update(values)
+        return extended()
+
+    return make
+
+
+class _Valid(NamedTuple):
+    model: Any
+    revision: int
+    items: Items
+
+
+class _Validated(Cache[Face]):
+    def __init__(
+        self,
+        client: Face,
+        path: str | bytes,
+        make: Maker,
+        on_model: Callable[[Any], object] | None,
+        file: FileName | None,
+    ) -> None:
+        super().__init__(client, path, file=file)
+        self._make, self._on_model = make, on_model
+        self._valid: _Valid | None = None
+        self._told: Any = None  # the model that `on_model` has got last
+        self.error: str | None = None
+
+    def valid(self) -> _Valid:
+        if self._valid is None or self._items is None:  # that property notices a fork and a restore
+            raise RuntimeError("these settings have no model until start() has read the keys")
+        return self._valid
+
+    def _accept(self, items: Items, revision: int) -> None:
+        self.error = self._try(items, revision)
+
+    def _try(self, items: Items, revision: int) -> str | None:
+        """Returns why the keys are invalid. The text has no value, because any may be a secret."""
+        try:
+            model = self._make({name: item.value for name, item in items.items()})
+        except ValidationError as error:
+            return "; ".join(
+                f"{'/'.join(map(str, each['loc'])) or 'all'}: {each['msg']}" for each in error.errors()
+            )
+        except Exception as error:  # of a validator, or of another source
+            return f"{type(error).__name__}: {error}"
+        self._valid = _Valid(model, revision, items.copy())
+        return None
+
+    def _guard_file(self, read: State) -> Steps[None]:
+        """A worker that starts after an invalid change is to have the same model as those that run."""
+        filed = self._filed
+        yield from super()._guard_file(read)
+        if self._valid is None and (error := self._try(read.items, read.revision)):
+            with suppress(AssentError):
+                yield from self._search_history(read)
+            if self._valid is None and (filed is None or self._try(filed.items, filed.revision)):
+                raise InvalidSettings(
+                    f"the keys below {self._prefix.decode(errors='replace')} are invalid: {error}"
+                )
+
+    def _search_history(self, read: State) -> Steps[None]:
+        log = yield from log_steps(
+            Keys(self._prefix, "prefix"), None, read.revision, "", SEARCHED_REVISIONS, values=True
+        )
+        items = read.items.copy()
+        for entry in log.entries:
+            for change in entry.changes:
+                name = change.key[len(self._prefix) :]
+                if change.before is not None and not change.is_purged:
+                    items[name] = change.before
+                elif change.kind == "created":
+                    del items[name]
+                else:
+                    return
+            if not (entry.is_whole and items) or self._try(items, entry.revision - 1) is None:
+                return
+
+    def _report(self, changes: Changes) -> Steps[None]:
+        changed = [(self._prefix + name, item) for name, item, former in changes if item != former]
+        if self._valid is None:  # the cluster does not answer, and the file is that of another model
+            self._copy = None
+            raise InvalidSettings(
+                f"the cluster does not answer, and the keys in the file are invalid: {self.error}"
+            )
+        if self.error is not None and changed:
+            yield from self._complain(
+                [(key, item.mod_revision if item else self._revision) for key, item in changed]
+            )
+        model = self._valid.model
+        if self._on_model is not None and model != self._told:
+            self._told = model
+            yield CallBack("on_change", self._on_model, model)
+
+    def _complain(self, versions: list[tuple[bytes, int]]) -> Steps[None]:
+        """Names the keys of the newest change."""
+        revision = max(each for _, each in versions)
+        keys, stamp = [key for key, each in versions if each == revision], None
+        with suppress(AssentError):
+            [stamp] = yield stamps_call([(keys[0], revision)])
+        client_log().error(
+            "event=settings_invalid key=%r revision=%d author=%r error=%r effect=%r",
+            b", ".join(keys[:NAMED_KEYS]).decode(errors="replace"),
+            revision,
+            "unknown" if stamp is None else stamp.author,
+            self.error,
+            f"the settings of revision {self.valid().revision} stay",
+        )
+
+    def _save(self) -> None:
+        if self._valid is not None:
+            super()._save()
+
+    def _state(self) -> State:
+        state = super()._state()
+        valid = self._valid
+        return state if valid is None else State(valid.items, valid.revision, state.fresh_at)
