@@ -15,6 +15,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.protocol_codes import (
+    CLOCK_STEPPED,
     INTERNAL_BYTE,
     KEEP_HISTORY,
     LEASE_EXPIRE,
@@ -68,7 +69,7 @@ class StoreModel:
         self.time_ms = 0
         self.leases: dict[int, Lease] = {}
         self.expired: Callable[[int], None] = _nobody  # told of each lease that a leader ends
-        self.has_new_rules = False
+        self.has_new_rules = self._has_version_4 = False
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self._index = 0  # of the command that is being applied
         self.repeats = 0  # commands that came again, and must not have had an effect
@@ -94,6 +95,9 @@ class StoreModel:
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
             self.has_new_rules |= operation in (SWITCH_RULES, RAISE_VERSION)
+            self._has_version_4 |= operation == RAISE_VERSION
+            if operation == CLOCK_STEPPED and not self._has_version_4:
+                return [UPGRADE_NEEDED]
             execute = {LEASE_TICK: self._tick, LEASE_EXPIRE: self._expire}.get(operation)
             return [protocol.OK, self.revision] if execute is None else execute(*arguments)
         session, sequence, floor, operation, *arguments = msgpack.unpackb(body)

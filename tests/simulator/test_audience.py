@@ -84,7 +84,7 @@ PLANTS = [
     (gaps_that_are_passed_over, "attentive", MISSED),
     # It depends on what comes after the gap.
     (a_history_that_begins_one_too_late, "attentive", f"{MISSED}|{PROMISED}"),
-    (a_history_without_an_end, "attentive", f"{MISSED}|{PROMISED}"),
+    (a_history_without_an_end, "attentive", f"{MISSED}|{PROMISED}|is not complete: revisions"),
     (a_node_that_keeps_its_watchers_when_it_is_removed, "coming-and-going", LEFT),
     (consumers_that_are_believed_to_have_taken_what_waits, "attentive", PROMISED),
     (full_watches_that_never_go_on, "attentive", LEFT),

@@ -71,7 +71,8 @@ def leaders_that_look_now_and_then(patch: pytest.MonkeyPatch) -> None:
     [
         # The lease ends although the model knows of its renewal.
         (renewals_that_are_answered_and_do_not_count, r"answers .* at \d+, expected|was promised until"),
-        (expiry_at_a_moment_that_the_keeper_makes_up, "was promised until"),
+        # Its clock may be ahead of the cluster's time, or behind it.
+        (expiry_at_a_moment_that_the_keeper_makes_up, "was promised until|after the last renewal there are"),
         (leases_that_nobody_ends, "after the last renewal there are leases"),
         (leaders_that_do_not_count_the_time_without_one, r"the time at \d+: leases end \d+ ms late"),
         (

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import patch
 
 import msgpack
 import pytest
 
+from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.protocol import encode_results
 from raft.applier.fingerprint_comparison import Difference
 from raft.core.entries import EntryBatch, EntryKind, HardState, Recovered, SnapshotMeta
@@ -34,7 +36,8 @@ class Scene:
         for node in cluster.nodes.values():
             cluster.start(node)
         simulation.workload.start()
-        assert simulation.schedule.run_until(MOST_SECONDS, lambda: self._is_ripe(simulation))
+        with patch.object(NodeGateway, "_raise_version"):  # a raise would replace the log with a snapshot
+            assert simulation.schedule.run_until(MOST_SECONDS, lambda: self._is_ripe(simulation))
         leader = cluster.leader()
         assert leader is not None
         self.leader: SimulatedNode = leader
@@ -52,7 +55,12 @@ class Scene:
             for node in simulation.cluster.nodes.values()
         }
         is_even = done == {(len(bodies),) * 3} and simulation.cluster.leader() is not None
-        return is_even and len(bodies) >= ENOUGH and bodies[-1] is not None
+        return (
+            is_even
+            and len(bodies) >= ENOUGH
+            and bodies[-1] is not None
+            and bool(self.oracles.model.contents())
+        )
 
     def turn(self) -> None:
         self.oracles.turned(self.leader)
