@@ -46,6 +46,14 @@ _INDENTED = (
     "a line after it is indented. If that line continues the value, as in tox.ini and setup.cfg, use "
     "--multiline. If it is a setting of its own, remove its indentation"
 )
+_NO_SECTION = "\1"  # no text that is read has this sign
+_FLAG = re.compile(r"[\w-]+\s*")  # as in my.cnf
+_QUOTED_INI = re.compile(r"""(?P<whole>"(?:[^"\\]|\\.)*"|'[^']*')(?:\s*[;#].*)?""")
+_ESCAPED_INI = re.compile(r"""^".*(?:\\["\\]|\$\{)""")
+_QUOTES = (
+    "some programs read the quotes as part of the value. Use --quotes strip if they only enclose it, as for "
+    "PHP and MySQL, or else --quotes keep"
+)
 _INI_COMMENT = re.compile(r"\s[;#]|^;|^#(?:\s|$)")
 
 
@@ -57,7 +65,9 @@ def dump(tree: Tree, format_name: str) -> bytes:
     if not isinstance(tree, dict):
         raise TreeError("the tree", f"a single value is no {format_name} file; {_OTHERS}")
     if format_name == "ini":
-        texts: Any = {name: _texts(table, f"{name}/", format_name) for name, table in tree.items()}
+        sections = {name: table for name, table in tree.items() if isinstance(table, dict)}
+        texts: Any = _texts({name: tree[name] for name in tree if name not in sections}, "", format_name)
+        texts |= {name: _texts(table, f"{name}/", format_name) for name, table in sections.items()}
     else:
         texts = _texts(tree, "", format_name)
     data = _written(texts, format_name)
@@ -93,10 +103,8 @@ def _parts(texts: dict[str, Any]) -> Iterator[tuple[str, Any]]:
             yield name, {name: content}
 
 
-def _texts(table: Tree, path: str, format_name: str) -> dict[str, str]:
+def _texts(table: dict[str, Tree], path: str, format_name: str) -> dict[str, str]:
     """The values as text. Raises TreeError if there is another level below."""
-    if not isinstance(table, dict):
-        raise TreeError(path.strip("/"), f"{format_name} has no values outside a section; {_OTHERS}")
     for name, value in table.items():
         if isinstance(value, (dict, list)) and value:  # the texts {} and [] are values like any other
             raise TreeError(
@@ -237,32 +245,9 @@ def _dump_properties(table: dict[str, str]) -> str:
 # ---- INI ----
 
 
-def _parse_ini(text: str, *, multiline: bool = False) -> dict[str, dict[str, str]]:
-    # Other programs support neither a section of defaults nor references between values.
-    parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=multiline)
-    parser.optionxform = str  # type: ignore[assignment,method-assign]  # keeps capitals
-    parser.SECTCRE = _SECTION
-    try:
-        parser.read_string(text)
-    except configparser.MissingSectionHeaderError as error:
-        problem = "a [section] must come first. If there is none, use --format properties"
-        if error.line.lstrip().startswith("["):
-            problem = f"{error.line.strip()!r} is more than a [section]"
-        raise TreeError(f"line {error.lineno}", problem) from None
-    except configparser.ParsingError as error:
-        number = error.errors[0][0]
-        line = text.split("\n")[number - 1]
-        problem = f"{line!r} is neither a [section] nor NAME=VALUE"
-        if line[:1].isspace() and not multiline:
-            problem += ". If it continues a value, use --multiline"
-        raise TreeError(f"line {number}", problem) from None
-    except (configparser.DuplicateSectionError, configparser.DuplicateOptionError) as error:
-        raise TreeError(f"line {error.lineno}", error.message.partition("]: ")[2]) from None
-    tables = {name: dict(parser[name]) for name in parser.sections()}
-    for section, table in tables.items():
-        for name, value in table.items():
-            if "\n" in value and not multiline:
-                raise TreeError(f"[{section}] {name}", _INDENTED)
+def _parse_ini(text: str, *, multiline: bool = False, quotes: str = "") -> dict[str, Any]:
+    """Names before the first section, as PHP has them, stand beside the sections."""
+    tables = _read_ini(text, multiline)
     for found in _TWO_NAMES.finditer(text):
         if not (multiline and found[0][0].isspace()):
             before = text.count("\n", 0, found.start())
@@ -270,32 +255,82 @@ def _parse_ini(text: str, *, multiline: bool = False) -> dict[str, dict[str, str
                 f"line {before + 1}", f"is {found['name']!r} the name? Then write a space after the colon"
             )
     for section, table in tables.items():
-        check_plain(section, f"[{section}]")
+        place = "" if section == _NO_SECTION else f"[{section}] "
+        check_plain(place, place.strip())
         for name, value in table.items():
-            _check_name(name, f"[{section}]")
+            _check_name(name, place.strip() or "before the first section")
             if "\n" not in value:
-                _check_ini_value(f"[{section}] {name}", value)
+                table[name] = _ini_value(place + name, value, quotes)
+    first = tables.pop(_NO_SECTION)
+    if both := first.keys() & tables.keys():
+        raise TreeError(f"[{min(both)}]", "a setting before the first section has the same name")
+    return {**first, **tables}
+
+
+def _read_ini(text: str, multiline: bool) -> dict[str, dict[str, str]]:
+    # Other programs support neither a section of defaults nor references between values.
+    parser = configparser.RawConfigParser(default_section="\0", empty_lines_in_values=multiline)
+    parser.optionxform = str  # type: ignore[assignment,method-assign]  # keeps capitals
+    parser.SECTCRE = _SECTION
+    try:
+        parser.read_string(f"[{_NO_SECTION}]\n{text}")  # so each line has a number that is too high by one
+    except configparser.ParsingError as error:
+        number = error.errors[0][0] - 1
+        line = text.split("\n")[number - 1]
+        problem = f"{line!r} is neither a [section] nor NAME=VALUE"
+        if line[:1].isspace() and not multiline:
+            problem += ". If it continues a value, use --multiline"
+        elif _FLAG.fullmatch(line):
+            problem += f". If it switches something on, write {line.strip()}=1"
+        raise TreeError(f"line {number}", problem) from None
+    except (configparser.DuplicateSectionError, configparser.DuplicateOptionError) as error:
+        problem = error.message.partition("]: ")[2].replace(f" in section {_NO_SECTION!r}", "")
+        raise TreeError(f"line {(error.lineno or 1) - 1}", problem) from None
+    tables = {name: dict(parser[name]) for name in parser.sections()}
+    for section, table in tables.items():
+        for name, value in table.items():
+            if name.startswith("["):
+                number = next(n for n, line in enumerate(text.split("\n"), 1) if name in line)
+                line = text.split("\n")[number - 1].strip()
+                raise TreeError(f"line {number}", f"{line!r} is more than a [section]")
+            if "\n" in value and not multiline:
+                raise TreeError(name if section == _NO_SECTION else f"[{section}] {name}", _INDENTED)
     return tables
 
 
-def _check_ini_value(where: str, value: str) -> None:
+def _ini_value(where: str, value: str, quotes: str) -> str:
+    """Within quotes, no sign begins a comment. So what follows them can only be one."""
+    if quotes and (quoted := _QUOTED_INI.fullmatch(value)):
+        if quotes == "keep":
+            return quoted["whole"]
+        if _ESCAPED_INI.search(quoted["whole"]):
+            raise TreeError(
+                where, r"programs differ about \\, \" and ${ within quotes: --quotes keep stores them"
+            )
+        return quoted["whole"][1:-1]
+    if not quotes and (_QUOTED_INI.fullmatch(value) or (len(value) > 1 and value[0] == value[-1] in "\"'")):
+        raise TreeError(where, _QUOTES)
+    if quotes == "strip" and value[:1] in ('"', "'"):
+        raise TreeError(where, "where does the quoted value end? --quotes keep stores it as it is")
     if _INI_COMMENT.search(value):
         raise TreeError(where, "is what follows ; or # a comment? Put it on a line of its own")
-    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
-        raise TreeError(where, "some programs read the quotes as part of the value: remove them")
     check_plain(value, where)
+    return value
 
 
-def _dump_ini(tables: dict[str, dict[str, str]]) -> str:
+def _dump_ini(tables: dict[str, Any]) -> str:
     parser = configparser.RawConfigParser(default_section="\0")
     parser.optionxform = str  # type: ignore[assignment,method-assign]
     written = io.StringIO()
     try:
-        parser.read_dict(tables)
+        parser.read_dict(
+            {_NO_SECTION: {name: each for name, each in tables.items() if isinstance(each, str)}}
+        )
+        parser.read_dict({name: each for name, each in tables.items() if not isinstance(each, str)})
         parser.write(written)
     except (configparser.Error, ValueError) as error:
         raise TreeError("the tree", f"{error}; {_OTHERS}") from None
-    return written.getvalue().removesuffix("\n")
+    return written.getvalue().removeprefix(f"[{_NO_SECTION}]\n").lstrip("\n").removesuffix("\n")
 
 
 def _add(table: dict[str, str], name: str, value: str, where: str) -> None:

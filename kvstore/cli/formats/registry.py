@@ -15,7 +15,7 @@ from kvstore.cli.formats.tree import Tree
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
 # The options of `import` that say how to read a file, and the format that each is for.
-FORMAT_OF_OPTION = {"document": "yaml", "expand": "env", "multiline": "ini"}
+FORMAT_OF_OPTION = {"document": "yaml", "expand": "env", "multiline": "ini", "quotes": "ini"}
 _SUFFIXES = {f".{name}": name for name in FORMATS} | {".yml": "yaml", ".jsonc": "json", ".json5": "json"}
 
 

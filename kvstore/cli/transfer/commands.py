@@ -86,6 +86,9 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
 @click.option("--expand", is_flag=True, help="In .env, replace ${NAME} by the value of an earlier line.")
 @click.option("--multiline", is_flag=True, help="In INI, an indented line continues the value above it.")
 @click.option(
+    "--quotes", type=click.Choice(["strip", "keep"]), help="In INI, whether quotes belong to their value."
+)
+@click.option(
     "--keep-types",
     is_flag=True,
     help='Store texts such as "5432" and "true" with their quotes, so that they are texts in an export.',

@@ -135,7 +135,9 @@ LAUGHS = "a: &a [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + "".join(
         ("properties", "a=1 ", "line 1: the value ends with a space"),
         ("properties", "a=1\na=2", "line 2: the name 'a' occurs twice"),
         ("properties", "a=\\u12", "Invalid \\u escape sequence"),
-        ("ini", "a=1", "line 1: a [section] must come first"),
+        ("ini", "a=1\n[a]\nb=2", "[a]: a setting before the first section has the same name"),
+        ("ini", "a=1\na=2", "line 2: option 'a' already exists"),
+        ("ini", "[s]\nquick", "write quick=1"),
         ("ini", "[s]\na=1\n  b=2", "[s] a: a line after it is indented"),
         ("ini", "[s]\na=\n  {b:c=d}", "as in tox.ini and setup.cfg, use --multiline"),
         ("ini", "[s]\na=\n\n  b", "line 4: '  b' is neither a [section] nor NAME=VALUE. If it continues"),
@@ -274,7 +276,7 @@ def test_any_text_is_read_or_refused(format_name: str, text: str) -> None:
     ("tree", "format_name", "said"),
     [
         ({"a": {"b": 1}}, "env", "a: env has no lists, and no tables"),
-        ({"a": 1}, "ini", "a: ini has no values outside a section"),
+        ({"a": [1]}, "ini", "a: ini has no lists"),
         ({"a b": "1"}, "env", "a b: is not the name of an environment variable"),
         ("text", "properties", "a single value is no properties file"),
         ({"a": "1", "b": "$x'"}, "env", "b: cannot be written as env and read back"),
@@ -293,3 +295,31 @@ def test_a_written_file_is_what_a_person_would_write() -> None:
     assert dump({"db": tree}, "ini") == b"[db]\nhost = db.internal\nport = 5432\nmotto = it works\n"
     assert dump({"db": tree}, "yaml") == b"db:\n  host: db.internal\n  port: 5432\n  motto: it works\n"
     assert json.loads(dump(tree, "json")) == tree
+
+
+PHP_INI = """; limits of the site
+memory_limit=256M
+[PHP]
+variables_order = "GPCS"
+include_path = '.;/usr/share/php' ; two places
+empty = ""
+"""
+
+
+@pytest.mark.parametrize(
+    ("quotes", "values"),
+    [("strip", ["GPCS", ".;/usr/share/php", ""]), ("keep", ['"GPCS"', "'.;/usr/share/php'", '""'])],
+)
+def test_ini_has_names_before_its_first_section_and_the_advice_about_quotes_works(quotes, values):
+    with pytest.raises(TreeError, match=f"--quotes {quotes}"):
+        parse(PHP_INI, "ini")
+    tree = parse(PHP_INI, "ini", quotes=quotes)
+    assert (tree["memory_limit"], [*tree["PHP"].values()]) == ("256M", values)
+    assert dump({"s": {"b": 2}, "a": 1}, "ini") == b"a = 1\n\n[s]\nb = 2\n"
+
+
+@pytest.mark.parametrize("value", [r'"a\"b"', '"${HOME}/x"', '"a" "b"', '"a'])
+def test_quotes_whose_meaning_depends_on_the_program_are_not_stripped(value):
+    with pytest.raises(TreeError, match="--quotes keep"):
+        parse(f"a={value}", "ini", quotes="strip")
+    assert parse(f"a={value}", "ini", quotes="keep") == {"a": value}
