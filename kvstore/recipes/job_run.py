@@ -5,6 +5,7 @@ May know: the client's locks, which renew and watch the run's key, and the keys 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -14,14 +15,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
 from kvstore.client_lease_clock import lease_now
-from kvstore.errors import LeaseNotFound, RequestRefused, Unreachable
+from kvstore.errors import AssentError, LeaseNotFound, RequestRefused, Unreachable
+from kvstore.recipes.job_ending import ENDING_SECONDS, end_runs
 from kvstore.recipes.job_keys import STATE, Seen, look
 from kvstore.recipes.job_state import Entry, JobState
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.recipe_base import Do, Face, both_faces, pause_after
+from kvstore.recipes.time_limit import TimeLimit
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -41,9 +45,12 @@ class Run(Held[Face]):
     `due` is the due time in UTC, and `attempt` counts from 1. `is_manual` tells that somebody asked for this
     run. The end of the block records the outcome: "ok", or "failed" after an exception. The body of an `async
     with` is cancelled if the claim is lost.
+
+    A run that takes more than `max_seconds`, or that an operator ends, loses its claim and has failed.
+    `why_ended` then says why: for an operator's end, only once the run is finished or given up.
     """
 
-    def __init__(self, client: Face, path: bytes, held: Any) -> None:
+    def __init__(self, client: Face, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
         super().__init__(client, path, held)
         self._entry: Entry = held._place.entry
         self._began_at = lease_now()
@@ -53,6 +60,26 @@ class Run(Held[Face]):
         self.due = moment(self._entry.due_ms)
         self.attempt = self._entry.attempt
         self.is_manual = self._entry.manual
+        self.why_ended = ""
+        self._limit = TimeLimit(client, max_seconds, self._end_late)
+        self._limit.start()
+
+    def remaining(self) -> float:
+        """Returns the seconds for which no other run begins in its place, unless somebody ends this one."""
+        return max(0.0, min(super().remaining(), self._limit.left() + ENDING_SECONDS))
+
+    def _end_late(self) -> Steps[None]:
+        if self._is_over or not self._held.remaining():
+            return
+        self.why_ended = f"ended at its limit of {self._limit.seconds:g} s"
+        client_log().error("event=run_too_long job=%r due=%s", self.name, self.due.isoformat())
+        self._held._lose(self.key)  # first, because the cluster may be out of reach
+        now_ms = self._entry.started_ms + self._duration_ms()
+        with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
+            yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
+
+    def _duration_ms(self) -> int:
+        return round((lease_now() - self._began_at) * 1000)
 
     @both_faces
     def finish(self, error: str = "") -> Steps[None]:
@@ -64,30 +91,48 @@ class Run(Held[Face]):
 
     @both_faces
     def give_up(self) -> Steps[None]:
-        """Ends the run as if its worker had died. The rule `died` decides whether it is repeated."""
-        yield from self._release()
+        """Ends the run as if its worker had died. The rule `died` decides whether it is repeated. A run that
+        was ended has failed instead."""
+        try:
+            yield from self._record_if_ended()
+        finally:
+            yield from self._release()
 
     def _release(self) -> Steps[None]:
         self._is_over = True
+        self._limit.cancel()
         with suppress(NotHeld):
             yield Do(self._held.release)
 
-    def _record(self, error: str) -> Steps[None]:
+    def _record_if_ended(self) -> Steps[None]:
+        """Only a claim that was lost while its lease lasted can have been ended."""
+        if self.why_ended or (self.lost.is_set() and self._held._lease.remaining()):
+            with suppress(AssentError, ValueError):  # the one that ends the run records it, too
+                yield from self._record(None)
+
+    def _record(self, error: str | None) -> Steps[None]:
         """Outlasts an outage for as long as the claim does. Even a lost claim is recorded if no other worker
-        has noticed the loss, which spares a repetition."""
-        duration_ms = round((lease_now() - self._began_at) * 1000)
+        has noticed the loss, which spares a repetition. With None, it records only a run that was ended."""
+        self._limit.cancel()
+        duration_ms = self._duration_ms()
         attempts, is_sent = 0, False
         while not self._is_over:
             attempts += 1
             try:
                 [seen] = yield from look(self._name)
                 state = seen.state()
-                if state is None or self._entry not in state.running:
+                entry = next(filter(self._is_own, state.running if state else ()), None)
+                if state is None or entry is None:
+                    if state and state.last and self._is_own(state.last) and not is_sent:
+                        self.why_ended = state.last.error or self.why_ended
                     if not (is_sent and self.remaining()):
                         raise NotHeld(self.key)
                     self._is_over = True  # only the answer was lost
                 else:
-                    state.end(self._entry, "failed" if error else "ok", duration_ms, error)
+                    self.why_ended = entry.error or self.why_ended
+                    if (why := self.why_ended or error) is None:
+                        return
+                    state.end(entry, "failed" if why else "ok", duration_ms, why)
                     is_sent = True
                     self._is_over = yield from seen.store(state)
             except OUTAGES:
@@ -97,6 +142,9 @@ class Run(Held[Face]):
             if not self._is_over:
                 yield pause_after(attempts)
 
+    def _is_own(self, entry: Entry) -> bool:
+        return (entry.lease, entry.started_ms) == (self._entry.lease, self._entry.started_ms)
+
     def _record_block(self, error: BaseException | None) -> Steps[None]:
         """An interruption, such as Ctrl-C or a cancellation, records nothing: the run counts as dead."""
         if error is None:
@@ -104,6 +152,9 @@ class Run(Held[Face]):
         elif isinstance(error, Exception):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
                 yield from self._record(f"{type(error).__name__}: {error}".removesuffix(": "))
+        else:
+            self._limit.cancel()
+            yield from self._record_if_ended()
 
     def _check_entry(self, *, is_async: bool) -> None:
         """Raises NotHeld if the run is over, because its lock would try to claim it again."""
@@ -145,7 +196,7 @@ class Run(Held[Face]):
 
 
 def claim(
-    client: Any, seen: Seen, state: JobState, entry: Entry, ttl_seconds: float
+    client: Any, seen: Seen, state: JobState, entry: Entry, ttl_seconds: float, max_seconds: float
 ) -> Steps[Run[Any] | None]:
     """Stores the state together with a new run. Returns None if somebody else was faster."""
     held = new_lock(
@@ -161,7 +212,7 @@ def claim(
         yield Do(held.acquire)
     except (HeldByAnother, NotHeld):
         return None
-    return Run(client, seen.path, held)
+    return Run(client, seen.path, held, max_seconds)
 
 
 class _Claim(Place):

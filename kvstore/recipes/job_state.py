@@ -70,7 +70,7 @@ class Entry:
     lease: str = ""  # the last part of the run's key
     outcome: str = "running"  # or "ok", "failed", "died"
     duration_ms: int = 0  # only of "ok" and "failed"
-    error: str = ""
+    error: str = ""  # of a run that is still "running": why it is being ended
 
 
 @dataclass(slots=True)
@@ -154,8 +154,8 @@ class JobState:
         """Returns the run that is to begin now, if there is one, and counts it as claimed. The caller adds
         it to `running`. `alive` has the leases of the runs whose keys exist."""
         for entry in [entry for entry in self.running if entry.lease not in alive]:
-            if self.plan.died == "skip":
-                self.end(entry, "died")
+            if self.plan.died == "skip" or entry.error:
+                self.bury(entry)
             elif not self.paused or entry.manual or self.requested:
                 self.end(entry, "died")
                 return Entry(entry.due_ms, now_ms, entry.attempt + 1, entry.manual)
@@ -171,6 +171,10 @@ class JobState:
             self.requested = False
             return Entry(now_ms, now_ms, manual=True)
         return None
+
+    def bury(self, entry: Entry) -> None:
+        """Ends a run whose key is gone. One that was being ended has failed, so that nobody repeats it."""
+        self.end(entry, "failed" if entry.error else "died", entry.duration_ms, entry.error)
 
     def end(self, entry: Entry, outcome: str, duration_ms: int = 0, error: str = "") -> None:
         """Moves a run from `running` to `last`."""

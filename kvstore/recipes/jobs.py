@@ -1,16 +1,18 @@
-"""Scheduled jobs as an operator sees them: their runs, and how to pause, start and remove them.
+"""Scheduled jobs as an operator sees them: their runs, and how to pause, start, end and remove them.
 
 May know: steps, and the keys and state of a job. It runs no job, and a listing writes nothing.
 """
 
 from __future__ import annotations
 
+import builtins
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime
 from typing import Any, Final
 
+from kvstore.client.arguments import wrong
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.tree import tree_pager
@@ -18,6 +20,7 @@ from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Steps
 from kvstore.errors import NotApplied
 from kvstore.recipes.cluster_clock import clock_of
+from kvstore.recipes.job_ending import end_runs
 from kvstore.recipes.job_keys import CLOCK, JOBS_PATH, STATE, Seen, job_path, look
 from kvstore.recipes.job_run import moment
 from kvstore.recipes.job_state import MARK, Entry, JobState
@@ -124,6 +127,22 @@ class Jobs(Recipe[Face]):
         yield from _change(job_path(name), lambda state: replace(state, requested=True))
 
     @both_faces
+    def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[builtins.list[RunRecord]]:
+        """Ends the runs of a job, or only that of the time `due`, and returns them. They count as failed, and
+        are not repeated. It waits up to two seconds for their work to end."""
+        if due is not None and not (isinstance(due, datetime) and due.tzinfo):
+            raise TypeError(wrong("due", due, "a datetime with a zone, such as the `due` of a run"))
+        path = job_path(name)
+        _, state = yield from _existing(path)
+        leases = {entry.lease for entry in state.running if due in (None, moment(entry.due_ms))}
+        if not leases:
+            return []
+        clock = clock_of(self._client)
+        yield from clock.refresh(path + CLOCK)
+        ended = yield from end_runs(self._client, path, leases, "ended by an operator", clock.now_ms())
+        return [_record(replace(entry, outcome="failed")) for entry in ended]
+
+    @both_faces
     def remove(self, name: str | bytes) -> Steps[None]:
         """Forgets a job, and takes the claims of its runs away. A worker that still runs creates it anew."""
         path = job_path(name)
@@ -178,7 +197,7 @@ def _change(path: bytes, changed: Callable[[JobState], JobState]) -> Steps[None]
 
 def _status(seen: Seen, state: JobState) -> JobStatus:
     for entry in [entry for entry in state.running if entry.lease not in seen.alive]:
-        state.end(entry, "died")  # no worker may be left to record that
+        state.bury(entry)  # no worker may be left to record that
     plan, now_ms = state.plan, round(time.time() * 1000)
     late_ms = 0 if state.paused else now_ms - state.next_ms
     return JobStatus(

@@ -12,30 +12,31 @@ an answer, the challenger stores its own. So a plan does not outlive its workers
 from __future__ import annotations
 
 import asyncio
-import inspect
 import math
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, Literal, TypeVar
 
-from kvstore.client.arguments import check_function, check_seconds, wrong
-from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.errors import ClusterMismatch, KeyRefused, NotHeld, RevisionWentBack
 from kvstore.client.fork import OfOneProcess, register
 from kvstore.client.logger import client_log
-from kvstore.client.steps import FaceStep, Steps
+from kvstore.client.steps import Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, ClientClosed
 from kvstore.recipes.background_steps import Background, Bell
 from kvstore.recipes.cluster_clock import clock_of
+from kvstore.recipes.job_function import Call, JobFunction
 from kvstore.recipes.job_keys import CLOCK, job_path, look
 from kvstore.recipes.job_run import OUTAGES, Run, claim
-from kvstore.recipes.job_state import MOST_CHARACTERS, JobState, Plan
+from kvstore.recipes.job_state import MOST_CHARACTERS, MOST_RUNS, JobState, Plan
 from kvstore.recipes.job_watches import Listener
 from kvstore.recipes.recipe_base import Deadline, Face, Recipe, both_faces, is_awaited, pause_after
+from kvstore.recipes.time_limit import checked_limit
 from kvstore.recipes.timetable import MOST_SECONDS, Timetable
 
 LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended
@@ -56,6 +57,8 @@ class Schedule(Recipe[Face], OfOneProcess):
     - `overlap`: a due time during a run has to "wait", and then counts as missed. "skip" drops it, and
       "allow" runs it at once.
     - `died`: a run whose worker was silent for `ttl_seconds` is lost with "skip", and repeated with "retry".
+    - `max_seconds`: a run that takes longer loses its claim, and has failed. A task is cancelled. A thread
+      cannot be killed, so the next run may begin beside it.
 
     `worker` is the name that `assent jobs` shows, by default the host and the process.
     """
@@ -72,6 +75,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         died: Literal["skip", "retry"] = "skip",
         grace_seconds: float = 60.0,
         ttl_seconds: float = 10.0,
+        max_seconds: float | None = None,
         worker: str = "",
     ) -> None:
         super().__init__(client, job_path(name))
@@ -84,6 +88,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         text = Timetable(when, zone).text
         self._plan = Plan(text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
         self._ttl_seconds = ttl_seconds
+        self._max_seconds = checked_limit(max_seconds)
         self._worker = worker[:MOST_CHARACTERS]
         self._clock = clock_of(client)
         self._has_stored_plan = False
@@ -132,7 +137,7 @@ class Schedule(Recipe[Face], OfOneProcess):
             if entry is not None:
                 worker = self._worker or f"{socket.gethostname()}, process {os.getpid()}"
                 entry = replace(entry, worker=worker)
-                run = yield from claim(self._client, seen, state, entry, self._ttl_seconds)
+                run = yield from claim(self._client, seen, state, entry, self._ttl_seconds, self._max_seconds)
                 is_stored = run is not None
             else:
                 is_stored = state == seen.state() or (yield from seen.store(state))
@@ -208,23 +213,13 @@ class Schedule(Recipe[Face], OfOneProcess):
     def _has_ended(self) -> bool:
         return all(each.is_caller() for each in list(self._working))  # a run may stop its own schedule
 
-    def _checked(self, function: Callable[..., object]) -> Callable[[Run[Face]], object]:
-        """Returns a function that takes the run."""
-        if not callable(function):
-            raise TypeError(wrong("function", function, "a function"))
-        check_function("function", function, may_be_awaited=is_awaited(self._client))
+    def _checked(self, function: Callable[..., object]) -> JobFunction:
+        checked = JobFunction(function, may_be_awaited=is_awaited(self._client))
         if self._working:
             raise RuntimeError("this schedule is running already: stop it, or make another one")
-        try:
-            parameters = inspect.signature(function).parameters.values()
-        except ValueError:  # some built-in functions do not tell
-            return lambda run: function()
-        needed = [p for p in parameters if p.default is p.empty and not str(p).startswith("*")]
-        if len(needed) > 1 or any(each.kind is each.KEYWORD_ONLY for each in needed):
-            raise TypeError("a scheduled function takes no argument, or only the run")
-        return function if needed else lambda run: function()
+        return checked
 
-    def _begin(self, function: Callable[[Run[Face]], object], run: Run[Face] | None) -> None:
+    def _begin(self, function: JobFunction, run: Run[Face] | None) -> None:
         self._is_started, self._end = True, None
         if run is not None:
             self._spawn(_perform(function, run))
@@ -246,7 +241,7 @@ class Schedule(Recipe[Face], OfOneProcess):
             self._working.discard(background)
             raise
 
-    def _work(self, function: Callable[[Run[Face]], object]) -> Steps[None]:
+    def _work(self, function: JobFunction) -> Steps[None]:
         """The loop of a worker. Only stop(), a closed client and a restored cluster end it."""
         while self._is_started:
             try:
@@ -267,7 +262,7 @@ class Schedule(Recipe[Face], OfOneProcess):
                     lambda: not self._is_started, Deadline(self._client, seconds).left
                 )
 
-    def _follow(self, function: Callable[[Run[Face]], object], listener: Listener) -> Steps[None]:
+    def _follow(self, function: JobFunction, listener: Listener) -> Steps[None]:
         """Looks at the job after each change and at each due time, for as long as its watch lasts."""
 
         def is_woken() -> bool:
@@ -279,46 +274,22 @@ class Schedule(Recipe[Face], OfOneProcess):
             run, self._logged = (yield from self._claim()), None
             if run is not None:
                 self._spawn(_perform(function, run))
+            # The threads of runs that were ended may never return, and must not pile up.
+            yield from self._bell.wait_until(
+                lambda: len(self._working) <= MOST_RUNS + 1 or not self._is_started, lambda: math.inf
+            )
             yield from self._bell.wait_until(is_woken, lambda: min(self.seconds_to_next(), LOOK_SECONDS))
         if listener.error is not None:
             raise listener.error.with_traceback(None)  # other schedules raise it, too
 
 
-def _perform(function: Callable[[Run[Any]], object], run: Run[Any]) -> Steps[None]:
+def _perform(function: JobFunction, run: Run[Any]) -> Steps[None]:
     try:
-        yield _Call(function, run)
-    except Exception:
-        client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
-
-
-class _Call(FaceStep):
-    """A step: calls the function of a job within its run."""
-
-    __slots__ = ("function", "run")
-
-    def __init__(self, function: Callable[[Run[Any]], object], run: Run[Any]) -> None:
-        self.function = function
-        self.run = run
-
-    def block(self) -> None:
-        with self.run:
-            try:
-                if inspect.iscoroutine(result := self.function(self.run)):
-                    result.close()
-                    raise TypeError("the job returned a coroutine, which only an AsyncClient awaits")
-            except SystemExit as end:
-                _check_exit(end)
-
-    async def wait(self) -> None:
-        async with self.run:
-            try:
-                if isinstance(result := self.function(self.run), Awaitable):
-                    await result
-            except SystemExit as end:
-                _check_exit(end)
-
-
-def _check_exit(end: SystemExit) -> None:
-    """sys.exit() ends only the run, as it would end a script that cron has started."""
-    if end.code:
-        raise RuntimeError(f"the job called sys.exit({end.code!r})") from end
+        yield Call(function, run)
+    except Exception as error:
+        if not (run.why_ended and isinstance(error, NotHeld)):
+            client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
+    if run.why_ended:
+        client_log().warning(
+            "event=run_ended job=%r due=%s why=%r", run.name, run.due.isoformat(), run.why_ended
+        )

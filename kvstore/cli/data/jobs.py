@@ -1,10 +1,11 @@
-"""jobs: shows scheduled jobs, and pauses, resumes, starts and removes them.
+"""jobs: shows scheduled jobs, and pauses, resumes, starts, ends and removes them.
 
 Knows the recipe Jobs and how results are written.
 """
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
@@ -126,6 +127,52 @@ def run_now(invocation: Invocation, name: str) -> None:
     It does not wait for the run, which begins as soon as a worker is there and the job's --overlap allows.
     """
     _change(invocation, "run_now", name, "runs as soon as a worker can take it")
+
+
+@jobs.command("end")
+@click.argument("name")
+@click.option("--due", metavar="TIME", help="Which of several runs to end, such as 2026-05-07T03:30:00Z.")
+@click.option("--all", "is_all", is_flag=True, help="End all runs of the job.")
+@click.pass_obj
+def end(invocation: Invocation, name: str, due: str | None, is_all: bool) -> None:
+    """End the run of a job, and keep the job.
+
+    The run counts as failed, and is not repeated. A command is ended and a task is cancelled. A thread cannot
+    be killed: it loses its claim, and the next run may begin beside it after two seconds.
+    """
+    from kvstore.recipes import Jobs
+
+    if due and is_all:
+        raise click.UsageError("use either --due or --all, not both")
+    chosen = _due_time(due) if due else None
+    with invocation.client() as client:
+        try:
+            running = Jobs(client).get(key_bytes(name)).running
+            times = ", ".join(run.due.isoformat() for run in running)
+            if len(running) > 1 and not (chosen or is_all):
+                raise click.UsageError(f"{name} has several runs: give --all, or --due with one of {times}")
+            if len(running) == 1:
+                chosen = chosen or running[0].due  # not the next one, which may begin meanwhile
+            ended = Jobs(client).end(key_bytes(name), due=chosen) if running else []
+        except ValueError as error:
+            raise click.ClickException(str(error)) from None
+    if not ended:
+        others = f" that was due at {due}: its runs are of {times}" if due and running else ""
+        raise click.ClickException(f"{name} has no run{others}")
+    if invocation.write_out == "json":
+        output.write_json({"job": name, "done": "end", "due": [run.due.isoformat() for run in ended]})
+    else:
+        for run in ended:
+            output.say(f"{name}: the run of {format_time(run.due)} on {run.worker} is ended")
+
+
+def _due_time(text: str) -> datetime:
+    try:
+        return datetime.fromisoformat(text).astimezone()
+    except (ValueError, OverflowError):
+        raise click.BadParameter(
+            f"{text!r} is no time like 2026-05-07T03:30:00Z", param_hint="--due"
+        ) from None
 
 
 @jobs.command("remove")

@@ -1,0 +1,53 @@
+"""The limit on the time of a schedule's run or a queue's job.
+
+May know: background steps and elapsed time. A claim is renewed without regard to the work, so only a limit
+frees the claim of work that hangs.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from typing import Any
+
+from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.steps import Steps
+from kvstore.recipes.background_steps import Background, Bell
+
+
+def checked_limit(max_seconds: float | None) -> float:
+    """Returns the option `max_seconds` as a number, which is infinite if there is no limit."""
+    if max_seconds is None:
+        return math.inf
+    check_seconds("max_seconds", max_seconds)
+    if not max_seconds > 0:
+        raise ValueError(wrong("max_seconds", max_seconds, "more than 0, or None"))
+    return max_seconds
+
+
+class TimeLimit:
+    """Carries out the steps of `at_end` after `seconds`, unless it is cancelled before."""
+
+    def __init__(self, client: Any, seconds: float, at_end: Callable[[], Steps[None]]) -> None:
+        self.seconds = seconds
+        self._until = time.monotonic() + seconds
+        self._at_end = at_end
+        self._is_cancelled = False
+        self._bell = Bell(client)
+        self._timer = Background(client, self._wait, "assent-time-limit") if seconds < math.inf else None
+
+    def start(self) -> None:
+        if self._timer is not None:
+            self._timer.ensure()
+
+    def left(self) -> float:
+        return self._until - time.monotonic()
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self._bell.ring()
+
+    def _wait(self) -> Steps[None]:
+        if not (yield from self._bell.wait_until(lambda: self._is_cancelled, self.left)):
+            yield from self._at_end()
