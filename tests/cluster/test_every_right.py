@@ -24,6 +24,7 @@ from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body
+from kvstore.protocol.operations import WRITES
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -117,7 +118,7 @@ def test_each_operation_is_refused_to_a_bare_socket(world: World) -> None:
         bodies: dict[int, list[bytes]] = {protocol.WRITE: [], protocol.READ: []}
         for row in TABLE.values():
             if name not in row.allowed and row.operation != protocol_codes.MAY:  # which no client may send
-                is_write = row.operation < protocol_codes.RANGE
+                is_write = row.operation in WRITES
                 bodies[protocol.WRITE if is_write else protocol.READ].append(row.body(asker))
                 tried.add(row.operation)
         bodies[protocol.STALE_READ] = bodies[protocol.READ]

@@ -50,7 +50,11 @@ def test_compact_with_log_takes_deleted_values_off_every_disk_while_others_write
 
 
 def test_a_snapshot_that_is_found_damaged_at_a_start_is_replaced(tmp_path):
-    with ProcessCluster(tmp_path, 1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+    """The log has the same data, because beside an absent member no raise of the version has replaced it."""
+    with (
+        ProcessCluster(tmp_path, 2, absent=1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=30) as client,
+    ):
         client.put("/a", "x" * 2000)
         taken = client.cluster.take_snapshot(cluster.endpoints[0], timeout_seconds=30)
         cluster.terminate("n1")
