@@ -101,10 +101,10 @@ class Campaign:
         self._supervise()
         if self.calls.now >= self._measure_at:
             self._measure_at = self.calls.now + self.times.seconds(0.25, least=2)
-            # While the archiver cannot write, the nodes are right to keep their logs for it.
-            disks = () if self.is_archive_full else self.deployment.measure_disks()
-            for name, life, amounts in (*self.deployment.measure(), *disks):
-                self.growth.add(name, life, **amounts)
+            for name, life, amounts in self.deployment.measure():
+                # While the archiver cannot write, it and the nodes are right to keep the changes.
+                if not self.is_archive_full or name not in (*self.deployment.nodes, "archiver"):
+                    self.growth.add(name, life, **amounts)
 
     def _supervise(self) -> None:
         archiver = self.deployment.archiver

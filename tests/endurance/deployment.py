@@ -95,7 +95,7 @@ class Deployment:
         write_whole(Path(f"{node}.clock"), {"seconds": wrong_seconds})
 
     def measure(self) -> Iterator[tuple[str, int, dict[str, int]]]:
-        """Yields the name, life and amounts of each process, also of the children of nodes."""
+        """Yields the name, life and amounts of each process, of the children of nodes, and of each disk."""
         for name, supervised in self.processes.items():
             if supervised.process is None:
                 continue
@@ -109,8 +109,6 @@ class Deployment:
                         "threads": each.num_threads(),
                     }
                     yield " ".join([name, *role]), each.pid, amounts
-
-    def measure_disks(self) -> Iterator[tuple[str, int, dict[str, int]]]:
         for name in NODES:
             yield name, self._lost_disks[name], {"disk": _size_bytes(self._data_of(name))}
         yield "archiver", 0, {"disk": _size_bytes(self.hosts["backup"].outside(self.archive))}
