@@ -10,6 +10,7 @@ from kvstore.recipes import Run, Schedule
 app = Flask(__name__)
 
 
-@Schedule(Client(), "report", os.environ.get("WHEN", "*/5 * * * *"))
+# A worker that is reloaded finishes its run first. A run that hangs is given up after a minute.
+@Schedule(Client(), "report", os.environ.get("WHEN", "*/5 * * * *"), max_seconds=60)
 def report(run: Run[Client]) -> None:
     print(f"process {os.getpid()} makes the report of {run.due}", flush=True)

@@ -10,13 +10,14 @@ serves. All members write the same bytes.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.backup.backup_file import USE_ANOTHER, reading
 from kvstore.backup.restorable_check import measured, restored_in_memory
+from kvstore.backup.restored_keys import RestoredKeys
 from kvstore.protocol.snapshot_requests import SLICE_BYTES
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
@@ -47,10 +48,12 @@ def restore_node(
     members: Mapping[str, str],
     token: str = "",
     keep_revisions: bool = False,
+    amend: Callable[[RestoredKeys], None] = lambda keys: None,
 ) -> RestoredNode:
     """Make `data_dir` from the snapshot in `file`, for the node `name` of `members`.
 
     With `keep_revisions` the new cluster has the history of the file, and counts on from its revision.
+    `amend` sees the keys first. It may change some, but not with `keep_revisions`.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
     DirectoryInUse, StorageFailed.
@@ -58,6 +61,7 @@ def restore_node(
     with reading(file) as reader:
         machine = restored_in_memory(reader, file, remedy=USE_ANOTHER)
         header, content = reader.header, _slices(reader)
+        amend(RestoredKeys(machine))
         if not keep_revisions:
             machine.await_raise()
             header, content = header._replace(meta=measured(header.meta, machine)), machine.snapshot()

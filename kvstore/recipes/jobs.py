@@ -5,7 +5,6 @@ May know: steps, and the keys and state of a job. It runs no job, and a listing 
 
 from __future__ import annotations
 
-import builtins
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
@@ -87,6 +86,9 @@ class JobStatus:
         )
 
 
+_Records = list[RunRecord]  # within Jobs, `list` is a method
+
+
 class Jobs(Recipe[Face]):
     """The jobs of all schedules. list() looks below `path`; the other methods take a name as Schedule does,
     and raise NoSuchJob."""
@@ -127,7 +129,7 @@ class Jobs(Recipe[Face]):
         yield from _change(job_path(name), lambda state: replace(state, requested=True))
 
     @both_faces
-    def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[builtins.list[RunRecord]]:
+    def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[_Records]:
         """Ends the runs of a job, or only that of the time `due`, and returns them. They count as failed, and
         are not repeated. It waits up to two seconds for their work to end."""
         if due is not None and not (isinstance(due, datetime) and due.tzinfo):

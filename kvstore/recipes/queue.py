@@ -14,6 +14,7 @@ import math
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,8 +28,17 @@ from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Ask, Change, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound, NotApplied, QuotaExceeded, SpaceExceeded, TooLarge
 from kvstore.recipes.lease_holding_base import Held, new_lock
-from kvstore.recipes.queue_keys import CLAIM, MOST_JOB_BYTES, MOVED_JOBS, QueueCounts, QueueKeys
+from kvstore.recipes.queue_keys import (
+    CLAIM,
+    MOST_JOB_BYTES,
+    MOVED_JOBS,
+    QueueCounts,
+    QueueKeys,
+    death_of,
+    time_text,
+)
 from kvstore.recipes.recipe_base import Deadline, Do, Face, Recipe, both_faces, commit, numbers_of
+from kvstore.recipes.time_limit import TimeLimit, checked_limit
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
@@ -39,6 +49,7 @@ _PAGE_KEYS: Final = 100
 _LEAST_SECONDS: Final = 0.05  # between two looks for a delayed job, so that one that cannot move costs little
 _KNOWS_DELAYS: Final = b"delays"  # the value of a worker that waits; those of version 0.2 have none
 _STAND_IN_SECONDS: Final = 1.0  # how often the worker behind one of version 0.2 looks for delayed jobs
+_NO_OUTCOME: Final = "its last worker died, lost its claim or gave the job back"
 
 
 class QueueEmpty(NotApplied):
@@ -56,7 +67,8 @@ class Queue(Recipe[Face]):
 
     The job of a worker that is killed becomes free after `ttl_seconds`. A job that fails waits for
     `retry_seconds`, and twice as long after each further attempt, up to `max_retry_seconds`. After
-    `max_attempts` it goes to the queue `dead`. Each worker follows its own options.
+    `max_attempts` it goes to the queue `dead`. A job that a worker has had for `max_seconds` has failed, and
+    that worker loses its claim. Each worker follows its own options.
     """
 
     def __init__(
@@ -68,6 +80,7 @@ class Queue(Recipe[Face]):
         retry_seconds: float = 1.0,
         max_retry_seconds: float = 300.0,
         max_attempts: int | None = None,
+        max_seconds: float | None = None,
     ) -> None:
         super().__init__(client, name)
         check_seconds("ttl_seconds", ttl_seconds)
@@ -79,6 +92,7 @@ class Queue(Recipe[Face]):
         self._retry_seconds = float(retry_seconds)
         self._max_retry_seconds = float(max(max_retry_seconds, retry_seconds))
         self._max_attempts = max_attempts or math.inf
+        self._max_seconds = checked_limit(max_seconds)
         self._places = QueueKeys(self._name)
 
     @property
@@ -87,9 +101,10 @@ class Queue(Recipe[Face]):
         return Queue(self._client, self._places.dead, ttl_seconds=self._ttl_seconds)
 
     @both_faces
-    def put(self, *values: str | bytes, priority: int = 100, delay_seconds: float = 0.0) -> Steps[None]:
-        """Adds a job for each value, all or none. Jobs with a lower `priority`, from 0 to 999, come first.
+    def put(self, *values: str | bytes, priority: int = 100, delay_seconds: float = 0.0) -> Steps[list[str]]:
+        """Adds a job for each value, all or none, and returns their ids.
 
+        Jobs with a lower `priority`, from 0 to 999, come first.
         No worker gets them before `delay_seconds` have passed, if the clocks of the clients agree.
         After an error of the kind MaybeApplied, nobody knows whether they were added.
         """
@@ -106,10 +121,21 @@ class Queue(Recipe[Face]):
         ids = [b"%03d-%016x-%04x-%s" % (priority, now, number, chance) for number in range(len(values))]
         if delay_seconds:
             due_at = (yield Sleep()) + delay_seconds
+            ids = [job_id + b"-" + time_text(due_at) for job_id in ids]
             keys = [self._places.later_key(job_id, due_at) for job_id in ids]
         else:
             keys = [self._places.jobs + job_id for job_id in ids]
         yield from commit((), tuple(map(Operation.put, keys, values)))
+        return [job_id.decode() for job_id in ids]
+
+    @both_faces
+    def cancel(self, job_id: str) -> Steps[bool]:
+        """Deletes a job that is free or delayed. Returns False if it is taken, done, dead or unknown."""
+        if not isinstance(job_id, str):
+            raise TypeError(wrong("job_id", job_id, "one of the ids in the list that put() returns"))
+        if not job_id or "/" in job_id:
+            raise ValueError(wrong("job_id", job_id, "one of the ids in the list that put() returns"))
+        return (yield from self._places.cancel(job_id.encode()))
 
     @both_faces
     def length(self) -> Steps[int]:
@@ -148,10 +174,11 @@ class Queue(Recipe[Face]):
                 raise QueueEmpty(self._name) from None
             job = Job(self._client, held, self)
             if job.attempt <= self._max_attempts:
+                job._limit.start()
                 return job
             try:  # the worker of its last attempt was killed, or gave it back
                 with suppress(NotHeld):
-                    yield from job._put_aside()
+                    yield from job._put_aside(_NO_OUTCOME, job.attempt - 1)
             finally:
                 yield from job._end_claim()
 
@@ -170,6 +197,8 @@ class Job(Held[Face]):
 
     At the end of the block the job is done, or has failed if an exception was raised. An interrupt or a
     cancellation gives it back. The body of an `async with` is cancelled if the claim is lost.
+
+    `id` is what put() returned. A job of the queue `dead` has its `last_error` and its `failed_attempts`.
     """
 
     def __init__(self, client: Face, held: Any, queue: Queue[Face] | None = None) -> None:
@@ -180,7 +209,26 @@ class Job(Held[Face]):
         self.attempt: int = held._place.attempt  # the first attempt is number 1
         self._queue = queue or Queue(client, job.key.rpartition(b"/jobs/")[0])
         self._id = self._queue._places.id_of(job.key)
+        self.id = self._id.decode(errors="replace")
+        self.failed_attempts, self.last_error = death_of(held._place.death)
         self._is_over = False  # done, failed, or given back
+        self._limit = TimeLimit(client, self._queue._max_seconds, self._end_late)
+
+    def remaining(self) -> float:
+        """Returns the seconds for which no other worker gets the job."""
+        return max(0.0, min(super().remaining(), self._limit.left()))
+
+    def _end_late(self) -> Steps[None]:
+        """The claim ends in the transaction that moves the job, so that done() cannot succeed after it."""
+        if self._is_over or not self._held.remaining():
+            return
+        client_log().error("event=job_too_long key=%r", self.key)
+        error = f"ended at its limit of {self._limit.seconds:g} s"
+        try:
+            with suppress(AssentError):  # the job is free when the claim has expired
+                yield from self._put_aside(error, self.attempt, is_late=True)
+        finally:
+            self._held._lose(self._held.key)
 
     @both_faces
     def done(self) -> Steps[None]:
@@ -194,58 +242,79 @@ class Job(Held[Face]):
             yield from self._end_claim()
 
     @both_faces
-    def give_back(self) -> Steps[None]:
-        """Lets another worker take the job now."""
-        self._is_over = True
-        yield from self._end_claim()
+    def give_back(self, *, is_attempt: bool = True) -> Steps[None]:
+        """Lets another worker take the job now. Without `is_attempt`, this attempt does not count."""
+        was_over, self._is_over = self._is_over, True
+        try:
+            if not (is_attempt or was_over):
+                tried = Operation.put(self._tried_key(), str(self._held._place.tried - 1))
+                with suppress(SpaceExceeded):
+                    yield from commit((self.is_held(),), (tried,))
+        finally:
+            yield from self._end_claim()
 
     @both_faces
-    def fail(self) -> Steps[None]:
-        """Lets the job wait for its next attempt, or moves it to the dead jobs after its last one.
+    def fail(self, error: str | BaseException = "") -> Steps[None]:
+        """Lets the job wait for its next attempt, or moves it to the dead jobs with the `error` after its
+        last one.
 
         Raises NotHeld if the claim was lost. After any other error, the job may be free at once.
         """
         try:
-            yield from self._put_aside()
+            yield from self._put_aside(_text_of(error), self.attempt)
+            self._is_over = True
         finally:
             yield from self._end_claim()
 
-    def _delete(self, *instead: Operation) -> Steps[None]:
-        """Deletes the job. Without anything to do `instead`, its attempts are forgotten."""
-        changes = Operation.delete(self.key), *(instead or (Operation.delete(self._tried_key()),))
-        deleted = yield from commit((self.is_held(),), changes)
-        if not deleted.succeeded:
-            raise NotHeld(self._held.key)
+    def _delete(self) -> Steps[None]:
+        yield from self._change((), Operation.delete(self.key), *self._queue._places.forget(self._id))
         self._is_over = True
+
+    def _change(self, compares: tuple[Compare, ...], *changes: Operation) -> Steps[None]:
+        if not (yield from commit((self.is_held(), *compares), changes)).succeeded:
+            raise NotHeld(self._held.key)
 
     def _tried_key(self) -> bytes:
         return self._queue._places.tried + self._id
 
-    def _put_aside(self) -> Steps[None]:
-        queue = self._queue
-        if self.attempt >= queue._max_attempts:
-            dead = Operation.put(queue._places.dead_key(self._id), self.value)
-            yield from self._delete(dead, Operation.delete(self._tried_key()))
-            client_log().warning("event=job_dead key=%r", self.key)
+    def _put_aside(self, error: str, attempts: int, *, is_late: bool = False) -> Steps[None]:
+        """The timer of a late job acts beside the worker, which may have deleted or moved it just now."""
+        queue, places = self._queue, self._queue._places
+        compares = (Compare.exists(self.key),) if is_late else ()
+        changes = [Operation.delete(self._held.key)] if is_late else []
+        is_dead = self.attempt >= queue._max_attempts
+        if is_dead:
+            changes += Operation.put(places.dead_key(self._id), self.value), *places.forget(self._id)
+            note = partial(places.note_death, self._id, attempts, error)
         elif seconds := queue._seconds_after(self.attempt):
-            later = Operation.put(queue._places.later_key(self._id, (yield Sleep()) + seconds), self.value)
-            try:
-                yield from self._delete(later, Operation.put(self._tried_key(), str(self.attempt)))
-            except QuotaExceeded:  # a move always fits. Otherwise the job would block those behind it
-                yield from self._delete(later)
-        self._is_over = True
+            changes.append(Operation.put(places.later_key(self._id, (yield Sleep()) + seconds), self.value))
+            note = partial(Operation.put, self._tried_key(), str(self.attempt))
+        else:
+            if changes:
+                yield from self._change(compares, *changes)
+            return
+        changes.append(Operation.delete(self.key))
+        try:
+            yield from self._change(compares, *changes, note())
+        except (QuotaExceeded, TooLarge):  # a move always fits. Otherwise the job would block those behind it
+            yield from self._change(compares, *changes)
+        if is_dead:
+            client_log().warning("event=job_dead key=%r attempts=%d error=%r", self.key, attempts, error)
 
     def _has_failed(self, kind: type[BaseException] | None) -> bool:
-        return kind is not None and issubclass(kind, Exception) and not self._is_over and self.remaining() > 0
+        is_held = not self._is_over and self._held.remaining() > 0
+        return kind is not None and issubclass(kind, Exception) and is_held
 
-    def _fail_quietly(self) -> Steps[None]:
+    def _fail_quietly(self, failure: BaseException) -> Steps[None]:
         """The exception of the body is the one that the program has to see."""
         try:
-            yield from self._put_aside()
+            yield from self._put_aside(_text_of(failure), self.attempt)
+            self._is_over = True
         except AssentError as error:
             client_log().warning("event=job_not_delayed key=%r error=%r", self.key, error)
 
     def _end_claim(self) -> Steps[None]:
+        self._limit.cancel()
         try:
             yield Do(self._held.release)
         except NotHeld:
@@ -258,9 +327,10 @@ class Job(Held[Face]):
 
     def __exit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         """Raises NotHeld if the claim was lost before the job was deleted."""
+        self._limit.cancel()
         if (kind is None and not self._is_over) or self._has_failed(kind):
             try:
-                self._client.lowlevel.run(self._fail_quietly() if kind else self._delete())
+                self._client.lowlevel.run(self._fail_quietly(raised[0]) if kind else self._delete())
             except BaseException as error:
                 self._held.__exit__(type(error), error, error.__traceback__)
                 raise
@@ -276,9 +346,10 @@ class Job(Held[Face]):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
+        self._limit.cancel()
         if (kind is None and not self._is_over) or self._has_failed(kind):
             try:
-                await self._client.lowlevel.run(self._fail_quietly() if kind else self._delete())
+                await self._client.lowlevel.run(self._fail_quietly(raised[0]) if kind else self._delete())
             except BaseException as error:
                 # Raises NotHeld if the lost claim has cancelled the deletion.
                 await self._held.__aexit__(type(error), error, error.__traceback__)
@@ -290,12 +361,20 @@ class Job(Held[Face]):
                 raise
 
 
+def _text_of(error: str | BaseException) -> str:
+    if isinstance(error, BaseException):
+        return f"{type(error).__name__}: {error}".removesuffix(": ")
+    return str(error)
+
+
 class _Claim(Place):
     """A worker's place among those that wait for a job, and then its claim on a job."""
 
     _needs_values = True
     job: KeyValue  # set once a job is claimed
     attempt: int  # likewise
+    tried: int  # the attempts before its last delay
+    death: KeyValue | None  # the note about a dead job
 
     def __init__(self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float) -> None:
         super().__init__(name + b"/takers", _KNOWS_DELAYS, lease, timeout_seconds)
@@ -348,7 +427,7 @@ class _Claim(Place):
                 Operation.put(free, b"", ignore_value=True),  # its version counts the attempts
                 Operation.put(claim, b"", lease=self._lease.id),
                 Operation.delete(self.key),  # wakes the next one that waits
-                Operation.get(self._places.tried + self._places.id_of(free)),
+                *(Operation.get(prefix + self._places.id_of(free)) for prefix in self._places.notes),
                 Operation.get(free),
                 Operation.get(claim),
             ),
@@ -359,11 +438,12 @@ class _Claim(Place):
             raise NotHeld(self.key) from None
         if not claimed.succeeded:
             return False
-        tried, job, own = claimed.results[-3:]
-        assert tried is None or isinstance(tried, KeyValue), f"{tried} is no key"
+        found: list[Any] = claimed.results[3:]
+        tried, *deaths, job, own = found
         assert isinstance(job, KeyValue) and isinstance(own, KeyValue), f"{claim!r} was put, and is {own}"
         self.key, self.token, self.revision, self.job = claim, own.create_revision, claimed.revision, job
-        self.attempt = sum(numbers_of(tried)) + job.version - 1
+        self.tried, self.death = sum(numbers_of(tried)), next(iter(deaths), None)
+        self.attempt = self.tried + job.version - 1
         return True
 
     def _first_free(self, seconds_left: Callable[[], float]) -> Steps[bytes | None]:
@@ -389,17 +469,17 @@ class _Claim(Place):
             (
                 Operation.prefix(places.jobs, limit=_PAGE_KEYS, keys_only=True),
                 places.next_delayed(),
-                Operation.prefix(places.tried, limit=MOVED_JOBS, keys_only=True),
+                *(Operation.prefix(prefix, limit=MOVED_JOBS, keys_only=True) for prefix in places.notes),
             ),
         )
         seen = yield from self._commit(look, seconds_left)
         if (yield from places.seconds_until(seen.results[1])) < 0:
             yield from self._move_due(seconds_left)
             seen = yield from self._commit(look, seconds_left)
-        jobs, delayed, tried = seen.results
+        jobs, delayed, *notes = seen.results
         self.revision = seen.revision
         self._due_seconds = max(_LEAST_SECONDS, (yield from places.seconds_until(delayed)))
-        if tried.items and not jobs.items and not delayed.items:  # workers of version 0.2 did these jobs
-            forgotten = tuple(Operation.delete(item.key) for item in tried.items)
+        forgotten = tuple(Operation.delete(item.key) for each in notes for item in each.items)
+        if forgotten and not jobs.items and not delayed.items:  # workers of earlier versions did these jobs
             yield from self._commit(Tree((), forgotten), seconds_left)
         return jobs

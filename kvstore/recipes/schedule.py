@@ -15,11 +15,13 @@ import asyncio
 import math
 import os
 import socket
+import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, Literal, TypeVar
+from weakref import WeakSet
 
 from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.errors import ClusterMismatch, KeyRefused, NotHeld, RevisionWentBack
@@ -30,9 +32,10 @@ from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, ClientClosed
 from kvstore.recipes.background_steps import Background, Bell
 from kvstore.recipes.cluster_clock import clock_of
+from kvstore.recipes.job_exit import Patient, before_exit_handlers
 from kvstore.recipes.job_function import Call, JobFunction
 from kvstore.recipes.job_keys import CLOCK, job_path, look
-from kvstore.recipes.job_run import OUTAGES, Run, claim
+from kvstore.recipes.job_run import OUTAGES, Run, claim, moment
 from kvstore.recipes.job_state import MOST_CHARACTERS, MOST_RUNS, JobState, Plan
 from kvstore.recipes.job_watches import Listener
 from kvstore.recipes.recipe_base import Deadline, Face, Recipe, both_faces, is_awaited, pause_after
@@ -42,6 +45,8 @@ from kvstore.recipes.timetable import MOST_SECONDS, Timetable
 LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended
 AGAIN_SECONDS: Final = 0.5  # the pause after an outage
 REFUSED_SECONDS: Final = 10.0  # the pause after any other error
+EXIT_LOOK_SECONDS: Final = 0.02  # how often a program that ends looks at its runs
+WEEK_MS: Final = 7 * 86_400_000
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -59,6 +64,7 @@ class Schedule(Recipe[Face], OfOneProcess):
     - `died`: a run whose worker was silent for `ttl_seconds` is lost with "skip", and repeated with "retry".
     - `max_seconds`: a run that takes longer loses its claim, and has failed. A task is cancelled. A thread
       cannot be killed, so the next run may begin beside it.
+    - `exit_seconds`: how long a program that ends waits for its runs. Those that take longer count as dead.
 
     `worker` is the name that `assent jobs` shows, by default the host and the process.
     """
@@ -76,6 +82,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         grace_seconds: float = 60.0,
         ttl_seconds: float = 10.0,
         max_seconds: float | None = None,
+        exit_seconds: float = 10.0,
         worker: str = "",
     ) -> None:
         super().__init__(client, job_path(name))
@@ -83,12 +90,16 @@ class Schedule(Recipe[Face], OfOneProcess):
             check_seconds(option, seconds)
             if not 0 < seconds <= MOST_SECONDS:
                 raise ValueError(wrong(option, seconds, f"more than 0, up to {MOST_SECONDS}"))
+        check_seconds("exit_seconds", exit_seconds)
+        if not 0 <= exit_seconds <= MOST_SECONDS:
+            raise ValueError(wrong("exit_seconds", exit_seconds, f"from 0 to {MOST_SECONDS}"))
         if not isinstance(worker, str):
             raise TypeError(wrong("worker", worker, "a str"))
         text = Timetable(when, zone).text
         self._plan = Plan(text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
         self._ttl_seconds = ttl_seconds
         self._max_seconds = checked_limit(max_seconds)
+        self._exit_seconds = exit_seconds
         self._worker = worker[:MOST_CHARACTERS]
         self._clock = clock_of(client)
         self._has_stored_plan = False
@@ -101,13 +112,15 @@ class Schedule(Recipe[Face], OfOneProcess):
     def _on_fork(self) -> None:
         """The child has none of the threads, so it is no worker until it starts the schedule itself."""
         self._working: set[Background] = set()  # the loop, and each run
+        self._runs: set[Run[Face]] = set()  # that the loop has claimed, until their function has returned
+        self._function: JobFunction | None = None
+        self._process_id = os.getpid()  # of the threads
+        self._is_claiming = False  # a transaction that claims a run may be under way
+        self._exit_at = math.inf  # until when the end of the program waits for the runs
         self._is_started = False
         self._logged: type[Exception] | None = None  # the last error, until the cluster answers again
         self._end: AssentError | None = None  # why the loop has ended by itself
         self._bell = Bell(self._client)
-
-    def _on_exit(self) -> None:
-        pass
 
     # -- claiming ------------------------------------------------------------------------------------------
 
@@ -124,7 +137,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         due_seconds = (self._next_ms - self._clock.now_ms()) / 1000
         return max(0.0, min(due_seconds, self._disputed_at - lease_now()))
 
-    def _claim(self) -> Steps[Run[Face] | None]:
+    def _claim(self, may_claim: Callable[[], bool] = lambda: True) -> Steps[Run[Face] | None]:
         attempts = 0
         while True:
             attempts += 1
@@ -135,6 +148,8 @@ class Schedule(Recipe[Face], OfOneProcess):
             self._agree(state, now_ms)
             entry, run = state.take(seen.alive, now_ms), None
             if entry is not None:
+                if not may_claim():
+                    return None
                 worker = self._worker or f"{socket.gethostname()}, process {os.getpid()}"
                 entry = replace(entry, worker=worker)
                 run = yield from claim(self._client, seen, state, entry, self._ttl_seconds, self._max_seconds)
@@ -220,10 +235,38 @@ class Schedule(Recipe[Face], OfOneProcess):
         return checked
 
     def _begin(self, function: JobFunction, run: Run[Face] | None) -> None:
-        self._is_started, self._end = True, None
+        self._function, self._process_id = function, os.getpid()
+        self._warn_of_traps(function)
+        _started.add(self)
+        before_exit_handlers(_wait_for_all_runs)
+        self._is_started, self._end, self._exit_at = True, None, math.inf
         if run is not None:
-            self._spawn(_perform(function, run))
+            self._runs.add(run)
+            self._spawn(self._perform(function, run))
         self._spawn(self._work(function))
+
+    def _warn_of_traps(self, function: JobFunction) -> None:
+        for other in _own_schedules():
+            is_rival = other._is_started and other._name == self._name and other._store() == self._store()
+            if is_rival and other._function is not None and other._function.code != function.code:
+                client_log().warning(
+                    "event=job_name_shared job=%r functions=%s,%s effect=%r",
+                    *(self._name, other._function.name, function.name),
+                    "each run calls only one of them: give each function a name of its own",
+                )
+        after = self._plan.timetable().after
+        if self._plan.when.startswith("@every") and after(0) % WEEK_MS == 0:
+            client_log().warning(
+                "event=interval_of_weeks job=%r next=%s effect=%r",
+                *(self._name, moment(after(self._clock.now_ms())).isoformat()),
+                "intervals count from 1970, so it is due on Thursdays at 00:00 UTC: "
+                "a cron expression such as '0 3 * * mon' chooses the day and the hour",
+            )
+
+    def _store(self) -> object:
+        """Equal for clients that mean the same key by the same name."""
+        part = getattr(self._client, "_part", None)
+        return set(self._client._engine.core.links.configured), part and part.path
 
     def _spawn(self, steps: Steps[None]) -> None:
         def counted() -> Steps[None]:
@@ -233,7 +276,7 @@ class Schedule(Recipe[Face], OfOneProcess):
                 self._working.discard(background)
                 self._bell.ring()
 
-        background = Background(self._client, counted, "assent-schedule")
+        background = Patient(self._client, counted, "assent-schedule", self._begin_exit)
         self._working.add(background)
         try:
             background.ensure()
@@ -271,25 +314,103 @@ class Schedule(Recipe[Face], OfOneProcess):
         yield from self._bell.wait_until(is_woken, lambda: math.inf)
         while self._is_started and not listener.has_ended:
             listener.has_news = False
-            run, self._logged = (yield from self._claim()), None
-            if run is not None:
-                self._spawn(_perform(function, run))
+            yield from self._begin_due_run(function)
             # The threads of runs that were ended may never return, and must not pile up.
             yield from self._bell.wait_until(
-                lambda: len(self._working) <= MOST_RUNS + 1 or not self._is_started, lambda: math.inf
+                lambda: len(self._runs) <= MOST_RUNS or not self._is_started, lambda: math.inf
             )
             yield from self._bell.wait_until(is_woken, lambda: min(self.seconds_to_next(), LOOK_SECONDS))
         if listener.error is not None:
             raise listener.error.with_traceback(None)  # other schedules raise it, too
 
+    def _begin_due_run(self, function: JobFunction) -> Steps[None]:
+        def may_claim() -> bool:
+            self._is_claiming = True  # first, so that an exit either prevents this claim or waits for it
+            return self._is_started
 
-def _perform(function: JobFunction, run: Run[Any]) -> Steps[None]:
+        try:
+            run, self._logged = (yield from self._claim(may_claim)), None
+            if run is not None:
+                self._runs.add(run)
+        finally:
+            self._is_claiming = False
+            self._bell.ring()
+        if run is None:
+            return
+        if self._is_started:
+            try:
+                return self._spawn(self._perform(function, run))
+            except RuntimeError as error:  # no thread can be started
+                client_log().warning("event=schedule_interrupted job=%r error=%r", self._name, error)
+        yield from self._perform(function, run)  # a program that is ending would not wait for a new task
+
+    def _perform(self, function: JobFunction, run: Run[Face]) -> Steps[None]:
+        try:
+            yield Call(function, run)
+        except asyncio.CancelledError:
+            _log_abandoned(run)
+            raise
+        except Exception as error:
+            if not (run.why_ended and isinstance(error, NotHeld)):
+                client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
+        finally:
+            self._runs.discard(run)
+            self._bell.ring()
+        if run.why_ended:
+            due = run.due.isoformat()
+            client_log().warning("event=run_ended job=%r due=%s why=%r", run.name, due, run.why_ended)
+
+    # -- the end of the program ----------------------------------------------------------------------------
+
+    def _is_busy(self) -> bool:
+        """A run that has lost its claim is not waited for: it hangs, or another worker may repeat it."""
+        return self._is_claiming or any(not run.lost.is_set() for run in list(self._runs))
+
+    def _begin_exit(self) -> float:
+        """Claims no further runs. Returns how long the program still waits for those that have begun."""
+        self._is_started = False
+        self._bell.ring()
+        if self._exit_at == math.inf:
+            self._exit_at = time.monotonic() + self._exit_seconds
+            if self._runs and self._is_busy():
+                client_log().info("event=exit_waits job=%r seconds=%g", self._name, self._exit_seconds)
+        return self._exit_at - time.monotonic() if self._is_busy() else 0.0
+
+    def _on_exit(self) -> None:
+        """Releases the runs that are left, so that the job need not wait for their claims to expire."""
+        if not (self._working and self._process_id == os.getpid()):
+            return
+        _wait_for_all_runs()
+        for run in list(self._runs):
+            if not run.why_ended:
+                _log_abandoned(run)
+            if run.remaining() and not is_awaited(self._client):
+                with suppress(AssentError):
+                    self._client.lowlevel.run(run._release())
+
+
+_started: WeakSet[Schedule[Any]] = WeakSet()
+
+
+def _own_schedules() -> list[Schedule[Any]]:
+    """A server that forks in C leaves its child the parent's schedules, without their threads."""
+    return [each for each in list(_started) if each._working and each._process_id == os.getpid()]
+
+
+def _wait_for_all_runs() -> None:
+    """All schedules stop first, so that their waits pass at the same time. Ctrl-C ends the wait."""
+    schedules = [each for each in _own_schedules() if not is_awaited(each._client)]
+    for each in schedules:
+        each._begin_exit()
     try:
-        yield Call(function, run)
-    except Exception as error:
-        if not (run.why_ended and isinstance(error, NotHeld)):
-            client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
-    if run.why_ended:
-        client_log().warning(
-            "event=run_ended job=%r due=%s why=%r", run.name, run.due.isoformat(), run.why_ended
-        )
+        for each in schedules:
+            while (seconds := each._begin_exit()) > 0:
+                time.sleep(min(seconds, EXIT_LOOK_SECONDS))
+    except KeyboardInterrupt:
+        for each in schedules:
+            each._exit_at = -math.inf
+
+
+def _log_abandoned(run: Run[Any]) -> None:
+    effect = "it was not finished when its program ended, and counts as dead"
+    client_log().warning("event=run_abandoned job=%r due=%s effect=%r", run.name, run.due.isoformat(), effect)

@@ -297,3 +297,104 @@ def test_a_queue_at_or_far_above_its_quota_is_drained(cluster, client, clock, qu
     clock.now += 2
     Queue(client, "/queue", max_attempts=1).take(wait_seconds=0).fail()
     assert queue.counts() == QueueCounts(0, 0, 0, 1)
+
+
+def test_a_job_is_cancelled_wherever_it_waits(face, client, clock):
+    queue = Queue(face.client(), "/queue")
+    [failed, taken, free] = face.do(queue.put, "failed", "taken", "free")
+    [delayed] = face.do(queue.put, "delayed", delay_seconds=60)
+    face.do(face.do(queue.take).fail)
+    job = face.do(queue.take)
+    assert job.id == taken and not face.do(queue.cancel, taken)
+    assert not face.do(queue.cancel, free[:-1])
+    for job_id in (delayed, failed, free):
+        assert face.do(queue.cancel, job_id) and not face.do(queue.cancel, job_id)
+    face.do(job.done)
+    assert client.prefix("/queue").count == 0
+    with pytest.raises(TypeError, match="one of the ids"):
+        face.do(queue.cancel, [free])
+
+
+def test_a_dead_job_has_its_last_error_and_its_attempts(client, caplog):
+    queue = Queue(client, "/queue", max_attempts=2, retry_seconds=0)
+    ids = queue.put("raises", "is given back")
+    queue.take().fail("the first error")
+    with pytest.raises(KeyError), queue.take() as job:
+        assert (job.last_error, job.failed_attempts) == ("", 0)
+        raise KeyError("user")
+    for is_attempt in (False, False, True, True):
+        queue.take(wait_seconds=0).give_back(is_attempt=is_attempt)
+    assert is_empty(queue) and "attempts=2 error=\"KeyError: 'user'\"" in caplog.text
+    with queue.dead.take() as first, queue.dead.take() as second:
+        assert (first.id, first.last_error, first.failed_attempts) == (ids[0], "KeyError: 'user'", 2)
+        assert "gave the job back" in second.last_error and second.failed_attempts == 2
+    assert client.prefix("/queue").count == 0
+
+
+@pytest.mark.parametrize(
+    "note", [b"", b"\xff", b"[]", b'{"attempts": "2", "error": 1}', b"[" * 100_000], ids=len
+)
+def test_a_broken_or_forgotten_note_of_a_dead_job_does_no_harm(client, note):
+    dead = Queue(client, "/queue").dead
+    for job_id in (*dead.put("job"), "done by a worker of 0.3"):
+        client.put(f"/queue/dead/jobs-why/{job_id}", note)
+    with dead.take() as job:
+        assert (job.last_error, job.failed_attempts) == ("", 0)
+    assert is_empty(dead) and client.prefix("/queue").count == 0
+
+
+@pytest.mark.parametrize("retry_seconds", [0, 0.01])
+def test_a_job_that_is_held_too_long_has_failed(face, retry_seconds):
+    queue = Queue(face.client(), "/queue", max_seconds=0.05, max_attempts=2, retry_seconds=retry_seconds)
+    face.do(queue.put, "hangs")
+    first, second = face.do(queue.take), face.do(queue.take)
+    assert (second.attempt, first.remaining()) == (2, 0)
+    dead = face.do(queue.dead.take)
+    assert (dead.last_error, dead.failed_attempts) == ("ended at its limit of 0.05 s", 2)
+    for job in (first, second):
+        wait_for(job.lost.is_set, WAIT_SECONDS)
+        with pytest.raises(NotHeld):
+            face.do(job.done)
+
+
+def test_the_limit_does_not_bring_back_a_job_that_was_done_just_then(client):
+    queue = Queue(client, "/queue")
+    queue.put("job")
+    job = queue.take()
+    client.delete(job.key)  # as done() does, before it ends the claim
+    client.lowlevel.run(job._end_late())
+    assert queue.length() == 0
+
+
+def test_a_full_queue_ends_a_late_job_and_cancels_another(cluster, client, clock):
+    cluster.tell_time(clock.now)
+    queue = Queue(client, "/queue", max_attempts=1, max_seconds=0.05)
+    [_, other] = queue.put("hangs", "other")
+    client.quotas.set("/queue", keys=1)
+    assert queue.take().lost.wait(WAIT_SECONDS) and queue.cancel(other)
+    assert queue.counts() == QueueCounts(0, 0, 0, 1)
+
+
+@pytest.mark.slow
+def test_a_worker_of_version_0_3_does_delayed_and_dead_jobs_of_this_one(cluster, client, tmp_path):
+    program = """
+import sys
+from kvstore.client import Client
+from kvstore.recipes import Queue
+queue = Queue(Client(sys.argv[1:]), "/queue")
+assert not hasattr(queue, "cancel") and queue.counts().dead == 1
+for each in (queue, queue.dead):
+    with each.take(wait_seconds=20) as job:
+        print(job.value.decode(), job.attempt)
+"""
+    queue = Queue(client, "/queue", max_attempts=1)
+    queue.put("dead")
+    queue.take().fail("why")
+    queue.put("delayed", delay_seconds=0.01)
+    shown = subprocess.check_output(
+        [sys.executable, "-P", "-c", program, *cluster.endpoints],
+        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path))},
+        text=True,
+    )
+    assert shown == "delayed 1\ndead 1\n"
+    assert is_empty(queue.dead) and client.prefix("/queue").count == 0

@@ -195,3 +195,23 @@ def test_a_coroutine_that_nobody_awaits_is_no_success(cluster, jobs, caplog):
         wait_for(lambda: jobs.get("job").last, WAIT_SECONDS)
         schedule.stop()
     assert "AsyncClient" in jobs.get("job").last.error and "event=run_failed" in caplog.text
+
+
+def test_two_functions_under_one_name_and_an_interval_of_weeks_are_warned_of(face, caplog):
+    def one():
+        pass
+
+    def other():
+        pass
+
+    client = face.client()
+    harmless = [(client, "job", one), (face.client(), "job", one), (client.under("/shop"), "job", other)]
+    schedules = []
+    for each, name, function in harmless:
+        schedules.append(Schedule(each, name, "@weekly"))
+        face.do(schedules[-1].start, function)
+    assert "job_name_shared" not in caplog.text and "interval_of_weeks" not in caplog.text
+    schedules.append(Schedule(face.client(), "job", 7 * 86400))
+    face.do(schedules[-1].start, other)
+    assert "job_name_shared" in caplog.text and "Thursdays" in caplog.text
+    assert all(face.do(schedule.stop) for schedule in schedules)

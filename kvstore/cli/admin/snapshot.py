@@ -16,6 +16,7 @@ import click
 from kvstore.cli import Group, exit_codes, output
 from kvstore.cli.admin import archive, archiver
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in, local_file, new_key
+from kvstore.cli.admin.restored_jobs import RestoredJobs
 from kvstore.cli.admin.wal import BACKUP, inspect
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Address, Duration
@@ -210,6 +211,11 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
     help="Keep the history of FILE, and count on from its revision. Only to look at a backup: revisions, "
     "lock tokens and lease ids of the lost cluster come again.",
 )
+@click.option(
+    "--pause-jobs",
+    is_flag=True,
+    help="Leave all scheduled jobs paused, so that none repeats a run. Give it for all members or for none.",
+)
 @archive.moment_options
 @ENCRYPTION_KEY
 @click.pass_context
@@ -221,6 +227,7 @@ def restore(
     revision: int | None,
     at: datetime | None,
     keep_users: bool,
+    pause_jobs: bool,
     key_file: str,
     **node: Any,
 ) -> None:
@@ -236,20 +243,14 @@ def restore(
     also be an s3:// address, or an archive. Of an archive, the newest moment is restored, or that of --at or
     --rev. Several members need the same --rev, which `assent snapshot list` shows.
     """
-    from kvstore.node.settings import parse_cluster
-
-    try:
-        members = parse_cluster(cluster)
-    except ValueError as error:
-        expected = "expected n1=tcp://HOST:PORT,n2=…"
-        raise click.BadParameter(f"{error}; {expected}", param_hint="--cluster") from None
-    if node["name"] not in members:
-        among = ", ".join(sorted(members))
-        raise click.BadParameter(f"{node['name']!r} is not among the members {among}", param_hint="--name")
+    members, jobs = _members_of(cluster, node["name"]), RestoredJobs(pauses=pause_jobs)
+    if pause_jobs and node["keep_revisions"]:
+        raise click.UsageError("--keep-revisions leaves the keys as they are, so it cannot pause jobs")
     if revision and at:
         raise click.UsageError("use either --rev or --at, not both")
     if archive.archive_at(file) is not None:
-        _restore_moment(ctx.obj, archive.opened(file, key_file), revision or at, keep_users, members, node)
+        place = archive.opened(file, key_file)
+        _restore_moment(ctx.obj, place, revision or at, keep_users, members, node, jobs)
         return
     if revision or at:
         raise click.UsageError(f"--rev and --at need an archive, and {file} is a backup of one moment")
@@ -257,13 +258,27 @@ def restore(
     from kvstore.cli.admin.unpack import unpacked
 
     with Progress("restoring the keys"), unpacked(file, key_in(key_file)) as plain:
-        restored = restore_node(plain, members=members, **node)
-    _show_restored(ctx.obj, restored, node, {})
+        restored = restore_node(plain, members=members, amend=jobs.amend, **node)
+    _show_restored(ctx.obj, restored, node, jobs, {})
     if restored.users:
         output.say(
             "assent: users, keys and passwords are as in the backup: repeat all removals and changes since "
             "then. The nodes' logs list them as event=user_changed"
         )
+
+
+def _members_of(cluster: str, name: str) -> dict[str, str]:
+    from kvstore.node.settings import parse_cluster
+
+    try:
+        members = parse_cluster(cluster)
+    except ValueError as error:
+        expected = "expected n1=tcp://HOST:PORT,n2=…"
+        raise click.BadParameter(f"{error}; {expected}", param_hint="--cluster") from None
+    if name not in members:
+        among = ", ".join(sorted(members))
+        raise click.BadParameter(f"{name!r} is not among the members {among}", param_hint="--name")
+    return members
 
 
 def _restore_moment(
@@ -273,8 +288,10 @@ def _restore_moment(
     keeps_users: bool,
     members: dict[str, str],
     node: dict[str, Any],
+    jobs: RestoredJobs,
 ) -> None:
     from kvstore.archive.restore import moment_of, restore_moment, store_at
+    from kvstore.backup.restored_keys import RestoredKeys
     from raft.disk.directory_from_snapshot import check_free
 
     check_free(node["data_dir"])  # before the long part
@@ -288,8 +305,9 @@ def _restore_moment(
             )
         moment = moment_of(replay, when, keeps_users=keeps_users)
         progress.doing = "writing the data directory"
+        jobs.amend(RestoredKeys(moment.rebuilt.machine))
         restored = restore_moment(moment.rebuilt, members=members, **node)
-    _show_restored(invocation, restored, node, archive.facts_of(moment), str(moment.mark))
+    _show_restored(invocation, restored, node, jobs, archive.facts_of(moment), str(moment.mark))
     archive.warn_of(moment)
 
 
@@ -382,6 +400,7 @@ def _show_restored(
     invocation: Invocation,
     restored: RestoredNode,
     node: dict[str, Any],
+    jobs: RestoredJobs,
     more: Mapping[str, object],
     at: str = "",
 ) -> None:
@@ -394,18 +413,20 @@ def _show_restored(
         "members": restored.members,
         "index": restored.log_index,
         "term": restored.term,
-        "revision": restored.revision,
+        "revision": jobs.revision,
         "keys": restored.keys,
         "raises_revision": not node["keep_revisions"],
+        **jobs.facts(),
         **more,
     }
     text = (
         f"{data_dir} is the directory of {restored.node} in the new cluster {restored.cluster_id}, "
-        f"with {output.counted(restored.keys, 'key')} at {at or f'revision {restored.revision}'}"
+        f"with {output.counted(restored.keys, 'key')} at {at or f'revision {jobs.revision}'}"
     )
     if len(restored.members) > 1:
         text += "; restore every member before you start any"
     _show(invocation, facts, text)
+    jobs.warn()
 
 
 def _show(invocation: Invocation, facts: dict[str, object], text: str) -> None:
