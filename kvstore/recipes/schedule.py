@@ -35,7 +35,7 @@ from kvstore.recipes.cluster_clock import clock_of
 from kvstore.recipes.job_exit import Patient, before_exit_handlers
 from kvstore.recipes.job_function import Call, JobFunction
 from kvstore.recipes.job_keys import CLOCK, job_path, look
-from kvstore.recipes.job_run import OUTAGES, Run, claim, moment
+from kvstore.recipes.job_run import OUTAGES, Run, claim
 from kvstore.recipes.job_state import MOST_CHARACTERS, MOST_RUNS, JobState, Plan
 from kvstore.recipes.job_watches import Listener
 from kvstore.recipes.recipe_base import Deadline, Face, Recipe, both_faces, is_awaited, pause_after
@@ -46,7 +46,6 @@ LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still whil
 AGAIN_SECONDS: Final = 0.5  # the pause after an outage
 REFUSED_SECONDS: Final = 10.0  # the pause after any other error
 EXIT_LOOK_SECONDS: Final = 0.02  # how often a program that ends looks at its runs
-WEEK_MS: Final = 7 * 86_400_000
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -101,6 +100,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         self._max_seconds = checked_limit(max_seconds)
         self._exit_seconds = exit_seconds
         self._worker = worker[:MOST_CHARACTERS]
+        self._has_threads = not is_awaited(client)
         self._clock = clock_of(client)
         self._has_stored_plan = False
         self._dispute: tuple[Plan, int] | None = None  # another stored plan, and its challenge
@@ -236,7 +236,7 @@ class Schedule(Recipe[Face], OfOneProcess):
 
     def _begin(self, function: JobFunction, run: Run[Face] | None) -> None:
         self._function, self._process_id = function, os.getpid()
-        self._warn_of_traps(function)
+        self._warn_of_rivals(function)
         _started.add(self)
         before_exit_handlers(_wait_for_all_runs)
         self._is_started, self._end, self._exit_at = True, None, math.inf
@@ -245,28 +245,19 @@ class Schedule(Recipe[Face], OfOneProcess):
             self._spawn(self._perform(function, run))
         self._spawn(self._work(function))
 
-    def _warn_of_traps(self, function: JobFunction) -> None:
+    def _warn_of_rivals(self, function: JobFunction) -> None:
         for other in _own_schedules():
-            is_rival = other._is_started and other._name == self._name and other._store() == self._store()
-            if is_rival and other._function is not None and other._function.code != function.code:
+            rival = other._function if other._is_started else None
+            if rival is not None and rival.code != function.code and other._job() == self._job():
                 client_log().warning(
                     "event=job_name_shared job=%r functions=%s,%s effect=%r",
-                    *(self._name, other._function.name, function.name),
+                    *(self._name, rival.name, function.name),
                     "each run calls only one of them: give each function a name of its own",
                 )
-        after = self._plan.timetable().after
-        if self._plan.when.startswith("@every") and after(0) % WEEK_MS == 0:
-            client_log().warning(
-                "event=interval_of_weeks job=%r next=%s effect=%r",
-                *(self._name, moment(after(self._clock.now_ms())).isoformat()),
-                "intervals count from 1970, so it is due on Thursdays at 00:00 UTC: "
-                "a cron expression such as '0 3 * * mon' chooses the day and the hour",
-            )
 
-    def _store(self) -> object:
-        """Equal for clients that mean the same key by the same name."""
-        part = getattr(self._client, "_part", None)
-        return set(self._client._engine.core.links.configured), part and part.path
+    def _job(self) -> object:
+        """Equal for the schedules of one job. A copy of a client is made from its endpoints and its path."""
+        return self._name, [each for each in self._client.__reduce__()[1] if not callable(each)]
 
     def _spawn(self, steps: Steps[None]) -> None:
         def counted() -> Steps[None]:
@@ -384,7 +375,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         for run in list(self._runs):
             if not run.why_ended:
                 _log_abandoned(run)
-            if run.remaining() and not is_awaited(self._client):
+            if run.remaining() and self._has_threads:
                 with suppress(AssentError):
                     self._client.lowlevel.run(run._release())
 
@@ -399,7 +390,7 @@ def _own_schedules() -> list[Schedule[Any]]:
 
 def _wait_for_all_runs() -> None:
     """All schedules stop first, so that their waits pass at the same time. Ctrl-C ends the wait."""
-    schedules = [each for each in _own_schedules() if not is_awaited(each._client)]
+    schedules = [each for each in _own_schedules() if each._has_threads]
     for each in schedules:
         each._begin_exit()
     try:

@@ -95,7 +95,10 @@ def test_a_restore_names_the_jobs_that_are_due_and_pauses_them_alike_for_all_mem
 
 
 def test_a_job_that_a_restore_has_paused_goes_on_with_its_next_due_time(endpoints, client, tmp_path):
-    Schedule(client, "report", 10**9).claim()
+    old = Schedule(client, "report", 10**9, died="retry", ttl_seconds=600)
+    old.claim()
+    Jobs(client).run_now("report")
+    assert old.claim().is_manual
     state = json.loads(client.get("/jobs/report/schedule").value)
     client.put("/jobs/report/schedule", json.dumps(state | {"next_ms": 10**12}))  # long ago
     assert assent(endpoints, "history", "keep", "/jobs", "1d")[0] == 0
@@ -112,7 +115,8 @@ def test_a_job_that_a_restore_has_paused_goes_on_with_its_next_due_time(endpoint
     code, _, said = assent(endpoints, "snapshot", "restore", tmp_path / "backup", *place, "--pause-jobs")
     assert code == 0 and said.count("/jobs/report") == 2
     with new, Client(new.endpoints, timeout_seconds=WAIT_SECONDS) as restored:
-        schedule = Schedule(restored, "report", 10**9)
+        schedule = Schedule(restored, "report", 10**9, died="retry")
         assert schedule.claim() is None and Jobs(restored).get("report").is_paused
+        assert Jobs(restored).get("report").running == []
         Jobs(restored).resume("report")
         assert schedule.claim() is None and Jobs(restored).get("report").next_due is not None

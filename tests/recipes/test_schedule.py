@@ -197,7 +197,7 @@ def test_a_coroutine_that_nobody_awaits_is_no_success(cluster, jobs, caplog):
     assert "AsyncClient" in jobs.get("job").last.error and "event=run_failed" in caplog.text
 
 
-def test_two_functions_under_one_name_and_an_interval_of_weeks_are_warned_of(face, caplog):
+def test_two_functions_under_one_name_are_warned_of(face, caplog):
     def one():
         pass
 
@@ -210,8 +210,8 @@ def test_two_functions_under_one_name_and_an_interval_of_weeks_are_warned_of(fac
     for each, name, function in harmless:
         schedules.append(Schedule(each, name, "@weekly"))
         face.do(schedules[-1].start, function)
-    assert "job_name_shared" not in caplog.text and "interval_of_weeks" not in caplog.text
-    schedules.append(Schedule(face.client(), "job", 7 * 86400))
+    assert "job_name_shared" not in caplog.text
+    schedules.append(Schedule(face.client(), "job", "@weekly"))
     face.do(schedules[-1].start, other)
-    assert "job_name_shared" in caplog.text and "Thursdays" in caplog.text
+    assert "job_name_shared" in caplog.text
     assert all(face.do(schedule.stop) for schedule in schedules)

@@ -6,7 +6,6 @@ Knows the state of a job, and the keys of a store that is being restored.
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvstore.cli import output
@@ -40,11 +39,11 @@ class RestoredJobs:
             except ValueError as error:
                 output.say(f"assent: the job {name} is left as it is, because it cannot be read: {error}")
                 continue
-            if self._pauses and (state.requested or not state.paused):
-                paused[key] = replace(state, paused=True, requested=False).encode()
-                self._paused += [] if state.paused else [name]
-            if _is_owed(state, now_ms):
+            if _is_owed(JobState.decode(value), now_ms):
                 self._owed.append(name)
+            if self._pauses:
+                self._paused += [] if state.paused else [name]
+                paused[key] = _held_still(state).encode()
         keys.replace(paused)
 
     def facts(self) -> dict[str, object]:
@@ -61,6 +60,14 @@ class RestoredJobs:
                 "assent: they run again as soon as a worker starts. To prevent that, use `assent jobs pause` "
                 "before, or restore each member with --pause-jobs"
             )
+
+
+def _held_still(state: JobState) -> JobState:
+    """A pause does not stop the runs that somebody has asked for, nor their repetition."""
+    state.paused, state.requested = True, False
+    for entry in [entry for entry in state.running if entry.manual]:
+        state.bury(entry)
+    return state
 
 
 def _is_owed(state: JobState, now_ms: int) -> bool:
