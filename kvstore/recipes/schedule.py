@@ -94,8 +94,10 @@ class Schedule(Recipe[Face], OfOneProcess):
             raise ValueError(wrong("exit_seconds", exit_seconds, f"from 0 to {MOST_SECONDS}"))
         if not isinstance(worker, str):
             raise TypeError(wrong("worker", worker, "a str"))
-        text = Timetable(when, zone).text
-        self._plan = Plan(text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
+        timetable = Timetable(when, zone)
+        for doubt in timetable.doubts:
+            client_log().warning("event=schedule_doubtful job=%r reason=%r", self._name, doubt)
+        self._plan = Plan(timetable.text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
         self._ttl_seconds = ttl_seconds
         self._max_seconds = checked_limit(max_seconds)
         self._exit_seconds = exit_seconds

@@ -215,3 +215,9 @@ def test_two_functions_under_one_name_are_warned_of(face, caplog):
     face.do(schedules[-1].start, other)
     assert "job_name_shared" in caplog.text
     assert all(face.do(schedule.stop) for schedule in schedules)
+
+
+@pytest.mark.parametrize(("when", "is_doubtful"), [("*/90 * * * *", True), (7 * 86400, True), (86400, False)])
+def test_a_schedule_that_probably_means_something_else_is_warned_of(caplog, when, is_doubtful):
+    Schedule(NoClient(), "job", when)
+    assert ("event=schedule_doubtful" in caplog.text) == is_doubtful
