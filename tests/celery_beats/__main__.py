@@ -1,7 +1,7 @@
 """`python -m tests.celery_beats --redis PROGRAM`: three beats and a worker of Celery, with a real Redis.
 
-A task is due each second, while beats are killed, ended and paused, and leaders are killed. If a check fails,
-the exit code is 1 and the logs stay.
+A task is due each second, while beats are killed, ended, paused and cut off from the broker, and leaders are
+killed. If a check fails, the exit code is 1 and the logs stay.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -25,10 +26,29 @@ import redis
 from kvstore.client import Client
 from kvstore.recipes import Jobs
 from kvstore.testing.ports import free_ports
+from tests.actors.proxy import Proxy
 from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WAIT_SECONDS = 60.0
 JOB = "/jobs/shop/each second"
+CUT = "beat cut off from the broker"
+
+
+class Way(Proxy):
+    """The way from one beat to the broker."""
+
+    is_cut = False
+
+    def cut(self) -> None:
+        self.is_cut = True
+        for each in list(self._sockets):
+            with suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+
+    def _connect(self) -> socket.socket:
+        if self.is_cut:
+            raise ConnectionRefusedError
+        return super()._connect()
 
 
 class Shop:
@@ -40,30 +60,43 @@ class Shop:
         [port] = free_ports(1)
         url = f"redis://127.0.0.1:{port}"
         self._env = os.environ | {"SHOP_REDIS": url, "ASSENT_ENDPOINTS": ",".join(self.cluster.endpoints)}
+        self._ways = [stack.enter_context(Way(f"tcp://127.0.0.1:{port}")) for _ in range(3)]
         self._start("redis", redis_server, "--bind", "127.0.0.1", "--port", str(port), "--save", "")
         self.notes = stack.enter_context(redis.Redis.from_url(url))
         self.wait_for("Redis", self._has_redis)
-        self._celery("worker", "--pool", "solo", "--without-mingle", "--without-gossip")
-        self.beats = [self._beat() for _ in range(3)]
+        self._celery(url, "worker", "--pool", "solo", "--without-mingle", "--without-gossip")
+        self.beats = [self._beat(way) for way in self._ways]
 
     def _has_redis(self) -> bool:
         with suppress(redis.ConnectionError):
             return self.notes.ping()
         return False
 
-    def _start(self, name: str, *words: str) -> subprocess.Popen[bytes]:
+    def _start(self, name: str, *words: str, **variables: str) -> subprocess.Popen[bytes]:
         with (self._directory / f"{name}.log").open("ab") as log:
-            process = subprocess.Popen(words, cwd=ROOT, env=self._env, stdout=log, stderr=log)
+            process = subprocess.Popen(words, cwd=ROOT, env=self._env | variables, stdout=log, stderr=log)
         self._stack.callback(process.wait)
         self._stack.callback(process.kill)
         return process
 
-    def _celery(self, *words: str) -> subprocess.Popen[bytes]:
-        app = "tests.celery_beats.shop"
-        return self._start(words[0], sys.executable, "-m", "celery", "-A", app, *words, "--loglevel", "info")
+    def _celery(self, broker: str, *words: str) -> subprocess.Popen[bytes]:
+        celery = sys.executable, "-m", "celery", "-A", "tests.celery_beats.shop"
+        return self._start(words[0], *celery, *words, "--loglevel", "info", SHOP_BROKER=broker)
 
-    def _beat(self) -> subprocess.Popen[bytes]:
-        return self._celery("beat", "--scheduler", "assent")
+    def _beat(self, way: Way) -> subprocess.Popen[bytes]:
+        return self._celery(way.endpoint.replace("tcp:", "redis:"), "beat", "--scheduler", "assent")
+
+    def _said(self, text: str) -> int:
+        return (self._directory / "beat.log").read_text().count(text)
+
+    def _cut_off(self, way: Way) -> None:
+        """The other beats send everything meanwhile, and this one notices both the loss and its end."""
+        losses, returns = self._said("No broker"), self._said("The broker answers again")
+        way.cut()
+        self.let_run(12)
+        self.wait_for("the beat to miss its broker", lambda: self._said("No broker") > losses)
+        way.is_cut = False
+        self.wait_for("the beat to find its broker", lambda: self._said("The broker answers again") > returns)
 
     def wait_for(self, what: str, is_met) -> None:
         self.cluster.wait_for(what, is_met, WAIT_SECONDS)
@@ -87,6 +120,8 @@ class Shop:
             beat.send_signal(signal.SIGSTOP)
             self.let_run(3)
             beat.send_signal(signal.SIGCONT)
+        elif kind == CUT:
+            self._cut_off(self._ways[self.beats.index(beat)])
         elif kind == "beat killed after its claim":
             self.notes.rpush("die", 1)
             self.wait_for("a beat to die", lambda: any(each.poll() is not None for each in self.beats))
@@ -95,13 +130,15 @@ class Shop:
             self.cluster.kill(leader)
             self.let_run(2)
             self.cluster.start(leader)
-        self.beats = [each if each.poll() is None else self._beat() for each in self.beats]
+        self.beats = [
+            each if each.poll() is None else self._beat(way) for each, way in zip(self.beats, self._ways)
+        ]
 
 
 def play(shop: Shop, seconds: float) -> None:
     rng, harms = random.Random(1), Counter()
     kinds = cycle(
-        ["beat killed after its claim", "beat killed", "beat paused", "leader killed", "beat ended"]
+        ["beat killed after its claim", CUT, "beat killed", "beat paused", "leader killed", "beat ended"]
     )
     shop.let_run(3)
     ends_at = time.monotonic() + seconds
@@ -124,7 +161,9 @@ def play(shop: Shop, seconds: float) -> None:
     assert len(done) == len(set(done)), "a task was sent twice"
     assert lost and not set(lost) & set(done), "a lost run was repeated"
     assert counts["died"] >= len(lost), "a lost run is not shown"
-    assert counts["failed"] == 0 and len(done) + len(lost) <= counts["ok"] + counts["died"]
+    # A cut may come between a claim and its send, and so costs one run at most.
+    assert counts["failed"] <= harms[CUT], "a beat without a broker went on claiming"
+    assert len(done) + len(lost) <= sum(counts.values())
 
 
 def main() -> None:

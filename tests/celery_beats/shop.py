@@ -12,7 +12,7 @@ from celery.beat import BeatLazyFunc
 from kvstore.recipes import Schedule
 
 notes = redis.Redis.from_url(os.environ["SHOP_REDIS"])
-app = Celery("shop", broker=os.environ["SHOP_REDIS"])
+app = Celery("shop", broker=os.environ["SHOP_BROKER"])
 claimed = []
 claim = Schedule.claim
 
