@@ -27,7 +27,7 @@ class KeptHistory(NamedTuple):
     oldest_revision: int  # that can be read; 0 or 1 if nothing was compacted yet
     size_bytes: int  # that a compaction at the current revision would free
     is_sweeping: bool  # size_bytes includes compacted versions that still take memory
-    pinned: int = MAX_INTEGER  # the oldest revision that an unfinished undo or revert needs
+    pinned: int = MAX_INTEGER  # the oldest revision that is left, and that an unfinished repair needs
 
 
 class HistoryPolicy(NamedTuple):
@@ -61,7 +61,7 @@ class Compactor:
             return []
         wanted = max(self._by_count(kept), self._by_size_and_time(kept, now_seconds))
         most_bytes = pinned_bound(max(self._policy.size_bytes, self._policy.recent_bytes))
-        if kept.oldest_revision <= kept.pinned and kept.size_bytes <= most_bytes:
+        if kept.size_bytes <= most_bytes:
             wanted = min(wanted, kept.pinned)
         if wanted <= max(kept.oldest_revision, 1):
             return []

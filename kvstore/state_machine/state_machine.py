@@ -572,7 +572,7 @@ class StoreMachine(BaseStateMachine):
 
     def kept_history(self) -> KeptHistory:
         """Returns what the compaction policy has to know."""
-        store, pinned = self._store, self.history.kept.pinned
+        store, pinned = self._store, self.history.kept.first_pinned(self._store.oldest_revision)
         return KeptHistory(
             store.revision, store.oldest_revision, store.history_bytes, store.is_sweeping, pinned
         )

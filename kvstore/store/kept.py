@@ -104,7 +104,7 @@ class KeptPath:
         self.size_bytes = 0
         self.checksum = 0  # sum of row_sum
         self.pending: Pending | None = None
-        self.pinned = MAX_INTEGER  # the oldest revision that a pin needs of this path
+        self.pinned: list[int] = []  # the revisions that pins need of this path, in order; some may be gone
         self._first = 0, 0  # a cache: the revision of the oldest change, and its size
 
     def add(self, total: int, row: Row) -> None:
@@ -145,14 +145,17 @@ class KeptPath:
         return is_above and self.changes[0].revision <= self._last_to_drop()
 
     def _last_to_drop(self) -> int:
-        """The change that a plan takes back may alone exceed any bound, so the oldest one is not counted."""
-        if not (self.floor <= self.pinned < MAX_INTEGER and self.changes):
+        """The change that a plan takes back may alone exceed any bound, so the oldest one is not counted.
+
+        Where the pins hold too much, the oldest one gives way, and the later ones still hold.
+        """
+        if not (self.pinned and self.changes):
             return MAX_INTEGER
         if self._first[0] != self.changes[0].revision:
             self._first = self.changes[0].revision, change_bytes(self.changes[0])
-        return (
-            self.pinned if self.size_bytes - self._first[1] <= pinned_bound(self.max_bytes) else MAX_INTEGER
-        )
+        fits = self.size_bytes - self._first[1] <= pinned_bound(self.max_bytes)
+        oldest = self.floor if fits else self.changes[0].revision
+        return next((revision for revision in self.pinned if revision >= oldest), MAX_INTEGER)
 
     def make_room(self) -> None:
         """Frees a sixteenth more than it must, so that this is rarely needed."""
@@ -236,10 +239,9 @@ class Kept:
         self.age_ms = 0  # time that has passed for certain while there were changes to keep
         self.pins: dict[tuple[int, int], Pin] = {}  # by revision and user
 
-    @property
-    def pinned(self) -> int:
-        """The oldest revision that a pin needs."""
-        return min(self.pins, default=(MAX_INTEGER,))[0]
+    def first_pinned(self, oldest: int) -> int:
+        """Returns the first revision that a pin needs, of those from `oldest` on."""
+        return min((revision for revision, _ in self.pins if revision >= oldest), default=MAX_INTEGER)
 
     def follow_pins(self) -> None:
         """Called after each change of the paths or the pins."""
@@ -248,7 +250,7 @@ class Kept:
             near = (
                 at for (at, _), pin in self.pins.items() if pin.first_key < end and pin.last_key >= kept.path
             )
-            kept.pinned = min(near, default=MAX_INTEGER)
+            kept.pinned = sorted(near)
 
     def next_due_ms(self) -> int | None:
         """Returns the next age at which a pin ends or bounds are lowered; 0 if one has no age yet."""

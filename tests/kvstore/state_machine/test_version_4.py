@@ -143,6 +143,32 @@ def test_a_pin_holds_back_the_automatic_compaction_and_no_other_path():
     assert log.machine.kept_history().oldest_revision == pinned and log.kept()[0][3] <= 3000
 
 
+def test_a_pin_whose_revision_is_gone_does_not_switch_off_a_later_one():
+    log = Led()
+    gone = log.fill(50, max_bytes=3000)
+    pinned = log.put(b"/a/k", b"wanted")[1]
+    log.apply(*(history.pin_body(0, 0, 0, b"/a/k", b"/a/k", each, 3600) for each in (gone, pinned)))
+    for _ in range(50):
+        log.put(b"/a/k")
+    log.wait(1)
+    log.apply(*Compactor(HistoryPolicy(revisions=5), log.machine.kept_history).due_commands(0))
+    assert log.machine.kept_history().oldest_revision == pinned == log.kept()[0][5]
+
+
+def test_a_pin_that_holds_too_much_does_not_take_a_later_one_with_it(monkeypatch):
+    monkeypatch.setattr(kept, "DEFAULT_KEPT_BYTES", 50_000)
+    log, revisions = Led(), []
+    log.fill(1, max_bytes=3000)
+    for value in (b"first", b"second"):
+        revisions.append(log.put(b"/a/k", value)[1])
+        log.apply(history.pin_body(0, 0, 0, b"/a/k", b"/a/k", revisions[-1], 3600))
+        for _ in range(70):
+            log.put(b"/a/k")
+    log.apply(protocol.compact_body(0, 0, 0, log.machine.revision))
+    log.wait(1)
+    assert [log.value_at(b"/a/k", each) for each in revisions] == [codes.COMPACTED, b"second"]
+
+
 def test_pins_are_bounded():
     log = Led()
     results = log.apply(*(history.pin_body(0, 0, 0, b"a", b"a", 1 + n, 9) for n in range(codes.MAX_PINS + 1)))
