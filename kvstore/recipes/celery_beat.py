@@ -74,7 +74,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             try:
                 self.Entry(**dict(fields, name=name, app=self.app))
             except Exception as error:
-                self._unreadable[name] = _refusal(name, error)
+                self._unreadable[name] = _refusal(name, f"Celery cannot read its fields or schedule: {error}")
                 del entries[name]
         self.merge_inplace(entries)
         self.install_default_entries(self.schedule)
@@ -260,8 +260,8 @@ class _NoBroker(Exception):
     pass
 
 
-def _refusal(name: object, error: Exception) -> Any:
-    return ImproperlyConfigured(f"the entry {name!r:.200} of beat_schedule: {error}")
+def _refusal(name: object, reason: object) -> Any:
+    return ImproperlyConfigured(f"the entry {name!r:.200} of beat_schedule: {reason}")
 
 
 class _Alarm:
