@@ -114,7 +114,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         """Returns how long to pause after an error that concerns all entries."""
         self._end_watch()
         if isinstance(error, _NoBroker):
-            self._broker_alarm.ring(f"beat: No broker, so this beat claims no run until it is back: {error}")
+            text = "beat: No broker, so this beat claims no run until it is back"
+            self._broker_alarm.ring(f"{text}: {error}", kind=text)
             return TICK_SECONDS
         if isinstance(error, OUTAGES) and not isinstance(error, KeyRefused):
             text = "beat: Assent does not answer, so no task is sent until it does"
