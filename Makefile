@@ -23,7 +23,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes pythons patroni celery suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -47,6 +47,8 @@ help:
 	@echo "              Python 3.12, 3.13 and 3.14; needs micromamba"
 	@echo "make celery  three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;"
 	@echo "              needs micromamba"
+	@echo "make servers  a program with typed settings and a job under real uWSGI and gunicorn, which are reloaded;"
+	@echo "              two minutes; needs a C compiler and the headers of Python"
 	@echo "make suites  the tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose"
 	@echo "              leaders are killed; three minutes"
 	@echo "make patroni  PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;"
@@ -123,6 +125,12 @@ $(VENV)/redis/.made: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'celery[redis]'
 	touch $@
+
+servers: $(VENV)/.test $(BIN)/uwsgi
+	$(BIN)/python -m tests.web_servers
+
+$(BIN)/uwsgi: | $(VENV)/.test
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'uwsgi>=2.0.23'
 
 suites: $(VENV)/.test $(VENV)/suites/.made
 	$(BIN)/python -m tests.etcd.suites --python $(VENV)/suites/bin/python

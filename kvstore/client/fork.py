@@ -3,6 +3,8 @@
 May know: processes. In a forked child, ZeroMQ's sockets must not be used or closed, and a lock may seem to be
 held by a thread that only the parent has. The same holds for locks when the interpreter ends: daemon threads
 stop wherever they are. A process that uses no client any more only marks those that it has.
+
+A host such as uWSGI forks in C, without Python's hooks. So each call and each read begins with notice_fork().
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 import atexit
 import os
 import sys
+import threading
 from typing import NoReturn, Protocol
 from weakref import WeakSet
 
@@ -18,7 +21,7 @@ class Registered(Protocol):
     """A client or a lock."""
 
     def _on_fork(self) -> None:
-        """Called in the child, which has only one thread yet."""
+        """Called in the child, before any of its threads uses a client."""
         ...
 
     def _on_exit(self) -> None:
@@ -37,10 +40,21 @@ class OfOneProcess:
 
 _told: WeakSet[Registered] = WeakSet()
 _left_to_parent: list[object] = []
+_process_id = os.getpid()  # of the process that all in `_told` belong to
+# By process, so that no thread of the parent can seem to hold it.
+_telling: dict[int, threading.RLock] = {}
+_told_id = _process_id  # of the last process that has begun to tell
+
+
+def notice_fork() -> None:
+    """Notifies the clients if this is a forked child, and they do not know that yet."""
+    if os.getpid() != _process_id:
+        _tell_child()
 
 
 def register(client: Registered) -> None:
     """Registers the client to be notified of a fork and of the exit, while it is in use."""
+    notice_fork()
     _told.add(client)
 
 
@@ -51,11 +65,19 @@ def leave_to_parent(sockets: object) -> None:
 
 
 def _tell_child() -> None:
-    for client in list(_told):
-        client._on_fork()
+    """Other threads wait for the one that tells. Its own calls, such as those of a signal handler, go on."""
+    global _process_id, _told_id
+    own_id = os.getpid()
+    with _telling.setdefault(own_id, threading.RLock()):
+        if _told_id != own_id:
+            _told_id = own_id
+            for client in list(_told):
+                client._on_fork()
+            _process_id = own_id
 
 
 def _tell_of_exit() -> None:
+    notice_fork()  # or the child would end what its parent holds
     for client in list(_told):
         client._on_exit()
 

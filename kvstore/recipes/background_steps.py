@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from kvstore.client.engine.watch import Phase
-from kvstore.client.fork import register
+from kvstore.client.fork import notice_fork, register
 from kvstore.client.logger import log_callback
 from kvstore.client.steps import FOREVER, FaceStep, Steps
 from kvstore.recipes.recipe_base import is_awaited
@@ -40,6 +40,7 @@ class Background:
 
     def ensure(self) -> None:
         """Starts the steps unless they are running. They do not survive a fork, or their event loop."""
+        notice_fork()
         if is_awaited(self._client):
             loop, task = asyncio._get_running_loop(), self._task
             if loop is not None and (task is None or task.done() or task.get_loop() is not loop):
@@ -63,6 +64,7 @@ class Background:
 
     def is_caller(self) -> bool:
         """True if the call comes from the background steps themselves, through a callback of the program."""
+        notice_fork()
         if is_awaited(self._client):
             return self._task is not None and self._task is asyncio.current_task()
         return self._thread is threading.current_thread()

@@ -12,6 +12,7 @@ copy has values that exist no more, and the client will never follow that store.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,6 +35,7 @@ from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused,
 from kvstore.recipes.background_steps import Background, Bell, CallBack, Next, OffLoop
 from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State, why_older
 from kvstore.recipes.recipe_base import Do, Face, Recipe, both_faces, is_awaited
+from kvstore.recipes.uwsgi_master import is_uwsgi_master
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
 ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
@@ -98,6 +100,9 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._watch: Any = None
         self._end: AssentError | None = None  # why the cache no longer follows changes
         self._void: AssentError | None = None  # why the copy must not be read
+        self._read_by = os.getpid()  # the last process that has read all keys
+        self._awaited_by = os.getpid()  # the last process that has waited for that
+        self._is_for_workers = False  # it was started in uWSGI's master, which does not follow changes
         self._bell = Bell(client)
         self._following = Background(client, self._follow, "assent-cache")
 
@@ -107,11 +112,23 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _items(self) -> Items:
         if self._copy is None:
             raise RuntimeError("this cache is empty until start() has read the keys")
-        if self._end is None:
+        if self._end is None and not (self._is_for_workers and is_uwsgi_master()):
             self._following.ensure()  # restarts in a forked child, and in another event loop
+            if self._awaited_by != os.getpid():
+                self._await_own_read()
         if self._void is not None:
             raise self._void.with_traceback(None)
         return self._copy
+
+    def _await_own_read(self) -> None:
+        """A worker may get its first request hours after the fork, and its copy is as old as that."""
+        if not (is_awaited(self._client) or self._following.is_caller()):
+            ends_at = monotonic() + ANSWER_SECONDS
+            has_read = self._bell.wait_until(
+                lambda: self._read_by == os.getpid(), partial(_seconds_until, ends_at)
+            )
+            self._client.lowlevel.run(has_read)
+        self._awaited_by = os.getpid()
 
     def item(self, name: str | bytes) -> KeyValue | None:
         """Returns the record of a name, with its revisions, or None if the name does not exist."""
@@ -206,6 +223,9 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
         def is_met_or_ended() -> bool:
             met = bool(self._items is not None and is_met())
+            if not met and self._is_for_workers:  # only following the changes can end this wait
+                self._is_for_workers = False
+                self._following.ensure()
             if not met and self._end is not None:
                 raise self._end
             return met
@@ -230,6 +250,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         return self._client.lowlevel.run(self._start(may_be_empty))
 
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
+        self._is_for_workers = is_uwsgi_master()  # first, since on_change may read the cache
         if self._copy is None or self._end is not None:
             kept = None if self._file is None else (yield OffLoop(self._file.load))
             self._filed = kept if isinstance(kept, State) else None
@@ -246,7 +267,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                     yield from self._replace(kept)
                 self._copy = self._copy or {}
         self._end = None
-        self._following.ensure()
+        if not self._is_for_workers:
+            self._following.ensure()
         return self
 
     def close(self) -> None:
@@ -321,7 +343,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._accept(items, state.revision)
         self._copy, self._revision, self._fresh_at = state
         if is_read:
-            self._is_outdated, self._void = False, None
+            self._is_outdated, self._void, self._read_by = False, None, os.getpid()
         self._bell.ring()
         if is_read and self._file is not None:
             yield OffLoop(self._save)
@@ -347,6 +369,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _follow(self) -> Steps[None]:
         """The background loop that follows changes. An outage does not end it."""
         is_told = False
+        self._is_outdated |= self._read_by != os.getpid()
         while self._end is None:
             try:
                 if self._is_outdated:

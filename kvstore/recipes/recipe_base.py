@@ -15,6 +15,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, overload
 
 from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.fork import notice_fork
 from kvstore.client.ops import kv
 from kvstore.client.ops.atomic import pause_seconds
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
@@ -63,6 +64,7 @@ class both_faces(Generic[Arguments, Result]):  # noqa: N801 - it is used as a de
     def __init__(self, steps: Callable[Concatenate[Any, Arguments], Steps[Result]]) -> None:
         @functools.wraps(steps)
         def method(recipe: Recipe[Any], *arguments: Arguments.args, **options: Arguments.kwargs) -> Any:
+            notice_fork()
             return recipe._client.lowlevel.run(steps(recipe, *arguments, **options))
 
         self._method = method

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import NotHeld
-from kvstore.client.fork import OfOneProcess, register
+from kvstore.client.fork import OfOneProcess, notice_fork, register
 from kvstore.client.locks.queue import Place, checked_name
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
@@ -179,6 +179,7 @@ class Registration(Recipe[Face], OfOneProcess):
     def is_registered(self) -> bool:
         """Whether others can find this instance now: it is healthy, it has a lease, and no later instance has
         taken over its address."""
+        notice_fork()
         return self._has_lease and not self.lost.is_set()
 
     @property

@@ -41,6 +41,7 @@ from kvstore.recipes.job_watches import Listener
 from kvstore.recipes.recipe_base import Deadline, Face, Recipe, both_faces, is_awaited, pause_after
 from kvstore.recipes.time_limit import checked_limit
 from kvstore.recipes.timetable import MOST_SECONDS, Timetable
+from kvstore.recipes.uwsgi_master import leave_to_workers
 
 LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended
 AGAIN_SECONDS: Final = 0.5  # the pause after an outage
@@ -108,6 +109,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         self._dispute: tuple[Plan, int] | None = None  # another stored plan, and its challenge
         self._disputed_at = math.inf  # when this worker acts, unless the dispute changes
         self._next_ms: float = 0  # the due time that it waits for
+        self._for_workers: JobFunction | None = None  # which uWSGI's master leaves to its workers
         self._on_fork()
         register(self)
 
@@ -189,7 +191,8 @@ class Schedule(Recipe[Face], OfOneProcess):
                 "with an AsyncClient, a schedule starts only while the event loop runs: "
                 "use `await schedule.start(function)` where the program starts"
             )
-        self._begin(self._checked(function), None)
+        if not self._is_for_workers(call := self._checked(function)):
+            self._begin(call, None)
         return function
 
     @both_faces
@@ -199,6 +202,8 @@ class Schedule(Recipe[Face], OfOneProcess):
         Raises the error if the cluster refuses the job. An outage is no error: the worker keeps trying.
         """
         call, run = self._checked(function), None
+        if self._is_for_workers(call):
+            return
         try:
             run = yield from self._claim()
         except OUTAGES as error:
@@ -211,7 +216,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         """Claims no further runs, and waits for those that have begun. Returns False if they still run after
         `wait_seconds`."""
         deadline = Deadline(self._client, wait_seconds)
-        self._is_started = False
+        self._is_started, self._for_workers = False, None
         self._bell.ring()
         return (yield from self._bell.wait_until(self._has_ended, deadline.left))
 
@@ -235,6 +240,14 @@ class Schedule(Recipe[Face], OfOneProcess):
         if self._working:
             raise RuntimeError("this schedule is running already: stop it, or make another one")
         return checked
+
+    def _is_for_workers(self, function: JobFunction) -> bool:
+        def begin() -> None:
+            if self._for_workers is function:
+                self._begin(function, None)
+
+        self._for_workers = function if self._has_threads and leave_to_workers(begin) else None
+        return self._for_workers is not None
 
     def _begin(self, function: JobFunction, run: Run[Face] | None) -> None:
         self._function, self._process_id = function, os.getpid()

@@ -86,6 +86,7 @@ class Settings(Generic[Face, Model]):
         if not (isinstance(model, type) and issubclass(model, BaseModel)):
             raise TypeError(wrong("model", model, "a class of pydantic, such as a BaseModel"))
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
+        self._client: Any = client
         self._cache: _Validated[Face] = _Validated(client, path, _maker(model), on_change, file)
 
     @property
@@ -128,7 +129,7 @@ class Settings(Generic[Face, Model]):
 
     def start(self) -> Any:
         """Reads the keys, and follows them until close(). Returns this object. Raises InvalidSettings."""
-        return self._cache._client.lowlevel.run(self._start())
+        return self._client.lowlevel.run(self._start())
 
     def _start(self) -> Steps[Any]:
         yield from self._cache._start(may_be_empty=False)

@@ -181,6 +181,10 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
+    "kvstore/recipes/cache.py": Room(
+        ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
+    ),
+    "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
     ),
@@ -201,10 +205,13 @@ TABLE = {
         )
         for name in ("settings", "settings_fields")
     },
-    "kvstore/recipes/celery_beat.py": Room(
-        ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
-        PURE | {"celery", "datetime", "logging", "time"},
-    ),
+    **{
+        f"kvstore/recipes/celery_{name}.py": Room(
+            ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
+            PURE | {"celery", "datetime", "hashlib", "logging", "threading", "time"},
+        )
+        for name in ("beat", "broker", "entries")
+    },
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*FRONT, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
     "kvstore/etcd/proto": Room(
@@ -255,6 +262,7 @@ TABLE = {
         f"kvstore/cli{folder}": COMMANDS
         for folder in ("", "/data", "/admin", "/serve", "/transfer", "/history")
     },
+    "kvstore/cli/data/descendants.py": Room((), ANYTHING | {"psutil"}),
     "kvstore/cli/formats": Room(
         ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats"),
         ANYTHING | {"yaml", "dotenv", "javaproperties", "json5"},

@@ -59,6 +59,7 @@ def check_command(command: tuple[str, ...]) -> None:
 
 
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_PASSED_ON = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
 
 def leave(number: int, frame: FrameType | None) -> NoReturn:
@@ -121,6 +122,9 @@ class ChildCommand:
         finally:
             for number, handler in handlers.items():
                 signal.signal(number, handler)
+        for number in _PASSED_ON:
+            if signal.getsignal(number) is not signal.SIG_IGN:
+                signal.signal(number, lambda number, frame: self._signal(number))
         try:
             for caught in early:
                 signal.raise_signal(caught)
@@ -139,7 +143,10 @@ class ChildCommand:
 
     def exit_code(self) -> int | None:
         """Returns the exit code as a shell shows it, or None while the command runs."""
+        from kvstore.cli.data.descendants import collect_orphans
+
         code = self.process.poll()
+        collect_orphans(self.process.pid)
         return code if code is None or code >= 0 else 128 - code
 
     def _signal(self, number: int) -> None:

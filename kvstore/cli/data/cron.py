@@ -7,26 +7,28 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Mapping
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from kvstore.cli import output
 from kvstore.cli.data.child import CommandAfterDashes, CommandUnusable, check_command
 from kvstore.cli.data.kv import key_bytes
-from kvstore.cli.data.lock_guard import BackgroundGuard
 from kvstore.cli.data.locks import ALERT_SECONDS, FAR_SECONDS
 from kvstore.cli.params import Seconds
 from kvstore.cli.times import format_time
 from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
+    from kvstore.cli.data.lock_guard import Guard
     from kvstore.client import Client
     from kvstore.recipes import Run, Schedule
 
-_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_UTC = ("", "UTC", "UTC0", "Etc/UTC", "GMT", "GMT0")
 
 
 class NoJobKey(AssentError):
@@ -81,7 +83,10 @@ class _CronCommand(CommandAfterDashes):
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="A worker that is silent for this long counts as dead.",
+    help="A worker that is silent, or without a cluster, for this long counts as dead: its run is ended.",
+)
+@click.option(
+    "--max-seconds", type=Seconds(0.001, FAR_SECONDS), metavar="SECONDS", help="End a run that takes longer."
 )
 @click.pass_context
 def cron(ctx: click.Context, /, name: str, when: str, command: tuple[str, ...], **options: Any) -> None:
@@ -94,24 +99,28 @@ def cron(ctx: click.Context, /, name: str, when: str, command: tuple[str, ...], 
     ASSENT_LOCK_KEY and ASSENT_LOCK_TOKEN. It is ended before its run can count as dead.
 
     Neither a COMMAND that fails nor an outage ends this command. Ctrl-C, SIGTERM and SIGHUP do: they are
-    passed on to a running COMMAND, whose end is awaited.
+    passed on to a running COMMAND, whose end is awaited. SIGUSR1 and SIGUSR2 are only passed on.
 
-    Example: assent cron backup '30 3 * * *' --zone Europe/Berlin -- ./make-backup
+    Example: assent cron backup '30 3 * * *' --zone Europe/Berlin --ttl 300 -- ./make-backup
     """
+    from kvstore.cli.data.descendants import collect_orphans
+    from kvstore.cli.data.lock_guard import ENDING
     from kvstore.recipes import Schedule
 
     if not command:
         raise click.UsageError("give the command after --, as in: assent cron NAME '0 3 * * *' -- ./backup")
     check_command(command)
+    if ctx.get_parameter_source("zone") is ParameterSource.DEFAULT and not when.startswith("@every"):
+        _tell_of_zone()
     with ctx.obj.client() as client:
         try:
             schedule = Schedule(client, key_bytes(name), when, **options)
         except ValueError as error:
             raise click.UsageError(str(error)) from None
         runner = _Runner(schedule, command, {**os.environb, **ctx.obj.child_environment()})
-        for number in _ENDING:
+        for number in (*ENDING, signal.SIGUSR1, signal.SIGUSR2):
             if signal.getsignal(number) is not signal.SIG_IGN:  # which nohup sets
-                signal.signal(number, runner.on_signal)
+                signal.signal(number, runner.end if number in ENDING else runner.pass_on)
         try:
             schedule.start(runner.run)
         except ValueError as error:
@@ -119,10 +128,23 @@ def cron(ctx: click.Context, /, name: str, when: str, command: tuple[str, ...], 
         try:
             while not runner.signal:
                 schedule.wait(wait_seconds=ALERT_SECONDS)
+                collect_orphans()
         finally:
             while not schedule.stop(wait_seconds=ALERT_SECONDS) and runner.has_runs():
-                pass
+                collect_orphans()
     ctx.exit(128 + runner.signal)
+
+
+def _tell_of_zone() -> None:
+    """A line from a crontab means local time. But all workers need the same zone, so none is guessed."""
+    for name in ("CRON_TZ", "TZ"):
+        if (zone := os.environ.get(name, "").removeprefix(":")) not in _UTC:
+            output.say(
+                f"assent: the times are in UTC, whatever {name} says. For its zone, give --zone {zone}"
+            )
+            return
+    if time.timezone or time.daylight:
+        output.say("assent: the times are in UTC, not in this machine's zone. To choose one, give --zone")
 
 
 class _Runner:
@@ -134,20 +156,27 @@ class _Runner:
         self._schedule = schedule
         self._command = command
         self._environment = environment
-        self._guards: set[BackgroundGuard] = set()  # of the runs whose outcomes are not recorded yet
+        self._guards: set[Guard] = set()  # of the runs whose outcomes are not recorded yet
         self.signal = 0  # that ends this process
 
     def has_runs(self) -> bool:
         return bool(self._guards)
 
-    def on_signal(self, number: int, frame: FrameType | None) -> None:
+    def end(self, number: int, frame: FrameType | None) -> None:
         self.signal = self.signal or number
+        self.pass_on(number, frame)
+
+    def pass_on(self, number: int, frame: FrameType | None) -> None:
         for guard in list(self._guards):
             guard.pass_on(number)
 
     def run(self, run: Run[Client]) -> None:
-        guard = BackgroundGuard()
+        from kvstore.cli.data.lock_guard import Guard
+
+        guard = Guard()
         self._guards.add(guard)
+        if self.signal:
+            guard.pass_on(self.signal)
         try:
             _tell(run, "begins")
             _tell(run, self._outcome(run, guard))
@@ -157,7 +186,7 @@ class _Runner:
         finally:
             self._guards.discard(guard)
 
-    def _outcome(self, run: Run[Client], guard: BackgroundGuard) -> str:
+    def _outcome(self, run: Run[Client], guard: Guard) -> str:
         environment = {
             **self._environment,
             b"ASSENT_JOB": run.name.encode(),
@@ -167,15 +196,18 @@ class _Runner:
             b"ASSENT_LOCK_TOKEN": b"%d" % run.token,
         }
         try:
-            code = guard.carry_out(run.remaining, self._command, environment, lambda: self.signal)
+            code = guard.run(run.remaining, self._command, environment)
         except CommandUnusable as error:
             run.finish(str(error))
             return f"has failed: {error}"
         if self.signal:
             self._schedule.stop(wait_seconds=0)  # else it claims a due time that waits for this run's end
-        if code is None:
+        if code is None or (code and self.signal):
             run.give_up()
-            return "was ended, and counts as dead" + ("" if self.signal else ": its claim was lost")
+            if run.why_ended:
+                return f"has failed: it was {run.why_ended}"
+            lost = ": its claim was lost. A longer --ttl outlasts a longer outage"
+            return "was ended, and counts as dead" + ("" if self.signal else lost)
         run.finish(f"exit code {code}" if code else "")
         return f"has failed with exit code {code}" if code else "has succeeded"
 

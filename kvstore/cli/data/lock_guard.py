@@ -1,9 +1,8 @@
-"""Runs a command while a lock is held, and ends it before another client may hold the lock.
+"""Runs a command while a claim is held, and ends it before another client may hold the claim.
 
-May know: processes, signals, the terminal, and a lock as its holder sees it. Rules: the command is in a
-process group of its own, which a second process leads, the guard. The holder regularly tells the guard
-until when the lock is certainly held, and the guard ends the group in time. So the command and its children
-end with the lock, even if the holder is stopped or killed.
+May know: processes, signals, the terminal, and a claim as its holder sees it. A second process, the guard,
+starts the command (`guard_process.py`). The holder regularly tells it until when the claim is certainly held.
+So the command and all its descendants end with the claim, even if the holder is stopped or killed.
 """
 
 from __future__ import annotations
@@ -11,117 +10,177 @@ from __future__ import annotations
 import os
 import select
 import signal
-import struct
-import subprocess
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from types import FrameType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.cli.data.child import CommandUnusable
-from kvstore.client_lease_clock import LOOK_SECONDS, lease_now
-
-if TYPE_CHECKING:
-    from kvstore.client import Lock
-
-GRACE_SECONDS: Final = 0.5  # from SIGTERM to SIGKILL
-SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may hold the lock
-PARTS: Final = 20  # how many updates the guard gets within the lock's remaining time
-PASSED_ON: Final = (
-    signal.SIGHUP,
-    signal.SIGINT,
-    signal.SIGQUIT,
-    signal.SIGTERM,
-    signal.SIGTSTP,
-    signal.SIGUSR1,
-    signal.SIGUSR2,
+from kvstore.cli.data.descendants import collect_orphans, living_below, signal_each
+from kvstore.cli.data.guard_process import (
+    CHANGED,
+    FAILED,
+    LEFT,
+    OVER,
+    PASSED_ON,
+    REPORT,
+    UNTIL,
+    readable_signals,
+    run_guard,
 )
-_UNTIL: Final = struct.Struct("d")  # a time on the lease clock, which all processes share
-_ENDED: Final = float("inf")  # sent instead of a time when there is nothing left to guard
+from kvstore.client_lease_clock import lease_now
+
+PARTS: Final = 20  # how many updates the guard gets within the claim's remaining time
+LONGEST_PAUSE_SECONDS: Final = 0.25  # between two of them, so that a claim that is taken away ends soon
+# These also go to descendants in groups of their own. The others are for the command's own use.
+ENDING: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
+
+Remaining = Callable[[], float]
+"""Returns the seconds for which the claim is certainly held."""
 
 
 class Guard:
-    """Leads the process group of one command. Make it while the process has one thread, because it forks."""
+    """The holder's side of the guard of one command. Any thread may run it, beside other commands."""
 
     def __init__(self) -> None:
-        reader, self._writer = os.pipe()
-        self._group = os.fork()
-        if not self._group:
-            try:
-                os.close(self._writer)
-                self._prepare(reader)
-                _stand_guard(reader)
-            finally:
-                os._exit(1)
-        os.close(reader)
-        os.setpgid(self._group, self._group)
-
-    def _prepare(self, reader: int) -> None:
-        """Runs in the guard's process, before it stands guard."""
+        self._told, self._writer = os.pipe()
+        self._reports = -1
+        self._group = 0  # the guard's process id
+        self._child = 0  # the command's, while it runs. Until then the group's number is not free for others
+        self._early: list[int] = []  # signals that came before the command began
+        self._passed: set[int] = set()
 
     def end(self) -> None:
-        """Ends the command now, because the lock is lost. May be called from any thread."""
+        """Ends the command now, because the claim is lost. May be called from any thread."""
         self._tell(0.0)
 
-    def run(self, lock: Lock, command: tuple[str, ...], environment: Mapping[bytes, bytes]) -> int | None:
-        """Returns the command's exit code as a shell shows it, or None if the lock was lost and it was ended.
+    def pass_on(self, number: int, frame: FrameType | None = None) -> None:
+        """Sends a signal to the command, as soon as it runs."""
+        self._early.append(number)
+        self._pass_early()
 
-        Passes on signals to the command meanwhile. Raises CommandUnusable.
-        """
-        seconds = lock.remaining()
-        if not (seconds and self._tell(lease_now() + seconds)):
-            self._tell(_ENDED)
-            return None  # the lock was lost before the command began, or the guard is dead
-        early: list[int] = []
-        _handle_signals(lambda number, frame: early.append(number))
-        signals = _readable_signals()
-        try:
-            process_id = os.posix_spawnp(
-                command[0],
-                command,
-                environment,
-                setpgroup=self._group,
-                setsigdef=[signal.SIGPIPE, signal.SIGXFSZ],  # which Python ignores
-            )
-        except OSError as error:
-            self._tell(_ENDED)
-            raise CommandUnusable(command[0], error.strerror or str(error)) from None
-        _handle_signals(self._pass_on)
-        for number in early:
-            self._pass_on(number)
-        code = self._wait_for(process_id, lock, signals)
-        _move_terminal(self._group, os.getpgrp())
-        self._tell(_ENDED)
-        _, was_ended = os.waitpid(self._group, 0)
-        return None if was_ended else code
+    def _pass_early(self) -> None:
+        with suppress(IndexError):
+            while self._child:
+                self._signal(self._early.pop(0))
 
-    def _tell(self, until: float) -> bool:
-        """Tells the guard until when the lock is held. False if the guard is dead."""
-        try:
-            os.write(self._writer, _UNTIL.pack(until))
-        except BrokenPipeError:
-            return False
-        return True
-
-    def _pass_on(self, number: int, frame: FrameType | None = None) -> None:
+    def _signal(self, number: int) -> None:
+        self._passed.add(number)
+        living = living_below(self._group) if number in ENDING else {}
         with suppress(ProcessLookupError):
             os.killpg(self._group, number)
+        signal_each((each for each, group in living.items() if group != self._group), number)
 
-    def _wait_for(self, process_id: int, lock: Lock, signals: int) -> int:
-        seconds = lock.remaining() / PARTS
+    def run(
+        self, remaining: Remaining, command: tuple[str, ...], environment: Mapping[bytes, bytes]
+    ) -> int | None:
+        """Returns the command's exit code as a shell shows it, or None if it was ended with the claim.
+
+        The command has no standard input. Raises CommandUnusable.
+        """
+        try:
+            return self._carry_out(remaining, command, environment, is_detached=True)
+        finally:
+            for descriptor in (self._told, self._writer, self._reports):
+                if descriptor >= 0:
+                    os.close(descriptor)
+
+    def _carry_out(
+        self,
+        remaining: Remaining,
+        command: tuple[str, ...],
+        environment: Mapping[bytes, bytes],
+        *,
+        is_detached: bool,
+    ) -> int | None:
+        if not (seconds := remaining()):
+            return None
+        self._tell(lease_now() + seconds)
+        self._reports, reporter = os.pipe()
+        self._group = os.fork()
+        if not self._group:
+            run_guard(self._told, reporter, command, environment, is_detached=is_detached)
+        os.close(reporter)
+        told, self._told = self._told, -1
+        os.close(told)
+        try:
+            kind, number = self._next_report()
+            if kind == FAILED:
+                raise CommandUnusable(command[0], os.strerror(number))
+            self._child = number
+            self._pass_early()
+            code = self._wait(remaining, min(seconds / PARTS, LONGEST_PAUSE_SECONDS))
+            return self._finish(code)
+        finally:
+            self._child = 0
+            self._tell(0.0)  # after an exception, the guard is still there
+            with suppress(ChildProcessError):  # a container's first process collects all its children
+                os.waitpid(self._group, 0)
+
+    def _tell(self, until: float) -> None:
+        with suppress(BrokenPipeError):  # the other pipe tells of the guard's end
+            os.write(self._writer, UNTIL.pack(until))
+
+    def _next_report(self) -> tuple[int | None, int]:
+        """The kind is None when the guard has ended."""
+        word = os.read(self._reports, REPORT.size)
+        return REPORT.unpack(word) if word else (None, 0)
+
+    def _wait(self, remaining: Remaining, pause_seconds: float) -> int | None:
         while True:
-            changed, status = os.waitpid(process_id, os.WNOHANG | os.WUNTRACED)
-            if not changed:
-                if select.select([signals], [], [], seconds)[0]:
-                    os.read(signals, select.PIPE_BUF)
-                if not self._tell(lease_now() + lock.remaining()):
-                    self._pass_on(signal.SIGKILL)  # the command must not run without a guard
-            elif os.WIFSTOPPED(status):
+            if self._has_report(pause_seconds):
+                kind, status = self._next_report()
+                if kind != CHANGED:
+                    return None
+                if not os.WIFSTOPPED(status):
+                    code = os.waitstatus_to_exitcode(status)
+                    return code if code >= 0 else 128 - code
                 self._stopped(os.WSTOPSIG(status))
-            else:
-                code = os.waitstatus_to_exitcode(status)
-                return code if code >= 0 else 128 - code
+            seconds = remaining()
+            self._tell(seconds and lease_now() + seconds)
+
+    def _has_report(self, seconds: float) -> bool:
+        return bool(select.select([self._reports], [], [], seconds)[0])
+
+    def _stopped(self, number: int) -> None:
+        """The command was stopped by this signal."""
+
+    def _finish(self, code: int | None) -> int | None:
+        if code is None:  # the guard may have been killed, and the command must not run without one
+            signal_each(living_below(self._group, self._child), signal.SIGKILL)
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self._group, signal.SIGKILL)
+            return None
+        if self._was_told_to_end(code):
+            self._tell(0.0)
+            self._next_report()
+            return code
+        self._tell(OVER)
+        return code if self._next_report()[0] == LEFT else None
+
+    def _was_told_to_end(self, code: int) -> bool:
+        """Many programs reload at SIGHUP, and end by themselves much later."""
+        return not self._passed.isdisjoint(ENDING if code else (signal.SIGINT, signal.SIGTERM))
+
+
+class ForegroundGuard(Guard):
+    """The guard of the one command of the main thread, which has its input, its terminal and its signals."""
+
+    def run(
+        self, remaining: Remaining, command: tuple[str, ...], environment: Mapping[bytes, bytes]
+    ) -> int | None:
+        for number in PASSED_ON:
+            if signal.getsignal(number) is not signal.SIG_IGN:  # which nohup sets
+                signal.signal(number, self.pass_on)
+        self._signals = readable_signals()
+        return self._carry_out(remaining, command, environment, is_detached=False)
+
+    def _has_report(self, seconds: float) -> bool:
+        readable, _, _ = select.select([self._reports, self._signals], [], [], seconds)
+        if self._signals in readable:
+            os.read(self._signals, select.PIPE_BUF)
+            collect_orphans()
+        return self._reports in readable
 
     def _stopped(self, number: int) -> None:
         """The command was stopped by Ctrl-Z, or because it uses the terminal outside the foreground group."""
@@ -130,77 +189,13 @@ class Guard:
         wants_terminal = number in (signal.SIGTTIN, signal.SIGTTOU)
         if not (wants_terminal and _move_terminal(os.getpgrp(), self._group)):
             os.killpg(0, signal.SIGSTOP)  # so that the shell sees a stopped job; `fg` continues here
-        os.killpg(self._group, signal.SIGCONT)
+        with suppress(ProcessLookupError):
+            os.killpg(self._group, signal.SIGCONT)
 
-
-class BackgroundGuard(Guard):
-    """The guard of a command that any thread runs, without the terminal and beside other commands.
-
-    It may be made while there are threads: the guard's process takes no lock, and uses only its pipe.
-    """
-
-    _is_running = False  # the command has begun, and the number of its group is not free for others yet
-
-    def _prepare(self, reader: int) -> None:
-        # The guard must not keep connections open, nor the pipes whose ends tell other guards of a death.
-        os.closerange(3, reader)
-        os.closerange(reader + 1, os.sysconf("SC_OPEN_MAX"))
-
-    def pass_on(self, number: int) -> None:
-        if self._is_running:
-            self._pass_on(number)
-
-    def carry_out(
-        self,
-        remaining: Callable[[], float],
-        command: tuple[str, ...],
-        environment: Mapping[bytes, bytes],
-        ending_signal: Callable[[], int],
-    ) -> int | None:
-        """As Guard.run(), for a claim that lasts `remaining()` seconds.
-
-        `ending_signal()` is the signal that ends this process, or 0. If the command fails after that signal,
-        its children are ended, too, and the result is None."""
-        code = None
-        try:
-            if (seconds := remaining()) and self._tell(lease_now() + seconds):
-                process = subprocess.Popen(
-                    command, env=environment, stdin=subprocess.DEVNULL, process_group=self._group
-                )
-                self._is_running = True
-                if number := ending_signal():
-                    self._pass_on(number)
-                while code is None:
-                    with suppress(subprocess.TimeoutExpired):
-                        code = process.wait(min(seconds / PARTS, LOOK_SECONDS))
-                    if code is None and not self._tell(lease_now() + remaining()):
-                        self._pass_on(signal.SIGKILL)  # the command must not run without a guard
-        except OSError as error:
-            raise CommandUnusable(command[0], error.strerror or str(error)) from None
-        finally:
-            self._is_running = False
-            self._tell(0.0 if code and ending_signal() else _ENDED)
-            os.close(self._writer)
-            _, was_ended = os.waitpid(self._group, 0)
-        return None if was_ended or code is None else code if code >= 0 else 128 - code
-
-
-def _handle_signals(handler: Callable[[int, FrameType | None], None]) -> None:
-    for number in PASSED_ON:
-        if signal.getsignal(number) is not signal.SIG_IGN:  # which nohup sets
-            signal.signal(number, handler)
-
-
-def _readable_signals() -> int:
-    """Returns a descriptor that becomes readable when a signal comes or a child changes its state.
-
-    Without it, a signal that comes right before a waiting call, or to another thread, would not end the call.
-    """
-    reader, writer = os.pipe()
-    os.set_blocking(writer, False)
-    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
-    signal.signal(signal.SIGCHLD, lambda number, frame: None)
-    return reader
+    def _finish(self, code: int | None) -> int | None:
+        if _move_terminal(self._group, os.getpgrp()) and code in (128 + signal.SIGINT, 128 + signal.SIGQUIT):
+            self._passed.add(signal.SIGINT)  # the terminal has sent it to the command's group alone
+        return super()._finish(code)
 
 
 def _move_terminal(owner: int, heir: int) -> bool:
@@ -218,24 +213,3 @@ def _move_terminal(owner: int, heir: int) -> bool:
         return True
     finally:
         os.close(terminal)
-
-
-def _stand_guard(told: int) -> None:
-    """Runs in the guard's process until the command has ended, or must be ended along with the guard."""
-    for number in PASSED_ON:
-        signal.signal(number, signal.SIG_IGN)
-    until = _ENDED  # nothing runs yet
-    while True:
-        seconds = until - GRACE_SECONDS - SPARE_SECONDS - lease_now()
-        pause_seconds = None if until == _ENDED else min(max(0.0, seconds), LOOK_SECONDS)
-        readable, _, _ = select.select([told], [], [], pause_seconds)
-        word = os.read(told, _UNTIL.size) if readable else b""
-        if word:
-            [until] = _UNTIL.unpack(word)
-        if until == _ENDED:
-            os._exit(0)
-        if not word and (readable or seconds <= LOOK_SECONDS):
-            break  # the holder is dead, or the time is over
-    os.killpg(0, signal.SIGTERM)
-    time.sleep(GRACE_SECONDS)
-    os.killpg(0, signal.SIGKILL)

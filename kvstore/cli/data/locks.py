@@ -16,12 +16,12 @@ from kvstore.cli import output
 from kvstore.cli.data.child import CommandAfterDashes, check_command, leave_on_signals
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.data.leases import user_of
-from kvstore.cli.data.lock_guard import Guard
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Seconds
 from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
+    from kvstore.cli.data.lock_guard import Guard
     from kvstore.client import Client, Election, KeyValue, Leadership
 
 FAR_SECONDS = 10**9  # more than the cluster grants, so that its refusal names the limit
@@ -85,8 +85,9 @@ def lock(
     Without COMMAND, the lock's key and token are shown, and the lock is held until Ctrl-C.
 
     Ctrl-C, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to COMMAND. The lock is held until
-    COMMAND has ended, but not for processes that it leaves running. Ctrl-Z also suspends the renewal of the
-    lock: without `fg` in time, COMMAND is killed.
+    COMMAND has ended. If it ends after such a signal, its descendants are ended, too. If it ends by itself,
+    what it leaves running stays, without the lock. Ctrl-Z also suspends the renewal of the lock: without `fg`
+    in time, COMMAND is killed.
 
     In Python, the same lock is client.lock(NAME).
 
@@ -148,9 +149,11 @@ def _hold(
     wait_seconds: float,
     command: tuple[str, ...],
 ) -> None:
+    from kvstore.cli.data.lock_guard import ForegroundGuard
+
     if command:
         check_command(command)  # before waiting for the lock
-    guard = Guard() if command else None  # before the client has threads
+    guard = ForegroundGuard() if command else None
     leave_on_signals()
     with ctx.obj.client() as client:
         election = client.election(key_bytes(name), ttl_seconds=ttl_seconds)
@@ -159,7 +162,7 @@ def _hold(
             if guard is None:
                 _hold_alone(ctx.obj, held)
             else:
-                code = guard.run(held, command, _environment(ctx.obj, held))
+                code = guard.run(held.remaining, command, _environment(ctx.obj, held))
             if code is None:
                 client.close()  # without a request to a cluster that may be out of reach
                 raise LockLost(name, command)

@@ -59,7 +59,7 @@ def run(
     """Run COMMAND with the keys below PATH in its environment.
 
     The key PATH/db/host becomes the variable DB_HOST. When a value changes, COMMAND is ended and starts
-    again. The exit code is that of COMMAND.
+    again. The exit code is that of COMMAND. SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to it.
 
     Whoever may write settings must not choose the code that COMMAND runs. So the variables PATH, HOME,
     LD_PRELOAD, PYTHONPATH, NODE_OPTIONS and the like are left out, with a warning, unless --allow names them.

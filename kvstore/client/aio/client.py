@@ -25,6 +25,7 @@ from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
+from kvstore.client.fork import notice_fork
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
@@ -658,6 +659,7 @@ class AsyncClient(AsyncRequester):
     @property
     def state(self) -> State:
         """Whether this client is connected to the cluster's leader."""
+        notice_fork()
         return State.SUSPENDED if self._is_inherited else self._engine.core.state
 
     @property
@@ -675,6 +677,7 @@ class AsyncClient(AsyncRequester):
 
     async def close(self) -> None:
         """Closes the client and ends all outstanding requests. See Client.close()."""
+        notice_fork()
         if self._is_inherited:
             self._is_closed = True  # the rest is the parent's
         if self._is_closed:

@@ -20,7 +20,7 @@ from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
 from kvstore.client.engine.watches import Watch
-from kvstore.client.fork import leave_to_parent, register
+from kvstore.client.fork import leave_to_parent, notice_fork, register
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
@@ -84,6 +84,7 @@ class AsyncRequester:
         pass  # it has no lock
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
+        notice_fork()
         loop = _get_running_loop()
         if loop is None:
             raise RuntimeError("an AsyncClient works in coroutines only: elsewhere, use Client")
@@ -117,6 +118,7 @@ class AsyncRequester:
 
     def _ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
         """Sends a call soon, and returns a future of its result."""
+        notice_fork()
         loop = self._loop
         if loop is None or loop is not _get_running_loop():
             loop = self._running_loop()

@@ -30,7 +30,7 @@ from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.blocking.waiting_threads import Waiter, WaitingThreads
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
-from kvstore.client.fork import leave_to_parent, register
+from kvstore.client.fork import leave_to_parent, notice_fork, register
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
@@ -114,6 +114,7 @@ class Requester:
     def _outlive_threads(self) -> None:
         """Must run first in any call that may be made during interpreter shutdown. Daemon threads have
         stopped then, and one of them may have the lock or the sockets."""
+        notice_fork()
         if self._is_last or not sys.is_finalizing():
             return
         self._is_last = True
@@ -165,6 +166,7 @@ class Requester:
 
     def _ask(self, call: Call, timeout_seconds: float | None) -> Any:
         """Sends a call, waits, and returns its result or raises its error."""
+        notice_fork()
         if self._is_barred():
             return self._usable()._ask(call, timeout_seconds)
         return self._finish(*self._begin(call, timeout_seconds))

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Final
 from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.engine.keepalive import BaseLease, Flag, call_listener
 from kvstore.client.errors import NotHeld
-from kvstore.client.fork import OfOneProcess, register
+from kvstore.client.fork import OfOneProcess, notice_fork, register
 from kvstore.client.locks import queue
 from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.logger import client_log
@@ -103,6 +103,7 @@ class BaseLock(OfOneProcess, ABC):
     def remaining(self) -> float:
         """Returns the seconds for which the lock is certainly held, unless somebody deletes its key; 0 once
         it is lost or released."""
+        notice_fork()
         return self._lease.remaining() if self._lease is not None and self._is_held else 0.0
 
     def is_held(self) -> Compare:
@@ -111,6 +112,7 @@ class BaseLock(OfOneProcess, ABC):
 
     def _is_owned_by(self, caller: Any) -> bool:
         """Whether the caller is the owner. Any caller can take over from one that acquired and ended."""
+        notice_fork()
         owner = self._owner
         return owner is not None and (owner is caller or (not self._blocks and self._has_ended(owner)))
 
@@ -127,6 +129,7 @@ class BaseLock(OfOneProcess, ABC):
 
     def _is_last_block(self) -> bool:
         """Ends a `with` block. Returns True if the lock has to be released now."""
+        notice_fork()
         if self._owner is not self._caller():
             return False  # the body released it, or this is a forked child
         self._blocks -= 1
@@ -165,6 +168,7 @@ class BaseLock(OfOneProcess, ABC):
 
     def _release(self) -> Steps[None]:
         """The steps of release()."""
+        notice_fork()
         with self._ending:
             lease, key = self._lease, self.key or self._name
             was_owned = self._owner is not None
@@ -186,6 +190,7 @@ class BaseLock(OfOneProcess, ABC):
 
     def _proclaim(self, value: str | bytes) -> Steps[None]:
         """The steps of a leader's proclaim()."""
+        notice_fork()
         if not self._is_held:
             raise NotHeld(self.key, self._why_unheld)
         done: TxnResult = yield Ask(transaction_call(queue.proclamation(self.key, self.token, value)), None)

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
 import pytest
@@ -20,7 +21,7 @@ from click.testing import CliRunner
 
 from actors import ManualClock
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.data import lock_guard
+from kvstore.cli.data import guard_process
 from kvstore.client import Client
 from kvstore.client_lease_clock import LOOK_SECONDS
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
@@ -109,14 +110,14 @@ def elsewhere():
     time.sleep(0.1)
     signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
 
-def spawned(*words, **options):
+def forked():
     if sys.argv[1] == "early":
         os.kill(os.getpid(), signal.SIGTERM)
     else:
         threading.Thread(target=elsewhere).start()
-    return spawn(*words, **options)
+    return fork()
 
-spawn, os.posix_spawnp = os.posix_spawnp, spawned
+fork, os.fork = os.fork, forked
 sys.exit(run(sys.argv[2:]))
 """
 
@@ -182,20 +183,110 @@ def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch: pytest.Monk
             clock.advance(seconds)
         return readable
 
-    def signal_group(_group: int, number: signal.Signals) -> None:
+    def note(_whom: object, number: signal.Signals) -> None:
         signals.append((number, clock.now()))
 
-    monkeypatch.setattr(lock_guard, "select", SimpleNamespace(select=wait_for_input))
-    monkeypatch.setattr(lock_guard, "time", SimpleNamespace(sleep=clock.advance))
-    monkeypatch.setattr(lock_guard, "lease_now", clock.now)
-    monkeypatch.setattr(lock_guard, "PASSED_ON", ())
-    monkeypatch.setattr(os, "killpg", signal_group)
+    monkeypatch.setattr(guard_process, "select", SimpleNamespace(select=wait_for_input))
+    monkeypatch.setattr(guard_process, "time", SimpleNamespace(sleep=clock.advance))
+    monkeypatch.setattr(guard_process, "lease_now", clock.now)
+    monkeypatch.setattr(guard_process, "living_below", lambda _: {7: 7})  # it ignores SIGTERM
+    monkeypatch.setattr(guard_process, "signal_each", note)
+    monkeypatch.setattr(os, "waitpid", lambda *_: (0, 0))
+    monkeypatch.setattr(os, "killpg", note)
     os.write(holder, struct.pack("d", lease_ends_at))
-    lock_guard._stand_guard(told)
+    guard_process._stand_guard(told, -1, 7, holder)
     os.close(told)
     os.close(holder)
-    assert [number for number, _ in signals] == [signal.SIGTERM, signal.SIGKILL]
-    assert clock.now() < lease_ends_at
+    assert [number for number, _ in signals[:3]] == [signal.SIGTERM, signal.SIGTERM, signal.SIGKILL]
+    assert signals[2][1] < lease_ends_at
+
+
+# Each says its process id, and ignores requests to end: in a group of its own, in a session of its own, and
+# as an orphan in a session of its own, without an environment.
+RUNAWAYS = """
+import os, signal, subprocess, sys, time
+STAYS = ["sh", "-c", "trap '' TERM INT; echo $$; exec sleep 60 >&- 2>&-"]
+subprocess.Popen(STAYS, process_group=0)
+subprocess.Popen(STAYS, start_new_session=True)
+if not os.fork():
+    subprocess.Popen(STAYS, start_new_session=True, env={})
+    os._exit(0)
+time.sleep(float(sys.argv[1]))
+"""
+
+
+@contextmanager
+def runaways(cluster, seconds, *words):
+    with started(cluster.endpoints, *words, "--", sys.executable, "-c", RUNAWAYS, seconds) as process:
+        running = [int(line_of(process)) for _ in range(3)]
+        try:
+            yield process, running
+        finally:
+            for each in filter(is_running, running):
+                os.kill(each, signal.SIGKILL)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+@pytest.mark.parametrize("how", ["revoked", signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("words", [("lock", "/lock"), ("cron", "/job", "@every 1s")], ids=["lock", "cron"])
+def test_descendants_in_groups_and_sessions_of_their_own_end_with_the_claim(cluster, client, words, how):
+    with runaways(cluster, "60", *words, "--ttl", "60") as (process, running):
+        if how == "revoked":
+            client.revoke_lease(client.leases().ids[0])
+        else:
+            process.send_signal(how)
+        if how in (signal.SIGTERM, signal.SIGINT):
+            process.wait(WAIT_SECONDS)
+            assert not any(map(is_running, running)), "they have ended before the claim is released"
+        wait_for(lambda: not any(map(is_running, running)), WAIT_SECONDS)
+
+
+def test_what_a_command_leaves_behind_when_it_ends_by_itself_stays(cluster):
+    with runaways(cluster, "0", "lock", "/lock") as (process, running):
+        assert process.wait(WAIT_SECONDS) == 0 and all(map(is_running, running))
+
+
+AS_FIRST_PROCESS = """
+import sys
+from kvstore.cli import run
+from kvstore.cli.data.descendants import adopt_orphans
+adopt_orphans()
+sys.exit(run(sys.argv[1:]))
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+@pytest.mark.parametrize("words", [("lock", "/lock"), ("cron", "/job", "@every 1s"), ("run", "/config")])
+def test_the_first_process_of_a_container_collects_orphans_and_passes_signals_on(cluster, words):
+    leaves_one = "(sleep 0.1 & echo $!)"
+    stays = f"trap 'echo heard' USR1; {leaves_one}; while :; do sleep 0.05; done"
+    script = f'[ -e "$0" ] || {{ : > "$0"; {leaves_one}; exit; }}; {stays}' if words[0] == "cron" else stays
+    with TemporaryDirectory() as folder:
+        command = "--endpoints", cluster.endpoints[0], *words, "--", "sh", "-c", script, f"{folder}/ran"
+        starting = [sys.executable, "-c", AS_FIRST_PROCESS, *command]
+        with subprocess.Popen(starting, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                orphans = [line_of(process) for _ in range(1 + (words[0] == "cron"))]
+                wait_for(lambda: not any(Path("/proc", each).exists() for each in orphans), WAIT_SECONDS)
+                process.send_signal(signal.SIGUSR1)
+                assert line_of(process) == "heard"
+            finally:
+                process.terminate()
+        assert process.returncode == 128 + signal.SIGTERM
+
+
+def test_cron_ends_a_run_at_its_limit_and_says_that_it_ignores_the_zone_of_its_environment(
+    cluster, monkeypatch
+):
+    monkeypatch.setenv("CRON_TZ", "Europe/Berlin")
+    words = "cron", "/job", "* * * * * *", "--max-seconds", "0.5", "--", "sh", "-c", STUBBORN
+    with started(cluster.endpoints, *words) as process:
+        running = [int(word) for word in line_of(process).split()]
+        line_of(process)  # the next run
+        assert not any(map(is_running, running))
+        process.kill()
+        said = process.communicate(timeout=WAIT_SECONDS)[1]
+    assert "has failed: it was ended at its limit of 0.5 s" in said and "give --zone Europe/Berlin" in said
 
 
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])

@@ -1,0 +1,162 @@
+"""The guard's own process: it starts a command, and ends all that descends from it before a claim is over.
+
+May know: processes, signals and the lease clock. It is forked from a process with threads, so it takes no
+lock, and uses only its two pipes. The holder of the claim tells it until when that is certainly held. The
+guard reports what becomes of the command. It leads the command's group, and adopts its orphans.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import select
+import signal
+import struct
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from kvstore.cli.data.descendants import adopt_orphans, living_below, signal_each
+from kvstore.client_lease_clock import LOOK_SECONDS, lease_now
+
+GRACE_SECONDS: Final = 0.5  # from SIGTERM to SIGKILL
+SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may hold the claim
+KILL_ROUNDS: Final = 50  # a process may fork just before it is killed
+PAUSE_SECONDS: Final = 0.02  # between two looks for what still lives
+PASSED_ON: Final = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGTSTP,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+)
+
+UNTIL: Final = struct.Struct("d")  # from the holder: a time on the lease clock, which all processes share
+OVER: Final = float("inf")  # in place of a time: the command has ended, and what it left behind may stay
+REPORT: Final = struct.Struct("ii")  # to the holder: one of the following, and a number
+STARTED, FAILED, CHANGED, LEFT = range(4)  # with the process id, the errno, the status of a wait, and 0
+
+
+def run_guard(
+    told: int,
+    reports: int,
+    command: tuple[str, ...],
+    environment: Mapping[bytes, bytes],
+    *,
+    is_detached: bool,
+) -> NoReturn:
+    """A detached command has no standard input, and inherits no other descriptor than its outputs."""
+    try:
+        gc.disable()  # an object of the holder would close a descriptor whose number is in use again
+        os.setpgid(0, 0)
+        adopt_orphans()
+        # The signals of the group are for the command. Those that nohup has set to be ignored stay so.
+        shielded = (*PASSED_ON, signal.SIGTTIN, signal.SIGTTOU)
+        defaults = [each for each in shielded if signal.signal(each, signal.SIG_IGN) is not signal.SIG_IGN]
+        defaults += [signal.SIGPIPE, signal.SIGXFSZ]  # which Python ignores
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        if is_detached:
+            _close_others(told, reports)
+        no_input = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)] if is_detached else []
+        try:
+            child = os.posix_spawnp(
+                command[0], command, environment, file_actions=no_input, setsigdef=defaults
+            )
+        except OSError as error:
+            _report(reports, FAILED, error.errno or 0)
+        else:
+            _close_others(told, reports)
+            _report(reports, STARTED, child)
+            _stand_guard(told, reports, child, readable_signals())
+    finally:
+        os._exit(0)
+
+
+def _close_others(*kept: int) -> None:
+    """The guard must not keep connections open, nor the pipes whose ends tell other guards of a death."""
+    low, high = sorted(kept)
+    os.closerange(3, low)
+    os.closerange(low + 1, high)
+    os.closerange(high + 1, os.sysconf("SC_OPEN_MAX"))
+
+
+def readable_signals() -> int:
+    """Returns a descriptor that becomes readable when a signal comes or a child changes its state.
+
+    Without it, a signal that comes right before a waiting call, or to another thread, would not end the call.
+    """
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda number, frame: None)
+    return reader
+
+
+def _report(reports: int, kind: int, number: int = 0) -> None:
+    with suppress(BrokenPipeError):  # the other pipe tells of the holder's death
+        os.write(reports, REPORT.pack(kind, number))
+
+
+def _stand_guard(told: int, reports: int, child: int, signals: int) -> None:
+    """Returns when the command is over, or was ended. The first time is in the pipe already."""
+    until = 0.0
+    while True:
+        for changed, status in _changed_children():
+            if changed == child:
+                _report(reports, CHANGED, status)
+        seconds = until - GRACE_SECONDS - SPARE_SECONDS - lease_now()
+        readable, _, _ = select.select([told, signals], [], [], min(max(0.0, seconds), LOOK_SECONDS))
+        if told in readable:
+            if not (word := os.read(told, UNTIL.size)):
+                break  # the holder is dead
+            [until] = UNTIL.unpack(word)
+            if until == OVER:
+                _report(reports, LEFT)
+                return
+            if not until:
+                break
+        elif seconds <= (0 if readable else LOOK_SECONDS):
+            break
+        if signals in readable:
+            os.read(signals, select.PIPE_BUF)
+    _end_all()
+
+
+def _changed_children() -> list[tuple[int, int]]:
+    found = []
+    with suppress(ChildProcessError):
+        while (changed := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
+            found.append(changed)
+    return found
+
+
+def _end_all() -> None:
+    own, kill_at = os.getpid(), lease_now() + GRACE_SECONDS
+    try:
+        outside = [each for each, group in living_below(own).items() if group != own]
+        os.killpg(0, signal.SIGTERM)
+        signal_each(outside, signal.SIGTERM)
+        while lease_now() < kill_at and (_has_children() or living_below(own)):
+            time.sleep(PAUSE_SECONDS)
+        for _ in range(KILL_ROUNDS):
+            if not (living := living_below(own)):
+                break
+            signal_each(living, signal.SIGKILL)
+            time.sleep(PAUSE_SECONDS / 4)
+        _changed_children()
+    finally:
+        os.killpg(0, signal.SIGKILL)
+
+
+def _has_children() -> bool:
+    """This is quicker than a look at all processes."""
+    try:
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    except ChildProcessError:
+        return False
+    return True

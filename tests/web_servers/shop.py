@@ -1,0 +1,42 @@
+"""The application. It is loaded before the workers are forked, unless its server loads it in each."""
+
+import os
+from pathlib import Path
+
+from pydantic import BaseModel
+
+from kvstore.client import Client
+from kvstore.recipes import Schedule
+from kvstore.recipes.settings import Settings
+
+
+class Config(BaseModel):
+    limit: int
+
+
+client = Client()
+settings = Settings(client, "/shop", Config).start()
+
+
+def tick(run):
+    with Path("runs").open("a") as file:
+        file.write(f"{run.due.timestamp():.0f}\n")
+
+
+def post_fork(server=None, worker=None):
+    Schedule(client, "tick", "* * * * * *", missed="all").start(tick)
+
+
+def application(environ, start_response):
+    limit = settings.current.limit
+    client.get("/shop/limit")
+    start_response("200 OK", [])
+    return [b"%d %d" % (os.getpid(), limit)]
+
+
+if os.environ["SHOP_STARTS"] == "at import":
+    post_fork()
+elif os.environ["SHOP_STARTS"] == "after uWSGI's fork":
+    from uwsgidecorators import postfork
+
+    postfork(post_fork)
