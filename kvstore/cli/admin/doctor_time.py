@@ -28,12 +28,15 @@ def clocks(cluster: SeenCluster) -> Iterator[CheckResult]:
     median = sorted(offsets.values())[(len(offsets) - 1) // 2]
     listed = ", ".join(f"{name} {_signed(offset - median)}" for name, offset in sorted(offsets.items()))
     ahead_seconds = status.clock_ms / 1000 - cluster.now_seconds
-    if wrong := wrong_clocks(offsets):
-        yield CheckResult(WARNING, "clocks", f"wrong on {' or '.join(wrong)}: {listed}", _SET_CLOCK)
-    elif abs(ahead_seconds) > MOST_AHEAD_SECONDS:
+    wrong = wrong_clocks(offsets)
+    if abs(ahead_seconds) > MOST_AHEAD_SECONDS:
         side = "ahead of" if ahead_seconds > 0 else "behind"
         found = f"the cluster's clock is {_roughly(abs(ahead_seconds))} {side} this machine's"
+        # Most clocks may be wrong, and then the one that differs is right.
+        found += f", and the members differ: {listed}" if wrong else ""
         yield CheckResult(WARNING, "clocks", found, _SET_CLOCK)
+    elif wrong:
+        yield CheckResult(WARNING, "clocks", f"wrong on {' or '.join(wrong)}: {listed}", _SET_CLOCK)
     elif len(offsets) > 1:
         yield CheckResult(OK, "clocks", f"they agree: {listed}")
     else:

@@ -274,6 +274,7 @@ def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, r
         ({"n2": 240, "n3": -4}, 0, set(), "n1 +0.0 s, n2 +0.2 s, n3 +0.0 s"),
         ({"n2": -HOUR_MS, "n3": -HOUR_MS}, 0, {WARNING}, "wrong on n1: n1 +1 hour, n2 +0.0 s"),
         ({"n2": 7000}, 0, {WARNING}, "wrong on n1 or n2"),
+        ({"n2": -HOUR_MS, "n3": 0}, 3600, {WARNING}, "1 hour ahead of this machine's, and the members"),
         ({}, -7200, {WARNING}, "2 hours behind this machine's"),
     ],
 )
