@@ -139,13 +139,19 @@ def _refusal(quota: Quota, more_bytes: int, more_keys: int) -> bytes | None:
 
 
 def list_quotas(store: Store, rights: Rights | None) -> bytes:
-    """Answers QUOTAS. A user sees the quotas of the paths that it may read, and an operator sees all."""
-    items = [
-        (each.path, each.max_bytes, each.max_keys, each.size_bytes, each.keys, not each.uncounted_from)
-        for each in store.quotas.in_order()
-        if rights is None or rights.operates or rights.may(Right(READS, TREE, each.path, b""))
-    ]
-    return _pack((OK, store.revision, items))
+    """Answers QUOTAS. A user sees the quotas of the paths that it may read, and an operator sees all.
+
+    A second list has the other quotas that bound the user's writes, so that it can check a plan before the
+    first write. A refusal would tell it the same figures.
+    """
+    items, above = [], []
+    for each in store.quotas.in_order():
+        row = each.path, each.max_bytes, each.max_keys, each.size_bytes, each.keys, not each.uncounted_from
+        if rights is None or rights.operates or rights.may(Right(READS, TREE, each.path, b"")):
+            items.append(row)
+        elif rights.writes.has(each.path) or rights.writes.overlaps(*below(each.path)):
+            above.append(row)
+    return _pack((OK, store.revision, items, above) if above else (OK, store.revision, items))
 
 
 def nearly_full_quotas(store: Store) -> list[Bound]:

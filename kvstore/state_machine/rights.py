@@ -78,6 +78,11 @@ class KeySet:
         place = bisect_right(self._starts, start)
         return (place > 0 and end <= self._ends[place - 1]) or start >= end
 
+    def overlaps(self, start: bytes, end: bytes) -> bool:
+        """Tells whether the set has any key in [start, end), which is not empty."""
+        place = bisect_right(self._ends, start)
+        return place < len(self._starts) and self._starts[place] < end
+
     def __le__(self, other: KeySet) -> bool:
         """Tells whether this set is a subset of `other`."""
         return self is other or all(map(other.covers, self._starts, self._ends))

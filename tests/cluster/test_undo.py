@@ -8,6 +8,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Client, Compacted
+from kvstore.errors import QuotaExceeded
 from kvstore.key_files import write_client_keys
 from tests.cluster.test_purge import SECRET, files_with_secret
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -68,3 +69,23 @@ def test_who_deleted_a_kept_path_is_named_and_all_but_a_later_write_comes_back(t
         assent("root", "history", "purge", "/app/oops")
         assert files_with_secret(cluster) == []
         assert "value 3" in assent("deploy", "get", "/app/03", "--rev", str(revision - 1))
+
+
+@pytest.mark.slow
+def test_a_plan_is_checked_against_a_quota_above_the_path_of_its_user(tmp_path):
+    with KeyedCluster(tmp_path / "cluster", 1) as cluster:
+        root_key, key = tmp_path / "root.key", tmp_path / "ann.key"
+        write_client_keys(root_key, cluster.client_keys())
+        where = "--endpoints", ",".join(cluster.endpoints), "--timeout", "30", "--keys", str(root_key)
+        CliRunner().invoke(cli, [*where, "user", "add", "ann", "--write", "/app/ann", "--file", str(key)])
+        with (
+            Client(cluster.endpoints, keys=root_key, timeout_seconds=30) as root,
+            Client(cluster.endpoints, keys=key, timeout_seconds=30) as ann,
+        ):
+            for name in "abc":
+                ann.put(f"/app/ann/{name}", bytes(900_000))
+            deleted = ann.delete_tree("/app/ann").revision
+            root.quotas.set("/app", keys=2)
+            with pytest.raises(QuotaExceeded, match="Nothing was written"):
+                ann.history.apply(ann.history.plan_undo(deleted))
+            assert not ann.quotas.list() and not ann.prefix("/app/ann/").items

@@ -11,7 +11,7 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from kvstore.client.history.stamps import read_call
-from kvstore.client.ops.quotas import Quota, decode_quotas
+from kvstore.client.ops.quotas import Quota, decode_binding_quotas
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, QuotaExceeded
@@ -58,9 +58,9 @@ def rights_steps(keys: Sequence[bytes]) -> Steps[None]:
 
 
 def room_steps(revisions: Sequence[Sequence[Growth]]) -> Steps[None]:
-    """Raises QuotaExceeded if one of these revisions would be refused by a quota that the user can see."""
+    """Raises QuotaExceeded if one of these revisions would be refused by a quota."""
     try:
-        quotas: list[Quota] = yield read_call(limits.quotas_body(), decode_quotas)
+        quotas: list[Quota] = yield read_call(limits.quotas_body(), decode_binding_quotas)
     except BadRequest:  # a node of 0.2 has no quotas, and a client under a path cannot ask for them
         return
     for quota in quotas:

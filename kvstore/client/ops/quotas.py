@@ -145,6 +145,11 @@ def decode_quotas(result: list[Any]) -> list[Quota]:
     return [Quota(path or b"/", *figures) for path, *figures in rows]
 
 
+def decode_binding_quotas(result: list[Any]) -> list[Quota]:
+    """Also returns the quotas above the user's own paths, which nodes name from release 0.4 on."""
+    return decode_quotas(result) + (decode_quotas([*result[:2], result[3]]) if len(result) > 3 else [])
+
+
 def _decode_usage(result: list[Any]) -> Usage:
     _, revision, keys, size_bytes, child_count, items = _fields(result, int, int, int, int, int, list)
     children = [ChildUsage(*_fields(item, bytes, int, int)) for item in items]

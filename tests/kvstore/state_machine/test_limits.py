@@ -163,6 +163,16 @@ def test_a_user_sees_only_the_quotas_of_what_it_may_read() -> None:
     assert [row[0] for row in log.ask(mark + limits.quotas_body())[2]] == [b"/app", b"/app/x"]
 
 
+def test_only_a_writer_is_also_told_of_the_quotas_above_its_path() -> None:
+    log = switched()
+    rights = {"reader": codes.READS, "writer": codes.READS | codes.WRITES}
+    reader, writer = (mark_of(log.add(name, (may, *APP))) for name, may in rights.items())
+    log.apply(*(quota(path, 9) for path in (b"", b"/ap", b"/app", b"/app-x", b"/secret")))
+    assert len(log.ask(reader + limits.quotas_body())) == 3
+    lists = log.ask(writer + limits.quotas_body())[2:]
+    assert [[row[0] for row in rows] for rows in lists] == [[b"/app"], [b""]]
+
+
 # ---------------------------------------------------------------- usage
 
 
