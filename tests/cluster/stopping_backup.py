@@ -13,7 +13,7 @@ write = BackupFile.write
 
 def write_and_stop(file, data):
     write(file, data)
-    if file._end - len(data) <= MEBIBYTE < file._end:
+    if file.size_bytes - len(data) <= MEBIBYTE < file.size_bytes:
         os.kill(os.getpid(), signal.SIGSTOP)
 
 

@@ -87,6 +87,7 @@ def test_quotas_wait_for_the_last_old_node_and_then_keep_old_nodes_out(tmp_path:
     cluster = MixedCluster(tmp_path, released)
     cluster.programs |= {"n1": ROOT, "n2": ROOT}
     with cluster, root_of(cluster) as root:
+        cluster.wait_until_caught_up("n3", WAIT_SECONDS)  # else it would be named as silent
         root.cluster.move_leader("n1")
         with pytest.raises(UpgradeNeeded, match="and n3 has an older one"):
             root.quotas.set("/app", keys=1)

@@ -40,7 +40,7 @@ def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that
 ) -> None:
     unpack_archive(PROGRAM, tmp_path / "released")
     with MixedCluster(tmp_path / "nodes", tmp_path / "released") as cluster:
-        cluster.begin("n1", "n2", "n3")
+        cluster.begin("n3", "n1", "n2")  # a cluster that a newer node begins has the newest version
         cluster.launch("n4")
         where = cluster.peer_endpoints["n4"]
         with cluster.client() as client:
