@@ -368,6 +368,14 @@ class BaseStorage(Storage):
         """
         return 0
 
+    def find_damage(self) -> bool:
+        """Read a little of what is durable again, and return whether it is damaged. Called each second.
+
+        After True come end_segment(), a new snapshot, and compact(). That snapshot may have the index of the
+        newest one, which it then replaces.
+        """
+        return False
+
 
 class Measured(Protocol):
     """The optional methods of a storage. Kept for programs written for 0.1.0."""

@@ -35,7 +35,10 @@ ALARMS: Final = {
     "limit_near": 0.0,
     "clock_wrong": 30.0,  # a machine that has just started sets its clock sooner
     "time_doubtful": 30.0,
+    "certificate_expires": 0.0,
 }
+DAY_SECONDS: Final = 86_400
+CERTIFICATE_SECONDS: Final = 14 * DAY_SECONDS  # before a certificate expires, its alarm begins
 MOST_HOLDERS: Final = 3  # that one alarm about a limit names
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
 # The gateway checks every second. After a longer gap than this, the process was not running, and knows
@@ -66,6 +69,7 @@ class View(NamedTuple):
     nearly_full: Sequence[Bound] = ()  # the fullest first
     clock_offsets_ms: Mapping[str, int] = {}  # how far the clocks of other members are ahead of this one
     is_time_doubtful: bool = False  # the cluster's clock is behind the history's time
+    certificate_seconds: Mapping[str, float] = {}  # until the certificates in use expire, by file
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -102,7 +106,18 @@ def causes(view: View) -> dict[Key, str]:
         found["clock_wrong", each] = f"the clock of {each} differs from the others by more than 5 s"
     if view.is_time_doubtful:
         found["time_doubtful", ""] = "the cluster's clock is behind the history's time, so times are refused"
+    ending = [(left, file) for file, left in view.certificate_seconds.items() if left < CERTIFICATE_SECONDS]
+    if ending:
+        texts = [f"the certificate {file} of {node} {_expiry_text(left)}" for left, file in sorted(ending)]
+        found["certificate_expires", node] = "; ".join(texts)
     return found
+
+
+def _expiry_text(seconds: float) -> str:
+    if seconds <= 0:
+        return "has expired"
+    days = int(seconds // DAY_SECONDS) + 1
+    return "expires within a day" if days == 1 else f"expires within {days} days"
 
 
 def _left_to_spares(view: View) -> set[str]:

@@ -58,6 +58,7 @@ class NodeGateway(GatewayActor):
         self._hosts = hosts
         self._is_open = is_open
         self._spare_after_seconds = spare_after_seconds
+        self._unix_time = unix_time
         self._alarms = Alarms(unix_time)
         self._looked_at = 0.0  # for alarms
         self._differing: list[str] = []  # members whose state differs from this node's
@@ -127,6 +128,10 @@ class NodeGateway(GatewayActor):
             nearly_full=self._overview.nearly_full(now),
             clock_offsets_ms=self._clock_offsets_ms(),
             is_time_doubtful=self._overview.sources.is_time_doubtful(),
+            certificate_seconds={
+                file: expiry - self._unix_time()
+                for file, expiry in self._overview.sources.certificate_expiries().items()
+            },
         )
         self._looked_at = now
         self._alarms.judge(causes(view), now)

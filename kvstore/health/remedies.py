@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    pass
+from typing import Final, NamedTuple
 
 
 class Remedy(NamedTuple):
@@ -103,6 +100,12 @@ REMEDIES: Final = {
         "Find the program of the user that is named. Mend or stop it, or change that user's limits. This "
         "lists the programs:",
         "assent clients",
+    ),
+    "certificate_expires": Remedy(
+        "warning",
+        "A TLS certificate of {subject} must be renewed",
+        "Clients refuse a certificate that has expired. Copy a new one and its key over the old files, and "
+        "{subject} loads them by itself. If systemd hands it these files, restart it.",
     ),
     "time_doubtful": Remedy(
         "warning",

@@ -133,23 +133,6 @@ def _nameless_file() -> int:
     return descriptor
 
 
-def check_certificates(settings: NodeSettings) -> None:
-    """Raises CertificateUnusable for files with which a process would end each time that it is started."""
-    for server, address, file, key, authority in (
-        ("etcd", settings.etcd, settings.etcd_tls_cert, settings.etcd_tls_key, settings.etcd_tls_client_ca),
-        ("http", settings.http, settings.http_tls_cert, settings.http_tls_key, None),
-    ):
-        if address and file and key:
-            from kvstore.process.tls import Certificate, CertificateUnusable  # other nodes need no OpenSSL
-
-            try:
-                Certificate(file, key, authority, server)
-            except CertificateUnusable as error:
-                flags = f"--{server}-tls-cert, --{server}-tls-key"
-                flags += ", --etcd-tls-client-ca" if authority else ""
-                raise CertificateUnusable(f"{flags}: {error}") from None
-
-
 def etcd_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractContextManager[object]:
     """Serves clients of etcd, if the node is configured to."""
     if not settings.etcd:

@@ -49,11 +49,12 @@ from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
+from kvstore.node.certificate_watch import CertificateWatch, check_certificates, tls_files
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
 from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
-from kvstore.node.front_processes import check_certificates, etcd_process, http_process
+from kvstore.node.front_processes import etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
@@ -245,6 +246,10 @@ def build_system(
     for actor in (gateway, replication, applier, election):
         system.add(actor)
     join_guard(guard, system, transport, settings)
+    if certificates := list(tls_files(settings)):
+        watch = CertificateWatch(certificates)
+        system.add(watch)
+        sources.certificate_expiries = lambda: watch.expiries
 
     # Must be done before any frame is received: only then are nodes with a wrong data directory refused.
     for node, address in replication.addresses().items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
@@ -13,6 +13,7 @@ from typing import Final
 
 _PROTOCOLS: Final = {"etcd": ["h2", "http/1.1"], "http": ["http/1.1"]}  # by the command that serves
 _OUT_OF_DATE: Final = (9, 10)  # OpenSSL's codes for a certificate that is not valid yet, and no longer
+_EXPIRED: Final = _OUT_OF_DATE[1]
 _LAST_READS: Final = 4  # a client may send its first requests before it reads that it was refused
 # Is told why a handshake has failed. The task that accepts a connection sets it: the loop makes the
 # SSLObject.
@@ -32,6 +33,8 @@ class Certificate:
         key: Path,
         client_authority: Path | None = None,
         server: str = "etcd",
+        *,
+        is_quiet: bool = False,
     ) -> None:
         """With a `client_authority`, clients need a certificate that it has signed.
 
@@ -40,14 +43,15 @@ class Certificate:
         self._certificate = certificate
         self._key = key
         self._protocols = _PROTOCOLS[server]
-        self._log = logging.getLogger(f"assent.{server}")
+        self._log = logging.getLogger(f"assent.{server}").log if not is_quiet else lambda *_: None
         self._client_authority = client_authority
         self._seen = self._look()  # the files from which `context` was made
         self._refusal = ""  # why later ones cannot be used, as it was logged
         self.context = self._read()
-        self._is_out_of_date = bool(why := self._why_out_of_date(self.context))
+        why, self.expiries = self._dates(self.context)  # Unix times, by file
+        self._is_out_of_date = bool(why)
         if why:
-            self._log.warning("event=certificate_out_of_date reason=%r clients will refuse it", why)
+            self._log(logging.WARNING, "event=certificate_out_of_date reason=%r clients will refuse it", why)
 
     def renew(self) -> bool:
         """Returns whether there is a new `context`. The old one stays while the files cannot be used.
@@ -59,19 +63,21 @@ class Certificate:
             return False
         try:
             context = self._read()
-            why = self._why_out_of_date(context)
+            why, expiries = self._dates(context)
             if why and not self._is_out_of_date:
                 raise CertificateUnusable(why)
         except CertificateUnusable as error:
             if self._refusal != str(error):
                 self._refusal = str(error)
-                self._log.warning(
-                    "event=certificate_refused reason=%r the former one stays in use", str(error)
+                self._log(
+                    logging.WARNING,
+                    "event=certificate_refused reason=%r the former one stays in use",
+                    str(error),
                 )
             return False
-        self.context, self._is_out_of_date = context, bool(why)
+        self.context, self.expiries, self._is_out_of_date = context, expiries, bool(why)
         self._seen, self._refusal = seen, ""
-        self._log.info("event=certificate_renewed file=%s", self._certificate)
+        self._log(logging.INFO, "event=certificate_renewed file=%s", self._certificate)
         return True
 
     def _files(self) -> list[Path]:
@@ -100,8 +106,14 @@ class Certificate:
             raise CertificateUnusable(f"{file}: {error.strerror}") from None
         return context
 
-    def _why_out_of_date(self, context: ssl.SSLContext) -> str:
-        """Lets a client in memory judge the certificate, since `ssl` does not tell the dates of a file."""
+    def _dates(self, context: ssl.SSLContext) -> tuple[str, dict[str, float]]:
+        """Returns why the certificate is out of date, if it is, and when the files expire.
+
+        A client in memory judges the certificate, since `ssl` does not tell the dates of a file.
+        """
+        expiries = {}
+        if authorities := context.get_ca_certs():  # a former one may stand beside its successor
+            expiries[str(self._client_authority)] = max(map(_expiry, authorities))
         trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         trusting.check_hostname = False
         trusting.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -112,10 +124,14 @@ class Certificate:
             for side in (client, server, client):
                 with suppress(ssl.SSLWantReadError):
                     side.do_handshake()
-        except OSError as error:  # all else is for real clients to judge
+            chain = [client.getpeercert() or {}, *trusting.get_ca_certs()]
+            expiries[str(self._certificate)] = min(map(_expiry, chain))
+        except (OSError, ValueError) as error:  # all else is for real clients to judge
             if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _OUT_OF_DATE:
-                return f"{self._certificate}: {error.verify_message}"
-        return ""
+                if error.verify_code == _EXPIRED:
+                    expiries[str(self._certificate)] = 0.0
+                return f"{self._certificate}: {error.verify_message}", expiries
+        return "", expiries
 
     def _explain(self, file: Path, error: ssl.SSLError) -> str:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -156,6 +172,10 @@ class _Explaining(ssl.SSLObject):
                 self._on_failure(_why_failed(error))
         self._reads_left -= 1
         raise ssl.SSLWantReadError if self._reads_left else ssl.SSLError("the handshake has failed")
+
+
+def _expiry(certificate: Mapping[str, object]) -> float:
+    return ssl.cert_time_to_seconds(str(certificate.get("notAfter")))
 
 
 def _why_failed(error: ssl.SSLError) -> str:

@@ -10,10 +10,12 @@ remaining segments must stay an unbroken run. Such a sync is a step of its own.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import wraps
 from pathlib import Path
 from typing import Final
 
-from raft.disk.file_system import Descriptor, FailStop
+from raft.disk.file_system import Descriptor, FailStop, Result
 
 STEP_BYTES: Final = 2 << 20  # about a millisecond
 
@@ -35,9 +37,11 @@ class DeferredDeletion:
         disk, files = self._disk, self._disk.files
         self._name_is_gone = False
         if most_bytes <= STEP_BYTES:
-            disk.call(path, files.unlink, path)
+            disk.call(path, _unless_gone(files.unlink), path)
             return
-        descriptor = disk.call(path, files.open, path)
+        descriptor = disk.call(path, _unless_gone(files.open), path)
+        if descriptor is None:
+            return
         self._files.append((path, descriptor, most_bytes))
         # Not by reading the file: a bad sector in a useless file must not end the node.
         left_bytes = disk.call(path, files.size_bytes, descriptor)
@@ -79,3 +83,16 @@ class DeferredDeletion:
         """Close all files. The system frees the space that is left."""
         while self._files:
             self._disk.close(self._files.pop()[1])
+
+
+def _unless_gone(call: Callable[[Path], Result]) -> Callable[[Path], Result | None]:
+    """The loss of a file that is no longer needed must not end the node."""
+
+    @wraps(call)
+    def lenient(path: Path) -> Result | None:
+        try:
+            return call(path)
+        except FileNotFoundError:
+            return None
+
+    return lenient

@@ -276,6 +276,15 @@ class FailStop:
         if self.attempt(path, self.files.pwrite, descriptor, rest, offset + written) != len(rest):
             raise DiskFull(path, f"{written} of {len(data)} bytes were written")
 
+    def read_anew(self, path: Path, descriptor: Descriptor, length_bytes: int, offset: int) -> bytes:
+        """Read synced bytes from the disk itself. Asked to write such bytes, the system drops its copy.
+
+        It drops only whole pages, so the first one is included.
+        """
+        before = offset % resource.getpagesize()
+        self.call(path, self.files.start_writeback, descriptor, offset - before, before + length_bytes)
+        return self.call(path, self.files.pread, descriptor, length_bytes, offset)
+
     def give_in(self, full: DiskFull) -> StorageFailed:
         """Return the final failure: the file that found no room is indispensable."""
         return self._fail(full.as_failure("finding room"))

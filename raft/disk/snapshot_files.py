@@ -279,6 +279,22 @@ class SnapshotReader:
             end += _CHUNK.size + len(data)
         if checksum != self.meta.checksum:
             raise self._corrupt("the checksum of the whole is wrong", self._data_start)
+        self._check_end(end)
+
+    def check_again(self, number: int) -> bool:
+        """Check a chunk as the disk has it now. Return whether another follows. Raises CorruptSnapshot."""
+        stored_bytes = _CHUNK.size + self._chunk_bytes
+        chunks = -(-self.meta.size_bytes // self._chunk_bytes)
+        start = self._data_start + number * stored_bytes
+        self._disk.read_anew(self._path, self._descriptor, stored_bytes, start)
+        if number < chunks:
+            self._read_chunk(number)
+        if number + 1 < chunks:
+            return True
+        self._check_end(self._data_start + chunks * _CHUNK.size + self.meta.size_bytes)
+        return False
+
+    def _check_end(self, end: int) -> None:
         behind = self._pread(_BLOCK_BYTES + _DIGEST_BYTES, end)
         if behind and not (self._is_backup and _is_seal(behind, end)):
             raise self._corrupt("something stands behind its end", end)
@@ -390,6 +406,10 @@ class SnapshotDirectory:
             self._readers[reader.meta.index] = SnapshotReader(path, self._disk, self._cluster_id)
             break
         return damaged
+
+    def newest_path(self) -> Path | None:
+        newest = self.newest
+        return None if newest is None else self._directory / snapshot_name(newest.index, newest.term)
 
     def begin(self, index: Index, term: Term, configuration: bytes) -> None:
         """Begin a new snapshot, and discard an unfinished one."""

@@ -27,6 +27,7 @@ from raft.disk.preallocation import (
 )
 from raft.disk.record import RecordType, record_bytes, stored_payload
 from raft.disk.recovery import BROKEN_SUFFIX, Recovery, discard_drafts, seal_segment, segment_sequences
+from raft.disk.scrub import Scrub
 from raft.disk.segment import (
     MAX_UNSYNCED_BYTES,
     SEAL_BYTES,
@@ -96,6 +97,14 @@ class WriteAheadLog(BaseStorage):
         self._durable_end = DurableEnd(directory, self._disk)
         self._deletion = DeferredDeletion(directory, self._disk)
         self._snapshots = SnapshotDirectory(directory, self._disk, identity.cluster_id, self._deletion)
+        self._scrub = Scrub(
+            directory,
+            files,
+            identity.cluster_id,
+            snapshot=self._snapshots.newest_path,
+            sequences=lambda: range(self._segments[0][0], self._sequence + 1),
+            written_bytes=lambda: 0 if self._writer is None else self._writer.durable,
+        )
 
     @classmethod
     def create(cls, directory: Path, files: Files, identity: Identity) -> None:
@@ -281,6 +290,10 @@ class WriteAheadLog(BaseStorage):
 
     def damaged_snapshot_index(self) -> Index:
         return self._snapshots.damaged_index
+
+    def find_damage(self) -> bool:
+        self._disk.check()
+        return self._scrub.step()
 
     def compact(self, index: Index, keep_snapshots: frozenset[Index] = frozenset()) -> bool:
         """Release the segments that have no entry after `index`, oldest first, and the older snapshots.

@@ -14,6 +14,7 @@ from raft.core import Core
 from raft.core.entries import Index, NodeId
 from raft.core.messages import InstallSnapshot
 from raft.core.ready import Ready, SnapshotWork
+from raft.replication.damage_repair import DamageRepair
 from raft.replication.early_snapshots import LowLoadPolicy, LowSpacePolicy
 from raft.replication.snapshot_export import Draft, SnapshotExports
 from raft.snapshot_actor_messages import (
@@ -76,6 +77,7 @@ class SnapshotManager:
         # The other work:
         self._compact_to: Index = 0  # the log is compacted up to here, step by step; 0: it is done
         self._damaged_index = storage.damaged_snapshot_index()
+        self._repair = DamageRepair(core, storage)
         self._is_fenced = False  # this node neither takes nor sends snapshots any more
         self._low_space = LowSpacePolicy(core)
         self._low_load = LowLoadPolicy()
@@ -102,9 +104,10 @@ class SnapshotManager:
             self._begin()
 
     def _is_repair_due(self) -> bool:
-        """Whether a new snapshot would replace one that was found damaged at the start."""
+        """Whether a new snapshot would replace files that were found damaged, at the start or since."""
         snapshots = self._core.snapshots
-        return snapshots.index < self._damaged_index <= self._core.delivered_index and snapshots.may_take()
+        is_due = snapshots.index < self._damaged_index <= self._core.delivered_index
+        return (is_due or self._repair.wants_snapshot()) and snapshots.may_take()
 
     def set_least_index(self, stream: bytes, index: Index) -> None:
         """A client waits for a snapshot that covers the log up to `index`."""
@@ -123,8 +126,10 @@ class SnapshotManager:
         snapshots.receiver.resume()
         snapshots.is_short_of_room = is_low
         is_new = low_space.note(is_low=is_low, free_bytes=free_bytes, now=now, is_taking=self._is_taking)
-        if is_new and not self._is_fenced:
-            self._begin_compaction()  # entries before the newest snapshot can go at once
+        if not self._is_fenced:
+            self._repair.tend()
+            if is_new or self._repair.awaits_compaction:
+                self._begin_compaction()  # entries before the newest snapshot can go at once
         self.take_if_due(is_load_low=self._low_load.lasts(self._core.delivered_index, now))
         if not (self._is_taking or self._is_fenced) and low_space.is_due(spent_segments, now):
             low_space.note_begun(now)
@@ -165,7 +170,8 @@ class SnapshotManager:
 
         Returns when the snapshot was begun if it is durable now, otherwise None.
         """
-        if not self._is_taking or message.index <= self._core.snapshots.index:
+        least_index = self._core.snapshots.index + (not self._repair.wants_snapshot())
+        if not self._is_taking or message.index < least_index:
             # A leader's snapshot has come meanwhile. Even if it breaks off, the applier must drop its own.
             self._send_local("applier", SnapshotGivenUp(message.index))
             return None
@@ -201,7 +207,11 @@ class SnapshotManager:
         if message.is_last:
             meta = self._storage.commit_snapshot(replaces_log=False)
             self._end()
-            core.snapshots.note_taken(meta)
+            if meta.index == core.snapshots.index:
+                core.snapshots.newest = meta  # it has replaced a damaged one
+            else:
+                core.snapshots.note_taken(meta)
+            self._repair.note_taken(meta.index)
             self._compact_to = core.snapshots.index
             if self._was_requested:
                 self.exports.note_taken_on_request(now)
@@ -238,7 +248,9 @@ class SnapshotManager:
             self._wake(now)  # the space of large files is freed step by step
         else:
             self._compact_to = 0
-            self.exports.note_compacted(min({core.log.snapshot_index, *self._in_use()}))
+            oldest_index = min({core.log.snapshot_index, *self._in_use()})
+            self.exports.note_compacted(oldest_index)
+            self._repair.note_compacted(oldest_index)
 
     def _begin_compaction(self) -> None:
         """Remove entries and snapshots that nobody needs any more, step by step."""

@@ -1,0 +1,85 @@
+"""Knows when the TLS certificates of a node's etcd proxy and web UI expire, for the alarm.
+
+It follows the files by the same rules as these processes do, so a renewal that they refuse ends no alarm. A
+thread looks at the files, so that a slow disk holds up no heartbeat.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from actors import Actor, Address
+from kvstore.node.settings import NodeSettings
+
+if TYPE_CHECKING:  # a node without certificates needs no OpenSSL
+    from kvstore.process.tls import Certificate
+
+LOOK_SECONDS: Final = 2.0
+
+
+class TlsFiles(NamedTuple):
+    """The arguments of a Certificate."""
+
+    certificate: Path
+    key: Path
+    client_authority: Path | None
+    server: str
+
+
+def tls_files(settings: NodeSettings) -> Iterator[TlsFiles]:
+    if settings.etcd and settings.etcd_tls_cert and settings.etcd_tls_key:
+        yield TlsFiles(settings.etcd_tls_cert, settings.etcd_tls_key, settings.etcd_tls_client_ca, "etcd")
+    if settings.http and settings.http_tls_cert and settings.http_tls_key:
+        yield TlsFiles(settings.http_tls_cert, settings.http_tls_key, None, "http")
+
+
+def check_certificates(settings: NodeSettings) -> None:
+    """Raises CertificateUnusable for files with which a process would end each time that it is started."""
+    for files in tls_files(settings):
+        from kvstore.process.tls import Certificate, CertificateUnusable
+
+        try:
+            Certificate(*files)
+        except CertificateUnusable as error:
+            flags = f"--{files.server}-tls-cert, --{files.server}-tls-key"
+            flags += ", --etcd-tls-client-ca" if files.client_authority else ""
+            raise CertificateUnusable(f"{flags}: {error}") from None
+
+
+class CertificateWatch(Actor):
+    """One per node with certificates. It gets no messages."""
+
+    name = "certificates"
+
+    def __init__(self, files: list[TlsFiles]) -> None:
+        super().__init__()
+        self._files = files
+        self._is_ending = threading.Event()
+        self.expiries: dict[str, float] = {}  # Unix times by file; the thread replaces the whole
+
+    def on_start(self) -> None:
+        threading.Thread(target=self._watch, name=self.name, daemon=True).start()
+
+    def on_stop(self) -> None:
+        self._is_ending.set()
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        pass
+
+    def _watch(self) -> None:
+        from kvstore.process.tls import Certificate, CertificateUnusable
+
+        used: dict[TlsFiles, Certificate] = {}
+        while not self._is_ending.is_set():
+            for files in self._files:
+                if files in used:
+                    used[files].renew()
+                else:
+                    with suppress(CertificateUnusable):  # the process that serves them logs that
+                        used[files] = Certificate(*files, is_quiet=True)
+            self.expiries = {file: end for each in used.values() for file, end in each.expiries.items()}
+            self._is_ending.wait(LOOK_SECONDS)
