@@ -73,7 +73,7 @@ async def _plan(client: AsyncClient, given: Given) -> Plan:
         plan = await history.plan_revert(path, when_of(given.moment("to"), "to"), match=match, jobs=jobs)
     elif action == "delete":
         path, match = _keys(given)
-        plan = await history.plan_restore(path, [], match=match, jobs=True)  # who deletes a job means it
+        plan = await history.plan_restore(path, [], match=match, jobs=True)  # a job is deleted on purpose
         plan = plan._replace(message=plan.message.replace("restore", "delete", 1))
     else:
         raise ValueError("action: expected delete, undo or revert")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any, Final
 
-ANSWER_SECONDS: Final = 10.0  # for Redis, whose client would wait for ever
+ANSWER_SECONDS: Final = 10.0  # for Redis, whose client would wait forever
 
 
 def checked_producer(scheduler: Any) -> Any:

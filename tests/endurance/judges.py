@@ -16,7 +16,7 @@ from tests.lab.report import LEAST_SAMPLES, MIB, PARTS
 
 LONGEST_STEP_SECONDS: Final = 0.5  # between two looks; for the rest of a longer time the machine stood still
 GRACE_SECONDS: Final = 15.0  # after a deadline, until the process must have had its turn
-EXCUSING_SECONDS: Final = CALL_SECONDS / 3  # if the machine stood still for so long, a call may fail
+EXCUSING_SECONDS: Final = CALL_SECONDS / 3  # if the machine stood still for this long, a call may fail
 ABOUT_THE_MACHINE: Final = frozenset({"round trips", "disk syncs"})  # checks of `doctor` that judge speed
 # A busy machine causes an election now and then, and `doctor` is right to tell of it.
 LOOKS_IN_A_ROW: Final = 3

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvstore.client import Client, Plan
 
 FORMAT: Final = 1
-# For so long after a plan was saved, the same words for a time, such as "2h ago", mean the same moment.
+# For this long after a plan was saved, the same words for a time, such as "2h ago", mean the same moment.
 SAME_WORDS_SECONDS: Final = 3600
 _NUMBERS: Final = ("revision", "unseen", "source")
 

@@ -211,7 +211,7 @@ def test_the_largest_value_replaces_nothing_that_was_written_after_the_plan(clie
 
 
 def interrupt(client, plan, revisions):
-    """Applies a plan, whose connection is lost after so many revisions."""
+    """Applies a plan, whose connection is lost after this many revisions."""
     last = client.status().revision + revisions
 
     def failing(call):
