@@ -7,12 +7,12 @@ thread looks at the files, so that a slow disk holds up no heartbeat.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from actors import Actor, Address
+from actors import Actor, Address, System
 from kvstore.node.settings import NodeSettings
 
 if TYPE_CHECKING:  # a node without certificates needs no OpenSSL
@@ -50,6 +50,14 @@ def check_certificates(settings: NodeSettings) -> None:
             raise CertificateUnusable(f"{flags}: {error}") from None
 
 
+def watch_certificates(system: System, settings: NodeSettings) -> Callable[[], Mapping[str, float]]:
+    """Returns a function that tells when each file expires."""
+    watch = CertificateWatch(list(tls_files(settings)))
+    if watch.files:
+        system.add(watch)
+    return lambda: watch.expiries
+
+
 class CertificateWatch(Actor):
     """One per node with certificates. It gets no messages."""
 
@@ -57,7 +65,7 @@ class CertificateWatch(Actor):
 
     def __init__(self, files: list[TlsFiles]) -> None:
         super().__init__()
-        self._files = files
+        self.files = files
         self._is_ending = threading.Event()
         self.expiries: dict[str, float] = {}  # Unix times by file; the thread replaces the whole
 
@@ -75,7 +83,7 @@ class CertificateWatch(Actor):
 
         used: dict[TlsFiles, Certificate] = {}
         while not self._is_ending.is_set():
-            for files in self._files:
+            for files in self.files:
                 if files in used:
                     used[files].renew()
                 else:

@@ -49,7 +49,7 @@ from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
-from kvstore.node.certificate_watch import CertificateWatch, check_certificates, tls_files
+from kvstore.node.certificate_watch import check_certificates, watch_certificates
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
@@ -246,10 +246,7 @@ def build_system(
     for actor in (gateway, replication, applier, election):
         system.add(actor)
     join_guard(guard, system, transport, settings)
-    if certificates := list(tls_files(settings)):
-        watch = CertificateWatch(certificates)
-        system.add(watch)
-        sources.certificate_expiries = lambda: watch.expiries
+    sources.certificate_expiries = watch_certificates(system, settings)
 
     # Must be done before any frame is received: only then are nodes with a wrong data directory refused.
     for node, address in replication.addresses().items():
