@@ -16,6 +16,8 @@ import threading
 from typing import NoReturn, Protocol
 from weakref import WeakSet
 
+from kvstore.client.logger import client_log
+
 
 class Registered(Protocol):
     """A client or a lock."""
@@ -74,6 +76,17 @@ def _tell_child() -> None:
             for client in list(_told):
                 client._on_fork()
             _process_id = own_id
+            if "uwsgi" in sys.modules:
+                _warn_of_threads()
+
+
+def _warn_of_threads() -> None:
+    """After a fork in C, Python still lists the parent's threads. A worker that froze cannot tell of them."""
+    if names := sorted({each.name for each in threading.enumerate() if each.name.startswith("assent-")}):
+        client_log().warning(
+            "event=thread_in_uwsgi_master threads=%s effect=%r remedy=%r",
+            *(",".join(names), "a worker may freeze, and a reload may fail", "give uWSGI --lazy-apps"),
+        )
 
 
 def _tell_of_exit() -> None:

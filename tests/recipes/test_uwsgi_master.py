@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.client import Client
+from kvstore.client import fork as forks
 from kvstore.recipes import Cache, Schedule
 from tests.kvstore.client.fake_server import wait_for
 from tests.recipes.faces import WAIT_SECONDS
@@ -50,3 +51,13 @@ def test_a_schedule_begins_in_the_workers_unless_it_was_stopped(cluster, fork):
         wait_for(lambda: len(runs) > 2, WAIT_SECONDS)
         wanted.stop()
     assert set(runs) == {"/jobs/wanted"}
+
+
+def test_a_worker_names_the_threads_that_its_master_had(cluster, fork, monkeypatch, caplog):
+    with Client(cluster.endpoints) as client, client.lease(60), monkeypatch.context() as patch:
+        patch.setattr(forks, "_told", ())  # the process only seems to be forked
+        patch.setattr(forks, "_told_id", 0)
+        patch.setattr(forks, "_process_id", 0)
+        forks.notice_fork()
+    [warning] = [each for each in caplog.messages if "thread_in_uwsgi_master" in each]
+    assert "assent-client-leases" in warning and "--lazy-apps" in warning
