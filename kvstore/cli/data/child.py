@@ -134,11 +134,19 @@ class ChildCommand:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Asks the group to end, and kills what is left of it after the grace period."""
+        """Asks the group to end, and kills what is left of it after the grace period.
+
+        So it does with descendants outside the group, as under `timeout`, unless the command has ended.
+        """
+        from kvstore.cli.data.descendants import outside_group, signal_kept
+
+        outside = outside_group(self.process.pid) if self.process.poll() is None else []
         self._signal(signal.SIGTERM)
+        signal_kept(outside, signal.SIGTERM)
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(self._grace_seconds)
         self._signal(signal.SIGKILL)
+        signal_kept(outside, signal.SIGKILL)
         self.process.wait()
 
     def exit_code(self) -> int | None:

@@ -69,6 +69,30 @@ def _sees_own_processes() -> bool:
         return False
 
 
+def has_members(group: int) -> bool:
+    try:
+        os.killpg(group, 0)
+    except OSError as error:
+        return not isinstance(error, ProcessLookupError)
+    return True
+
+
+def outside_group(leader: int) -> list[psutil.Process]:
+    """Returns the descendants that have left the group. Unlike an id, such an object can be kept for long."""
+    found = []
+    for process_id, group in living_below(leader).items():
+        if group != leader:
+            with suppress(psutil.Error):
+                found.append(psutil.Process(process_id))
+    return found
+
+
+def signal_kept(processes: Iterable[psutil.Process], number: int) -> None:
+    for process in processes:
+        with suppress(psutil.Error):
+            process.send_signal(number)
+
+
 def signal_each(process_ids: Iterable[int], number: int) -> None:
     for process_id in process_ids:
         with suppress(ProcessLookupError, PermissionError):

@@ -16,7 +16,7 @@ from types import FrameType
 from typing import Final
 
 from kvstore.cli.data.child import CommandUnusable
-from kvstore.cli.data.descendants import collect_orphans, living_below, signal_each
+from kvstore.cli.data.descendants import collect_orphans, has_members, living_below, signal_each
 from kvstore.cli.data.guard_process import (
     CHANGED,
     FAILED,
@@ -136,6 +136,7 @@ class Guard:
                     code = os.waitstatus_to_exitcode(status)
                     return code if code >= 0 else 128 - code
                 self._stopped(os.WSTOPSIG(status))
+            signal_each([self._group], signal.SIGCONT)  # SIGSTOP for the command's group stops the guard, too
             seconds = remaining()
             self._tell(seconds and lease_now() + seconds)
 
@@ -166,6 +167,8 @@ class Guard:
 class ForegroundGuard(Guard):
     """The guard of the one command of the main thread, which has its input, its terminal and its signals."""
 
+    _has_lent_terminal = False
+
     def run(
         self, remaining: Remaining, command: tuple[str, ...], environment: Mapping[bytes, bytes]
     ) -> int | None:
@@ -187,25 +190,43 @@ class ForegroundGuard(Guard):
         if number == signal.SIGSTOP:
             return  # the process that sent SIGSTOP also sends SIGCONT
         wants_terminal = number in (signal.SIGTTIN, signal.SIGTTOU)
-        if not (wants_terminal and _move_terminal(os.getpgrp(), self._group)):
-            os.killpg(0, signal.SIGSTOP)  # so that the shell sees a stopped job; `fg` continues here
+        self._has_lent_terminal = wants_terminal and _move_terminal(os.getpgrp(), self._group)
+        if not self._has_lent_terminal:
+            _stop_own_group(number)  # so that the shell sees a stopped job; `fg` continues here
         with suppress(ProcessLookupError):
             os.killpg(self._group, signal.SIGCONT)
 
     def _finish(self, code: int | None) -> int | None:
         if _move_terminal(self._group, os.getpgrp()) and code in (128 + signal.SIGINT, 128 + signal.SIGQUIT):
             self._passed.add(signal.SIGINT)  # the terminal has sent it to the command's group alone
-        return super()._finish(code)
+        code = super()._finish(code)
+        if self._has_lent_terminal:  # a shell that is killed leaves it with a group of its own
+            _move_terminal(None, os.getpgrp())
+        return code
 
 
-def _move_terminal(owner: int, heir: int) -> bool:
-    """Gives the terminal from one process group to another. False if the owner does not have it."""
+def _stop_own_group(number: int) -> None:
+    """Below another `assent lock`, that one has to see the signal, since it takes no notice of SIGSTOP."""
+    if "ASSENT_LOCK_KEY" not in os.environ:
+        os.killpg(0, signal.SIGSTOP)
+        return
+    handler = signal.signal(number, signal.SIG_DFL)
+    os.killpg(0, number)
+    signal.signal(number, handler)
+
+
+def _move_terminal(owner: int | None, heir: int) -> bool:
+    """Gives the terminal from one process group to another. False if the owner does not have it.
+
+    The owner None is any group in which nothing lives.
+    """
     try:
         terminal = os.open("/dev/tty", os.O_RDWR)
     except OSError:
         return False  # there is no terminal
     try:
-        if os.tcgetpgrp(terminal) != owner:
+        present = os.tcgetpgrp(terminal)
+        if present != owner and (owner is not None or has_members(present)):
             return False
         # This signal would stop a background process that takes the terminal.
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)

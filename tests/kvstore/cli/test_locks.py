@@ -16,6 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
+import psutil
 import pytest
 from click.testing import CliRunner
 
@@ -358,11 +359,13 @@ sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
 
 
 @contextmanager
-def at_a_terminal(cluster: FakeCluster, *command: str) -> Iterator[subprocess.Popen[bytes]]:
+def at_a_terminal(
+    cluster: FakeCluster, *command: str, under: tuple[str, ...] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
     """`assent lock /lock` with a terminal of its own: its standard input is what is typed there."""
     words = ["-m", "kvstore.cli", "--endpoints", cluster.endpoints[0], "lock", "/lock", "--", *command]
     process = subprocess.Popen(
-        [sys.executable, "-c", TERMINAL, sys.executable, *words],
+        [sys.executable, "-c", TERMINAL, *under, sys.executable, *words],
         cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
     )  # fmt: skip
     ending = threading.Timer(WAIT_SECONDS, process.kill)
@@ -392,6 +395,42 @@ def test_a_command_can_read_from_the_terminal(
         told, _ = process.communicate(timeout=WAIT_SECONDS)
         assert shown in told and process.returncode == code
     assert queued(client) == []
+
+
+def test_a_script_has_its_terminal_again_after_a_shell_was_ended(
+    cluster: FakeCluster, client: Client
+) -> None:
+    """An interactive shell gives the terminal to groups of its own."""
+    script = ("sh", "-c", '"$@"; echo "code $?"; read -r word; echo "read $word"', "sh")
+    with at_a_terminal(cluster, "sh", "-ic", "echo ready; sleep 60; sleep 60; :", under=script) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline().strip() == b"ready"
+        revoke(client, queued(client)[0])
+        typed(process, b"a word\n")
+        told, _ = process.communicate(timeout=WAIT_SECONDS)
+        assert b"code 16" in told and b"read a word" in told
+
+
+def test_a_command_under_two_locks_can_read_from_the_terminal(cluster: FakeCluster) -> None:
+    inner = (sys.executable, "-m", "kvstore.cli", "lock", "/inner", "--")
+    with at_a_terminal(cluster, *inner, "sh", "-c", 'read -r word; echo "read $word"; exit 3') as process:
+        typed(process, b"a word\n")
+        told, _ = process.communicate(timeout=WAIT_SECONDS)
+        assert b"read a word" in told and process.returncode == 3
+
+
+def test_a_stopped_group_does_not_save_the_rest_of_a_command(cluster: FakeCluster, client: Client) -> None:
+    script = """
+import os, signal, subprocess
+print(subprocess.Popen(["sleep", "60"], process_group=0).pid, flush=True)
+os.killpg(0, signal.SIGSTOP)
+"""
+    with started(cluster.endpoints, "lock", "/lock", "--", sys.executable, "-c", script) as process:
+        outside = int(line_of(process))
+        wait_for(lambda: psutil.Process(outside).parent().status() == psutil.STATUS_STOPPED, WAIT_SECONDS)
+        revoke(client, queued(client)[0])
+        ended(process, exit_codes.LOCK_LOST)
+        assert not is_running(outside)
 
 
 def test_who_waits_at_a_terminal_is_told_for_whom(cluster: FakeCluster, client: Client) -> None:

@@ -17,7 +17,9 @@ from kvstore.cli.exit_codes import BadKey
 from kvstore.client import Client
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.fake_clients import FakeCluster, WatchBatch, event
+from tests.kvstore.cli.started_commands import is_running, line_of, started
 from tests.kvstore.cli.test_cli import run
+from tests.kvstore.client.fake_server import wait_for
 
 WAIT_SECONDS = 30
 
@@ -119,3 +121,19 @@ def test_a_command_starts_again_with_changed_keys_and_ends_with_the_caller(nodes
             rest, _ = process.communicate(timeout=WAIT_SECONDS)
         assert rest == "ended two\n"
         assert process.returncode == 128 + signal.SIGTERM
+
+
+def test_a_descendant_in_another_group_ends_before_the_next_start(nodes: ProcessCluster) -> None:
+    script = "import subprocess as s; c = s.Popen(['sleep', '60'], process_group=0); print(c.pid); c.wait()"
+    with (
+        Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client,
+        started(nodes.endpoints, "run", "/groups", "--", sys.executable, "-uc", script) as process,
+    ):
+        first = int(line_of(process))
+        client.put("/groups/name", "new")
+        second = int(line_of(process))
+        wait_for(lambda: not is_running(first), WAIT_SECONDS)
+        assert is_running(second)
+        process.terminate()
+        assert process.wait(WAIT_SECONDS) == 128 + signal.SIGTERM
+        wait_for(lambda: not is_running(second), WAIT_SECONDS)
