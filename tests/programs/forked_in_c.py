@@ -2,14 +2,17 @@
 
 import asyncio
 import atexit
-import ctypes
 import os
 import signal
-import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import patch
 
-from kvstore.client import AsyncClient, Client
-from kvstore.recipes import Cache, Registry
+# The client gets no hook, as with a fork in C. A real one would now and then freeze the child: it copies the
+# interpreter's lock while a thread of this program waits for it. `make servers` tries uWSGI itself.
+with patch("os.register_at_fork") as register:
+    from kvstore.client import AsyncClient, Client, fork
+    from kvstore.recipes import Cache, Registry
+register.assert_any_call(after_in_child=fork._tell_child)
 
 client, awaited = Client(timeout_seconds=20), AsyncClient(timeout_seconds=20)
 client.put("/config/colour", "old")
@@ -48,24 +51,20 @@ def in_child(use):
     reader, writer = os.pipe()
     client.put("/config/colour", "old")
     cache.catch_up()
-    # uWSGI forks while it holds the interpreter's lock, as PyDLL does. A thread that waits for that lock
-    # would be handed it in the child, where the thread is gone.
-    interval = sys.getswitchinterval()
-    sys.setswitchinterval(600)
-    child = ctypes.PyDLL(None).fork()
+    child = os.fork()
     if not child:
         signal.alarm(50)
         os.read(reader, 1)
         is_right = use()
         atexit._run_exitfuncs()
         os._exit(not is_right)
-    sys.setswitchinterval(interval)
     client.put("/config/colour", "new")
     os.write(writer, b"!")
     return os.waitpid(child, 0)[1]
 
 
 assert asyncio.run(read_colour()) == b"old"
-assert [in_child(use) for use in FIRST_USES] == [0] * len(FIRST_USES)
+statuses = [in_child(use) for use in FIRST_USES]
+assert statuses == [0] * len(FIRST_USES), statuses
 assert client.get(lock.key) and client.get("/services/web/parent")
 lock.release()
