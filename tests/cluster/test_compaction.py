@@ -67,9 +67,13 @@ def bytes_received(draft: Path) -> int:
 def kill_while_it_receives(cluster: ProcessCluster, name: str, share: float) -> bool:
     """Once it has about this share of a snapshot; False if it came to its end before."""
     wal = cluster.data_directory(name) / "wal"
+
+    def is_received() -> bool:  # a small one may be from the cluster's beginning
+        return any(bytes_received(file) > LARGE_BYTES / 2 for file in wal.glob("snapshot-*"))
+
     cluster.start(name)
     deadline = time.monotonic() + 20.0
-    while bytes_received(wal / "snapshot.tmp") < share * LARGE_BYTES and not any(wal.glob("snapshot-*")):
+    while bytes_received(wal / "snapshot.tmp") < share * LARGE_BYTES and not is_received():
         assert time.monotonic() < deadline, "no snapshot came"
         time.sleep(0.001)
     cluster.kill(name)

@@ -115,15 +115,18 @@ def test_the_operator_sees_programs_users_and_paths_and_a_user_does_not(shared: 
                 ask(shared.endpoint)
 
 
-def test_the_limits_of_a_user_hold_at_once_and_for_nobody_else(shared: Shared) -> None:
+def test_the_limits_of_a_user_hold_at_once_and_for_nobody_else(shared: Shared, monkeypatch) -> None:
     with shared.client("greedy") as greedy, shared.client("other") as other, greedy.watch("/app/first"):
         shared.root.users.limit("greedy", bytes_per_second=10, watches=1)
         try:
             with pytest.raises(Throttled, match="its limit is 1"):
                 greedy.watch("/app/second")
             greedy.put("/app/large", bytes(10_000))
+            # On a slow machine, the deadline would end a second attempt whose refusal is still on its way.
+            monkeypatch.setattr("kvstore.client.ops.call.LAST_ATTEMPT_SECONDS", 10.0)
             with pytest.raises(Throttled, match="greedy may send and receive 10 bytes a second"):
-                greedy.put("/app/small", "1", timeout_seconds=1.0)
+                greedy.put("/app/small", "1", timeout_seconds=5.0)
+            monkeypatch.undo()
             other.put("/app/small", "2")
         finally:
             shared.root.users.limit("greedy", bytes_per_second=0, watches=0)

@@ -17,7 +17,8 @@ STATE: Final = b"/schedule"
 CLOCK: Final = b"/clock"
 _STATE_MARK: Final = re.compile(rb'\s*\{.*?"assent_schedule"\s*:\s*\d', re.DOTALL)
 _QUEUED: Final = re.compile(
-    rb"/(?:jobs/|jobs-tried/|jobs-later/\d{15}-)(?P<id>\d{3}-[0-9a-f]{16}-[0-9a-f]{4}-[0-9a-f]{16})"
+    rb"/(?:jobs/|jobs-tried/|jobs-why/|jobs-later/\d{15}-)"
+    rb"(?P<id>\d{3}-[0-9a-f]{16}-[0-9a-f]{4}-[0-9a-f]{16}(?:-\d{15})?)"
     rb"(?P<claim>/claim)?\Z"
 )
 

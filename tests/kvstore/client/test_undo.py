@@ -340,6 +340,9 @@ def test_no_plan_repeats_or_loses_a_queued_job_but_a_deleted_queue_comes_back(cl
     with queue.take():
         pass
     finished = client.history.log("/mail/jobs").entries
+    queue.put("dead")
+    with Queue(client, "/mail", max_attempts=1).take() as job:
+        job.fail("no such address")
     queue.put("new")
     queue.put("later", delay_seconds=3600)
     waiting = state(client, "/mail")
