@@ -147,7 +147,8 @@ def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer
     for value in "234":
         revision = writer.put("/app/a", value).revision
     with started(face, "/app", file=file):
-        good = file.read_bytes()
+        pass
+    good = file.read_bytes()  # close() may write a later time into it
     with FakeCluster(1) as other, Client(other.endpoints) as client:
         if how.startswith("older"):
             client.put("/app/a", "1")
