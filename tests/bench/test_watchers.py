@@ -58,9 +58,10 @@ def test_a_bare_watcher_sees_what_is_wrong_though_another_has_had_the_message(
     last: tuple[bytes, bytes], gaps: int, disorder: int, events: int
 ) -> None:
     read = Reader().read
-    with zmq.Context() as context:
+    with zmq.Context() as context, context.socket(zmq.PUB) as silent:
+        silent.bind("inproc://silent")  # libzmq may crash when a context ends with such an endpoint unbound
         for _ in range(2):
-            watcher = BareWatcher(context, "inproc://nobody", b"")
+            watcher = BareWatcher(context, "inproc://silent", b"")
             for header, packed in (sent(0, 2), sent(1, 4, (3, 0), (4, 0)), sent(1, 4), last):
                 watcher.hear(read(header, packed), [])
             assert (watcher.gaps, watcher.disorder, watcher.events) == (gaps, disorder, events)

@@ -30,7 +30,7 @@ from tests.raft.test_open_files import no_descriptors_left
 NO_DESCRIPTOR = os.strerror(errno.EMFILE)
 
 CONNECTS_WITH_FEW_DESCRIPTORS = """
-import os, sys
+import os, sys, zmq
 from actors import EndpointUnusable, ZeroMqTransport
 from tests.actors.keyed_world import ListGuard
 from tests.raft.test_open_files import no_descriptors_left
@@ -38,6 +38,8 @@ from tests.raft.test_open_files import no_descriptors_left
 for free in range(7):
     transport = ZeroMqTransport(None, ListGuard() if sys.argv[1] == "keys" else None)
     transport.open_peer_port("tcp://127.0.0.1:0")
+    listener = transport._context.socket(zmq.ROUTER)
+    listener.bind("inproc://n2")  # libzmq may crash when a context ends with such an endpoint unbound
     kept = [os.open(os.devnull, os.O_RDONLY) for _ in range(free)]
     with no_descriptors_left():
         for descriptor in kept:
@@ -47,6 +49,7 @@ for free in range(7):
             print("connected")
         except EndpointUnusable as error:
             print(error)
+    listener.close()
     transport.close()
 """
 
