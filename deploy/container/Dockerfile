@@ -20,10 +20,13 @@ ENV PATH=/opt/assent/bin:$PATH \
     ASSENT_WATCH=tcp://0.0.0.0:7201 \
     ASSENT_HTTP=127.0.0.1:7301
 EXPOSE 7001 7101 7201 7301
+# The check asks its own container, so the name in a certificate does not matter.
 HEALTHCHECK --interval=10s --timeout=10s --start-period=1h --retries=6 CMD ["python", "-c", "\
-import http.client, os; \
-connection = http.client.HTTPConnection(os.environ['ASSENT_HTTP'], timeout=9); \
-connection.request('GET', '/livez'); \
-raise SystemExit(connection.getresponse().status != 200)"]
+import http.client as web, os, ssl; \
+tls = ssl.create_default_context(); tls.check_hostname = False; tls.verify_mode = ssl.CERT_NONE; \
+address, has_tls = os.environ['ASSENT_HTTP'], os.environ.get('ASSENT_HTTP_TLS_CERT'); \
+asked = web.HTTPSConnection(address, timeout=9, context=tls) if has_tls else web.HTTPConnection(address, timeout=9); \
+asked.request('GET', '/livez'); \
+raise SystemExit(asked.getresponse().status != 200)"]
 ENTRYPOINT ["assent"]
 CMD ["node"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import socket
 from collections.abc import Sequence
 from functools import partial
@@ -11,6 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import uvicorn
 from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from kvstore.process.proxies import forms_of
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -89,13 +90,6 @@ class Handshake(asyncio.Protocol):
             transport.abort()
 
 
-def _forms_of(address: str) -> set[str]:
-    """A socket for both families reports an IPv4 peer in its mapped form, and one for IPv4 does not."""
-    parsed = ipaddress.ip_address(address)
-    plain = parsed if isinstance(parsed, ipaddress.IPv4Address) else parsed.ipv4_mapped
-    return {address} if plain is None else {str(plain), f"::ffff:{plain}"}
-
-
 async def serve(
     app: ASGIApp,
     listener: socket.socket,
@@ -103,8 +97,8 @@ async def serve(
     certificate: Certificate | None = None,
     proxies: Sequence[str] = (),
 ) -> None:
-    """Serves until `stopping` is set, or a signal comes. The `proxies` are addresses whose X-Forwarded-For
-    and X-Forwarded-Proto are believed."""
+    """Serves until `stopping` is set, or a signal comes. The `proxies` are addresses and networks whose
+    X-Forwarded-For and X-Forwarded-Proto are believed."""
     protocol: Any = BoundedProtocol if certificate is None else partial(Handshake, certificate, {})
     config = uvicorn.Config(
         app,
@@ -116,7 +110,7 @@ async def serve(
         log_level="error",
         access_log=False,
         proxy_headers=bool(proxies),
-        forwarded_allow_ips=[form for each in proxies for form in _forms_of(each)],
+        forwarded_allow_ips=[form for each in proxies for form in forms_of(each)],
         server_header=False,
         backlog=MOST_CONNECTIONS,  # asyncio accepts this many at once, before any of them can be refused
         timeout_keep_alive=IDLE_SECONDS,

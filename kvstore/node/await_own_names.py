@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("assent.names")
 
-WAIT_SECONDS = 30.0  # for all names together
+WAIT_SECONDS = 90.0  # for all names together; caches of Kubernetes keep an old address for 30 s each
 PAUSE_SECONDS = 0.25
 
 

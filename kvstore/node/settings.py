@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import difflib
 import hashlib
-import ipaddress
 import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.key_files import KeyFileUnusable, read_cluster_keys
+from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
 from kvstore.state_machine.compaction_policy import HistoryPolicy
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS
@@ -303,9 +303,9 @@ def _cluster_pairs(value: object) -> Iterable[tuple[str, str]]:
         yield name, endpoint
 
 
-def _ip_addresses(value: object) -> tuple[str, ...]:
+def _proxies(value: object) -> tuple[str, ...]:
     parts = value if isinstance(value, list) else filter(None, _text(value).split(","))
-    return tuple(str(ipaddress.ip_address(_text(part).strip())) for part in parts)
+    return tuple(proxies.parse_proxy(_text(part)) for part in parts)
 
 
 def _text(value: object) -> str:
@@ -378,7 +378,7 @@ _SETTINGS = (
     _Setting("http_hosts", _hosts, "names of hosts, separated by commas", (), False),
     _Setting("http_tls_cert", _file, "a certificate in PEM format", None, False),
     _Setting("http_tls_key", _file, "the key of the certificate, in PEM format", None, False),
-    _Setting("http_proxy", _ip_addresses, "IP addresses, separated by commas", (), False),
+    _Setting("http_proxy", _proxies, proxies.EXPECTED, (), False),
     _Setting("http_edit", _flag, "true or false", False, False),
     _Setting("http_public", _flag, "true or false", False, False),
     _Setting("log_format", _one_of("text", "json"), "text or json", "text", False),

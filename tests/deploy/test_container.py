@@ -6,13 +6,17 @@ import http.server
 import json
 import os
 import re
+import ssl
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from kvstore.node.settings import VARIABLES
+from tests.kvstore.http.served_site import CERTIFICATES
 from tests.project.tree import PACKAGES, ROOT
 
 TEXT = (ROOT / "deploy/container/Dockerfile").read_text(encoding="utf-8").replace("\\\n", "")
@@ -24,7 +28,7 @@ def lines(instruction: str) -> list[str]:
 
 
 @contextmanager
-def answering(status: int) -> Iterator[str]:
+def answering(status: int, *, has_tls: bool) -> Iterator[str]:
     """Serves that status at /livez, and yields the address."""
 
     class Answer(http.server.BaseHTTPRequestHandler):
@@ -36,6 +40,10 @@ def answering(status: int) -> Iterator[str]:
             pass
 
     with http.server.HTTPServer(("127.0.0.1", 0), Answer) as server:
+        if has_tls:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(CERTIFICATES / "server.pem", CERTIFICATES / "server.key")
+            server.socket = context.wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:
@@ -70,18 +78,19 @@ def test_the_node_is_the_process_that_gets_the_signals_and_has_no_privileges() -
     assert int(lines("USER")[-1]) > 0
 
 
-def test_its_health_is_that_of_the_node() -> None:
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_its_health_is_that_of_the_node(has_tls: bool) -> None:
     [check] = lines("HEALTHCHECK")
     program, *words = json.loads(check.partition(" CMD ")[2])
     assert program == "python"
 
     def exit_code(address: str) -> int:
-        environment = {**os.environ, "ASSENT_HTTP": address}
+        environment = {**os.environ, "ASSENT_HTTP": address, "ASSENT_HTTP_TLS_CERT": "a.pem" * has_tls}
         command = [sys.executable, *words]
         return subprocess.run(command, env=environment, stderr=subprocess.DEVNULL).returncode
 
-    with answering(200) as address:
+    with answering(200, has_tls=has_tls) as address:
         assert exit_code(address) == 0
-    with answering(503) as address:
+    with answering(503, has_tls=has_tls) as address:
         assert exit_code(address) == 1
     assert exit_code(address) == 1, "nobody answers"

@@ -234,6 +234,7 @@ TABLE = {
             "kvstore.health",
             "kvstore.http",
             "kvstore.process.passwords",
+            "kvstore.process.proxies",
             "kvstore.process.tls",
             "kvstore.recipes",
         ),

@@ -16,6 +16,7 @@ import click
 
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import parse_address
+from kvstore.process.proxies import EXPECTED, parse_proxy
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
@@ -38,9 +39,9 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 
 def _addresses(_: click.Context, __: click.Parameter, text: str) -> list[str]:
     try:
-        return [str(ipaddress.ip_address(each.strip())) for each in text.split(",") if text]
-    except ValueError:
-        raise click.BadParameter(f"expected IP addresses, separated by commas, got {text!r}") from None
+        return [parse_proxy(each) for each in text.split(",") if text]
+    except ValueError as error:
+        raise click.BadParameter(f"{error}; expected {EXPECTED}") from None
 
 
 @click.command("http")
@@ -66,10 +67,17 @@ def _addresses(_: click.Context, __: click.Parameter, text: str) -> list[str]:
     default="",
     callback=_addresses,
     metavar="ADDRESSES",
-    help="The IP addresses of a proxy that serves HTTPS, and sets X-Forwarded-Proto and X-Forwarded-For.",
+    help="The IP addresses or networks of a proxy that serves HTTPS, and sets X-Forwarded-Proto and "
+    "X-Forwarded-For.",
 )
 @click.option("--edit", is_flag=True, help="Let the web UI change keys, and operate the cluster.")
 @click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
+@click.option(
+    "--published",
+    is_flag=True,
+    help="Treat --listen as a loopback address: for a container whose port is published at 127.0.0.1 only. "
+    "It is refused for an encrypted cluster.",
+)
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
 )
@@ -122,6 +130,7 @@ def _run(
     proxy: list[str],
     edit: bool,
     insecure: bool,
+    published: bool,
     beside: str | None,
 ) -> None:
     from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
@@ -134,14 +143,16 @@ def _run(
         raise click.UsageError(
             "--proxy is for logins, which need an encrypted cluster: give --keys root.key."
         )
-    danger = "" if insecure or needs_https else _DANGER
-    if edit and not (has_login and needs_https):
+    if published and keys is not None:  # without keys, whoever reaches the container reaches the nodes, too
+        raise click.UsageError("--published is for an unencrypted cluster. Give --tls-cert or --proxy.")
+    danger = "" if insecure or needs_https or published else _DANGER
+    if edit and not (has_login and needs_https) and not published:
         danger = _DANGER_OF_EDITING
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
     [listener] = open_port(listen, danger, lifeline)
     address = str(listener.getsockname()[0]).partition("%")[0]
-    is_open = not ipaddress.ip_address(address).is_loopback
+    is_open = not published and not ipaddress.ip_address(address).is_loopback
     policy = {
         "user": "" if keys is None else keys.name,
         "closed_because": "" if has_login else why_closed(keys, is_open=is_open, is_beside=is_beside),

@@ -48,7 +48,7 @@ _FLAGS = (
     ("--http-hosts", "NAMES", "Further host names under which browsers may reach the web UI."),
     ("--http-tls-cert", "FILE", "Serve HTTPS with this certificate. With --keys, users then log in."),
     ("--http-tls-key", "FILE", "The key of the certificate."),
-    ("--http-proxy", "ADDRESSES", "Let users log in through the HTTPS proxy at these IP addresses."),
+    ("--http-proxy", "ADDRESSES", "Let users log in through the HTTPS proxy at these addresses or networks."),
     ("--log-format", "text|json", "The format of log lines.  [default: text]"),
     ("--log-level", "LEVEL", "What to log: debug, info, warning or error.  [default: info]"),
 )

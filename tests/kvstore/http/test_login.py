@@ -15,7 +15,7 @@ import pytest
 from kvstore.client import Right
 from kvstore.http import attempts, server, sessions
 from kvstore.http.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
-from kvstore.key_files import ClusterKeys, new_pair, write_client_keys
+from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from kvstore.node.settings import SettingsError, load_settings
 from kvstore.process.tls import Certificate
 from kvstore.protocol_codes import KEY_RANGE, READS
@@ -92,7 +92,7 @@ def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("proxy", ["127.0.0.1", "::ffff:7f00:1"])
+@pytest.mark.parametrize("proxy", ["127.0.0.1", "::ffff:7f00:1", "127.0.0.0/29", "::ffff:7f00:0/120"])
 def test_a_proxy_is_known_at_a_socket_for_both_families(world: World, proxy: str) -> None:
     try:
         listener = socket.create_server(("::ffff:127.0.0.1", 0), family=socket.AF_INET6, dualstack_ipv6=True)
@@ -102,9 +102,16 @@ def test_a_proxy_is_known_at_a_socket_for_both_families(world: World, proxy: str
         assert site.browser(headers={"x-forwarded-proto": "https"}).log_in("ann").status == 200
 
 
+def test_a_node_takes_the_network_of_a_proxy(tmp_path: Path) -> None:
+    write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
+    given = {"name": "n1", "data_dir": "data", "cluster": "n1=tcp://127.0.0.1:7101"}
+    given |= {"keys": str(tmp_path / "cluster.key"), "http_proxy": "10.244.0.0/16, 10.0.0.9,fd00::/8"}
+    assert load_settings(given, {}).http_proxy == ("10.244.0.0/16", "10.0.0.9", "fd00::/8")
+
+
 def test_passwords_are_taken_only_from_the_https_of_the_stated_proxy(world: World) -> None:
     forwarded = {"x-forwarded-proto": "https", "x-forwarded-for": "192.0.2.1"}
-    with world.site(proxies=["127.0.0.2"], needs_https=True) as site:
+    with world.site(proxies=["127.0.0.2", "127.0.0.8/29"], needs_https=True) as site:
         assert site.browser(headers=forwarded).log_in("ann").refusal == (403, "unencrypted")
     with world.site(proxies=["127.0.0.1"], needs_https=True) as site:
         assert site.browser().log_in("ann").refusal == (403, "unencrypted")
@@ -188,6 +195,8 @@ def test_an_unencrypted_node_edits_only_on_loopback(tmp_path: Path, flags: dict,
     [
         (True, ["--listen=0.0.0.0:7301", "--edit", "--insecure"], "could change keys"),
         (False, ["--proxy=127.0.0.1"], "root.key"),
+        (True, ["--proxy=10.244.0.1/16"], "has host bits set"),
+        (True, ["--listen=0.0.0.0:7301", "--published"], "for an unencrypted cluster"),
     ],
 )
 def test_the_command_refuses_what_would_be_open(
@@ -205,6 +214,28 @@ def test_the_command_refuses_what_would_be_open(
     ]
     ended = subprocess.run([*command, *flags], capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert ended.returncode == 2 and says in ended.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("flags", "is_open"), [(["--insecure"], False), (["--published", "--edit"], True)])
+def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loopback(
+    tmp_path: Path, flags: list[str], is_open: bool
+) -> None:
+    [port] = free_ports(1)
+    command = [sys.executable, "-m", "kvstore.cli", "http", "--keys=", f"--endpoints=ipc://{tmp_path}/n"]
+    browser, seen = Browser(port), {}
+
+    def has_answered() -> bool:
+        with suppress(OSError):
+            seen.update(browser.ok("session"))
+        return bool(seen)
+
+    with subprocess.Popen([*command, f"--listen=0.0.0.0:{port}", *flags]) as process:
+        try:
+            wait_for(lambda: time.sleep(0.1) or has_answered(), WAIT_SECONDS)
+        finally:
+            process.terminate()
+    assert seen["shows_store"] == seen["may_edit"] == is_open
 
 
 @pytest.mark.slow

@@ -105,6 +105,12 @@ def test_a_node_opens_its_ports_though_the_name_server_has_fallen_silent_meanwhi
         host_lookup.bound_address("store-0")
 
 
+def test_a_node_outwaits_two_caches_that_keep_its_old_address(
+    monkeypatch: pytest.MonkeyPatch, settings: NodeSettings
+) -> None:
+    assert Names(monkeypatch, known_at=61.0, old_address="192.0.2.1").wait(settings)
+
+
 def test_a_name_that_stays_unknown_ends_the_node_with_a_code_for_another_start(
     monkeypatch: pytest.MonkeyPatch, settings: NodeSettings
 ) -> None:
