@@ -91,6 +91,7 @@ NOTE_ARCHIVE: Final = 48
 FORGET_ARCHIVE: Final = 49
 # A further operation of a read body.
 WOULD_DROP: Final = 50
+CONFIRM_USERS: Final = 51  # a write of cluster version 4. Its body is in protocol/archives.py
 # The cluster version says which rules hold. Release 0.N brought version N.
 FIRST_CLUSTER_VERSION: Final = 2  # that of a log without a raise, as releases 0.1 and 0.2 wrote it
 CLUSTER_VERSION: Final = 4  # the newest that this program knows

@@ -16,7 +16,7 @@ from kvstore.archive.errors import PlaceFailed, WrongArchive
 from kvstore.archive.feed import Feed, Fetched, Saved
 from kvstore.archive.fork import Tail, forked, read_tail
 from kvstore.archive.keeper import store_piece
-from kvstore.archive.owner import NEW_ARCHIVE, Owner, of_another, read_owner, write_owner
+from kvstore.archive.owner import NEW_ARCHIVE, OtherCluster, Owner, of_another, read_owner, write_owner
 from kvstore.archive.piece import Content, block_of
 from kvstore.archive.place import Place, read_catalog
 from kvstore.backup.encryption import WrongKey
@@ -165,7 +165,7 @@ class Archiver:
     def _check_owner(self, status: NodeStatus) -> None:
         found, stored = Owner(status.cluster_id, status.origin), self._stored_owner
         if stored and not stored.admits(found):
-            raise of_another(self._place, stored, found)
+            raise OtherCluster(str(of_another(self._place, stored, found)), found, status.replaced)
         if found != stored:
             write_owner(self._place, found)
         self._stored_owner = found

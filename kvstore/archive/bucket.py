@@ -6,6 +6,7 @@ come in pages and in any order. A write whose answer is lost may be repeated, si
 
 from __future__ import annotations
 
+import copy
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from kvstore.archive.errors import AccessRefused, FileMissing, PlaceFailed
-from kvstore.archive.place import S3, scratch_file
+from kvstore.archive.place import S3, Place, scratch_file
 
 PART_BYTES: Final = 16 << 20  # S3 takes parts from 5 MiB on, and 10 000 of them; s3fs enlarges them as needed
 CALL_SECONDS: Final = 15  # the timeouts below do not cover a server that falls silent before it takes a body
@@ -54,6 +55,17 @@ class Bucket:
         self._renew_at = 0.0
 
     def sizes(self) -> dict[str, int]:
+        return self._listed("file")
+
+    def folders(self) -> set[str]:
+        return {name.rstrip("/") for name in self._listed("directory")}
+
+    def below(self, folder: str) -> Place:
+        below = copy.copy(self)  # with the same connections
+        below.address, below._root = f"{self.address}/{folder}", self._key(folder)
+        return below
+
+    def _listed(self, kind: str) -> dict[str, int]:
         try:
             found = self._call(
                 "list",
@@ -63,8 +75,8 @@ class Bucket:
         except FileMissing:
             return {}  # a path exists only while it has objects
         prefix = f"{self._root}/"
-        files = (each for each in found if each["type"] == "file" and each["name"].startswith(prefix))
-        return {each["name"].removeprefix(prefix): each["size"] for each in files}
+        chosen = (each for each in found if each["type"] == kind and each["name"].startswith(prefix))
+        return {each["name"].removeprefix(prefix): each["size"] for each in chosen}
 
     def has(self, name: str) -> bool:
         try:
@@ -86,10 +98,10 @@ class Bucket:
 
     @contextmanager
     def fetched(self, name: str) -> Iterator[Path]:
-        with scratch_file() as copy:
+        with scratch_file() as file:
             # Each read of the download has its timeout.
-            self._call("read", name, lambda files: files.get_file(self._key(name), _rewound(copy)))
-            yield copy
+            self._call("read", name, lambda files: files.get_file(self._key(name), _rewound(file)))
+            yield file
 
     def upload(self, name: str, backup: Path) -> None:
         def put(files: Any) -> None:

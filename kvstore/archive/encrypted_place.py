@@ -35,6 +35,14 @@ class EncryptedPlace:
     def sizes(self) -> dict[str, int]:
         return self._plain.sizes()
 
+    def folders(self) -> set[str]:
+        return self._plain.folders()
+
+    def below(self, folder: str) -> Place:
+        below = EncryptedPlace(self._plain.below(folder), self._key)
+        below.write_every_seconds = self.write_every_seconds
+        return below
+
     def read(self, name: str) -> bytes:
         data = self._plain.read(name)
         if name == OWNER_NAME:

@@ -35,6 +35,12 @@ class WrongArchive(AssentError):
     __slots__ = ()
 
 
+class LaterArchive(WrongArchive):
+    """A later version has written the archive, and may keep its newest files elsewhere."""
+
+    __slots__ = ()
+
+
 class DamagedArchive(AssentError):
     """A file that is needed is damaged or missing."""
 

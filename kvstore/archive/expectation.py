@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from kvstore.archive.catalog import Base
 from kvstore.archive.keeper import CLOCKS_DIFFER_MS
-from kvstore.archive.owner import Owner, read_owner
-from kvstore.archive.place import S3, Place
+from kvstore.archive.owner import Owner
+from kvstore.archive.place import S3
 from kvstore.client import Client, NodeStatus
 from kvstore.client.ops.upkeep import note_base_steps, note_verified_steps
 from kvstore.errors import AssentError
@@ -64,12 +64,12 @@ class Expectation:
                 self._noted, self._has_failed = newest, False
 
 
-def note_verified(client: Client, place: Place, seconds: float) -> str:
+def note_verified(client: Client, address: str, owners: Iterable[Owner], seconds: float) -> str:
     """Tells the archive's cluster of a good check. Returns why it could not. Raises AssentError."""
-    status, owner = client.status(timeout_seconds=seconds), read_owner(place)
-    if owner is None or not owner.admits(Owner(status.cluster_id, status.origin)):
+    status = client.status(timeout_seconds=seconds)
+    if not any(owner.admits(Owner(status.cluster_id, status.origin)) for owner in owners):
         return "the nodes are not of this archive's cluster"
-    name = name_of(place.address)
+    name = name_of(address)
     if status.cluster_version < LEAST_VERSION or client.lowlevel.run(note_verified_steps(name)):
         return ""
     return f"it expects no archive at {name}. Name the archive as its archiver does"

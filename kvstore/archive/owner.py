@@ -2,6 +2,8 @@
 nor encrypted files with plain ones.
 
 Format 1 is that of a plain archive. Format 2 adds the id of the key, and keeps archivers of version 0.3 out.
+Format 3 is that of a restored cluster's folder (`line.py`). It adds `number` and `replaced`, and its `key`
+may be empty.
 
 The id alone does not tell. Nodes that lose all their disks found a cluster with the same id again.
 """
@@ -9,16 +11,20 @@ The id alone does not tell. Nodes that lose all their disks found a cluster with
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from kvstore.archive.errors import FileMissing, WrongArchive
+from kvstore.archive.errors import FileMissing, LaterArchive, WrongArchive
 from kvstore.archive.piece import LATER_VERSION
 from kvstore.archive.place import Place, not_kept
 from kvstore.backup.encryption import check_key
 
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 OWNER_NAME: Final = "archive.json"
-NEW_ARCHIVE: Final = "An archive belongs to one cluster: keep this one, and name a new directory or path"
+NEW_ARCHIVE: Final = (
+    "An archive belongs to one cluster, and to those restored from it: keep this one, and name a new "
+    "directory or path"
+)
 
 
 class Owner(NamedTuple):
@@ -29,7 +35,30 @@ class Owner(NamedTuple):
         return self.cluster_id == other.cluster_id and self.origin in (0, other.origin)
 
 
+class Record(NamedTuple):
+    """All that the file says."""
+
+    owner: Owner
+    number: int = 0  # above that of each cluster that came to the archive earlier; 0 for the first
+    replaced: tuple[str, ...] = ()  # the ids of its predecessors, the oldest first
+
+
+class OtherCluster(WrongArchive):
+    """The nodes are not of the cluster whose files these are. They may be its successors."""
+
+    __slots__ = ("cluster", "replaced")
+
+    def __init__(self, text: str, cluster: Owner, replaced: Iterable[tuple[str, int]]) -> None:
+        super().__init__(text)
+        self.cluster, self.replaced = cluster, [Owner(*each) for each in replaced]
+
+
 def read_owner(place: Place) -> Owner | None:
+    record = read_record(place)
+    return record.owner if record else None
+
+
+def read_record(place: Place) -> Record | None:
     """Returns None for a new archive. Raises WrongArchive, WrongKey and PlaceFailed."""
     try:
         fields = json.loads(place.read(OWNER_NAME))
@@ -39,19 +68,35 @@ def read_owner(place: Place) -> Owner | None:
         fields = None
     match fields:
         case {"format": int(version)} if version > FORMAT_VERSION:
-            raise WrongArchive(f"{place.address} {LATER_VERSION}")
+            raise LaterArchive(f"{place.address} {LATER_VERSION}")
         case {"format": 1, "cluster_id": str(cluster_id), "origin": int(origin)}:
             check_key(place.address, "", place.key_id)
-            return Owner(cluster_id, origin)
+            return Record(Owner(cluster_id, origin))
         case {"format": 2, "cluster_id": str(cluster_id), "origin": int(origin), "key": str(key_id)}:
             check_key(place.address, key_id, place.key_id)
-            return Owner(cluster_id, origin)
+            return Record(Owner(cluster_id, origin))
+        case {
+            "format": 3,
+            "cluster_id": str(cluster_id),
+            "origin": int(origin),
+            "key": str(key_id),
+            "number": int(number),
+            "replaced": list(replaced),
+        } if all(isinstance(each, str) for each in replaced):
+            check_key(place.address, key_id, place.key_id)
+            return Record(Owner(cluster_id, origin), number, tuple(replaced))
     raise WrongArchive(f"{place.address}/{OWNER_NAME} is damaged, or another program's. {NEW_ARCHIVE}")
 
 
 def write_owner(place: Place, owner: Owner) -> None:
-    about = {"format": 2, "key": place.key_id} if place.key_id else {"format": 1}
-    data = json.dumps(about | owner._asdict()).encode() + b"\n"
+    write_record(place, Record(owner))
+
+
+def write_record(place: Place, record: Record) -> None:
+    about: dict[str, object] = {"format": 2, "key": place.key_id} if place.key_id else {"format": 1}
+    if record.number:
+        about = {"format": 3, "key": place.key_id, "number": record.number, "replaced": record.replaced}
+    data = json.dumps(about | record.owner._asdict()).encode() + b"\n"
     place.write(OWNER_NAME, data)
     try:
         if read_owner(place) is not None:  # it may be another archiver's, which the keeper notices

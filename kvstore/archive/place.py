@@ -36,6 +36,11 @@ class Place(Protocol):
     def sizes(self) -> dict[str, int]:
         """Returns the size of each file, by name."""
 
+    def folders(self) -> set[str]: ...
+
+    def below(self, folder: str) -> Place:
+        """Returns a folder of this place. It comes with its first file, and goes with its last one."""
+
     def read(self, name: str) -> bytes: ...
 
     def write(self, name: str, data: bytes) -> None: ...
@@ -60,6 +65,19 @@ def place_at(address: Path | str) -> Place:
     from kvstore.archive.bucket import Bucket
 
     return Bucket(address)
+
+
+def archive_at(source: Path | str) -> Place | None:
+    """Returns None if `source` is a single backup file."""
+    if isinstance(source, Path):
+        return Directory(source) if str(source) != "-" and source.is_dir() else None
+    from kvstore.archive.bucket import Bucket
+
+    folder, _, name = source.rpartition("/")
+    with suppress(AccessRefused):  # credentials for an archive often allow only what lies below it
+        if name and folder != "s3:/" and Bucket(folder).has(name):
+            return None
+    return Bucket(source)
 
 
 def read_catalog(place: Place) -> Catalog:
@@ -153,8 +171,18 @@ class Directory:
         with self._trying("list"), os.scandir(self._path) as entries:
             for entry in entries:
                 with suppress(FileNotFoundError):  # it was deleted meanwhile
-                    found[entry.name] = entry.stat().st_size
+                    if not entry.is_dir():
+                        found[entry.name] = entry.stat().st_size
         return found
+
+    def folders(self) -> set[str]:
+        with self._trying("list"), os.scandir(self._path) as entries:
+            return {entry.name for entry in entries if entry.is_dir()}
+
+    def below(self, folder: str) -> Place:
+        below = _Folder(self._path / folder)
+        below.write_every_seconds = self.write_every_seconds
+        return below
 
     def read(self, name: str) -> bytes:
         with self._trying("read", name):
@@ -209,3 +237,21 @@ class Directory:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 remedy = "Enlarge its disk, or delete old backups with `assent snapshot prune`"
             raise PlaceFailed(f"cannot {verb} {self._path / name}: {error.strerror}. {remedy}") from error
+
+
+class _Folder(Directory):
+    """The directory above it is never made, because its disk may not be mounted."""
+
+    def sizes(self) -> dict[str, int]:
+        return super().sizes() if os.path.lexists(self._path) or not os.path.isdir(self._path.parent) else {}
+
+    def _store(self, name: str, blocks: Iterable[bytes]) -> None:
+        with self._trying("write", name), suppress(FileExistsError):
+            self._path.mkdir()
+            OsFiles().fsync_directory(self._path.parent)
+        super()._store(name, blocks)
+
+    def delete(self, name: str) -> None:
+        super().delete(name)
+        with suppress(OSError):  # it has other files
+            self._path.rmdir()

@@ -18,6 +18,7 @@ from typing import Final
 
 from kvstore.archive.catalog import Base, Catalog, Mark, Piece, Span, time_of
 from kvstore.archive.errors import BeyondTheEnd, DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
+from kvstore.archive.owner import Owner
 from kvstore.archive.piece import LATER_VERSION, batches_of, damaged, decode_piece
 from kvstore.archive.place import Place, blocks_of, read_catalog
 from kvstore.archive.settings import changes_settings
@@ -42,6 +43,10 @@ class Rebuilt:
     term: int  # of the last applied entry
 
     @property
+    def owner(self) -> Owner:
+        return Owner(self.cluster_id, self.machine.origin)
+
+    @property
     def mark(self) -> Mark:
         return Mark(self.machine.revision, self.machine.history.stamps.time_ms)
 
@@ -63,13 +68,14 @@ class _OnReaching(AtRevision):
 class Replay:
     """Reads one archive, and changes nothing in it. Methods raise the errors of `errors.py`."""
 
-    def __init__(self, place: Place, tell: Callable[[str], None] = lambda _: None) -> None:
+    def __init__(
+        self, place: Place, tell: Callable[[str], None] = lambda _: None, catalog: Catalog | None = None
+    ) -> None:
         """`tell` gets a few words about the progress."""
         self._place, self._tell = place, tell
-        self.catalog = read_catalog(place)
+        self.catalog = catalog or read_catalog(place)
         if not self.catalog.bases:
-            remedy = "Name a backup file, or the place of `assent snapshot schedule --continuous`"
-            raise WrongArchive(f"{place.address} has no base backup of an archive. {remedy}")
+            raise no_base(place)
         self._usable = self.catalog  # listed again when a file is gone, and without the damaged ones
         self._goal = self.catalog.spans[-1].end.revision  # for the progress
         self._read: set[str] = set()  # the names of pieces
@@ -78,7 +84,8 @@ class Replay:
     def newest(self) -> tuple[Rebuilt, str]:
         """Returns the last moment that can be restored, and why the archive's later ones cannot."""
         rebuilt = self._run(self.catalog.bases, Stop())
-        return rebuilt, self._why_short(rebuilt, self.catalog.last_index)
+        last_index = max([self.catalog.last_index, *(gap.last_index for gap in self.catalog.gaps)])
+        return rebuilt, self._why_short(rebuilt, last_index)
 
     def settled_at(self, revision: int) -> Rebuilt:
         """Returns the store at `revision`, with the users, quotas and other settings that it had last.
@@ -332,6 +339,11 @@ class Replay:
                 waiting.extend(islice(asked, 1))
         finally:
             threads.shutdown(wait=False, cancel_futures=True)
+
+
+def no_base(place: Place) -> WrongArchive:
+    remedy = "Name a backup file, or the place of `assent snapshot schedule --continuous`"
+    return WrongArchive(f"{place.address} has no base backup of an archive. {remedy}")
 
 
 def _bodies(batch: EntryBatch) -> Bodies:

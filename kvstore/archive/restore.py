@@ -6,7 +6,7 @@ two moments also finds removals within a gap, and is not misled by attempts that
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -14,6 +14,7 @@ from zlib import crc32
 
 from kvstore.archive.catalog import Mark, ms_of
 from kvstore.archive.errors import DamagedArchive
+from kvstore.archive.owner import Owner
 from kvstore.archive.replay import Rebuilt, Replay
 from kvstore.archive.stops import AtTime
 from kvstore.backup.backup_file import BackupFile
@@ -51,23 +52,27 @@ def store_at(replay: Replay, when: When) -> Rebuilt:
     return rebuilt
 
 
-def moment_of(replay: Replay, when: When, *, keeps_users: bool = False) -> Moment:
+def moment_of(
+    replay: Replay, when: When, *, keeps_users: bool = False, later: Sequence[Replay] = ()
+) -> Moment:
     """Returns the store as it was, without the users and keys that were removed later, unless `keeps_users`.
 
-    The same revision gives the same store, as long as nobody changes users or other settings.
+    The same revision gives the same store, as long as nobody changes users or other settings. `later` are the
+    archives of the clusters that have followed this one, the oldest first.
     """
     if when is None:
         rebuilt = store_at(replay, None)
         return Moment(rebuilt, rebuilt.mark, [], [], list(replay.damages.values()), [])
-    rebuilt, why_short = replay.newest()
-    later, known_to = rebuilt.machine.users.frozen(), rebuilt.mark
-    last_index = rebuilt.machine.applied_index
-    stop = None if isinstance(when, int) else AtTime.by(rebuilt.machine, ms_of(when))
+    rebuilt, why_short = _last_known([replay, *later])
+    last_users, known_to = rebuilt.machine.users.frozen(), rebuilt.mark
+    last_cluster, last_index = rebuilt.cluster_id, rebuilt.machine.applied_index
+    stop = None if isinstance(when, int) or later else AtTime.by(rebuilt.machine, ms_of(when))
     del rebuilt  # one store at a time
     rebuilt = replay.settled_at(when) if isinstance(when, int) else replay.at_time(ms_of(when), stop)
-    machine, is_earlier = rebuilt.machine, last_index > rebuilt.machine.applied_index
-    added = _added(machine.users.frozen(), later) if is_earlier else []
-    removed, changed = _remove_users(machine, later) if is_earlier and not keeps_users else ([], [])
+    machine = rebuilt.machine
+    is_earlier = last_cluster != rebuilt.cluster_id or last_index > machine.applied_index
+    added = _added(machine.users.frozen(), last_users) if is_earlier else []
+    removed, changed = _remove_users(machine, last_users) if is_earlier and not keeps_users else ([], [])
     warnings = [text for text in replay.damages.values() if text not in why_short]
     if known_to.revision > machine.revision:
         warnings.append(
@@ -78,10 +83,24 @@ def moment_of(replay: Replay, when: When, *, keeps_users: bool = False) -> Momen
     return Moment(rebuilt, rebuilt.mark, removed, changed, warnings, added)
 
 
+def _last_known(replays: Sequence[Replay]) -> tuple[Rebuilt, str]:
+    """Returns the last moment that can be restored of any cluster, and why later ones cannot."""
+    why_short = ""
+    for replay in reversed(replays[1:]):
+        try:
+            rebuilt, why = replay.newest()
+        except DamagedArchive as error:
+            why_short = str(error)
+        else:
+            return rebuilt, why or why_short
+    rebuilt, why = replays[0].newest()
+    return rebuilt, why or why_short
+
+
 def _added(earlier: list[User], later: list[User]) -> list[str]:
     by_number, added = {user.number: user for user in earlier}, []
     for user in later:
-        if (then := by_number.get(user.number)) is None:
+        if (then := by_number.get(user.number)) is None or then.name != user.name:
             added.append(user.name)
         else:
             added += [f"{user.name}/{key.label}" for key in user.keys if key not in then.keys]
@@ -94,7 +113,8 @@ def _remove_users(machine: StoreMachine, later: list[User]) -> tuple[list[str], 
     by_number = {user.number: user for user in later}
     removed, changed = [], []
     for user in users.frozen():
-        if user.number not in by_number:
+        # A cluster that was restored from an earlier moment gives numbers again.
+        if user.number not in by_number or by_number[user.number].name != user.name:
             users.change(index, REMOVE_USER, user.name, [])
             removed.append(user.name)
     for user in users.frozen():
@@ -116,24 +136,25 @@ def restore_moment(
     members: Mapping[str, str],
     token: str,
     keep_revisions: bool,
+    replaced: Sequence[Owner] = (),
 ) -> RestoredNode:
     """As restore_node() does for a file. The same moment gives the same cluster id."""
     machine = rebuilt.machine
     if not keep_revisions:
-        machine.await_raise()
-    meta, content = _snapshot_of(rebuilt, b"")
+        machine.await_raise([*replaced, rebuilt.owner])
+    meta, content = snapshot_of(rebuilt, b"")
     header = SnapshotHeader(rebuilt.cluster_id, CHUNK_BYTES, meta)
     return write_node(machine, header, content, name=name, data_dir=data_dir, members=members, token=token)
 
 
 def write_moment(rebuilt: Rebuilt, backup: BackupFile) -> SnapshotMeta:
     """Writes a backup, as `assent snapshot save` would have then. A restore sets the members."""
-    meta, content = _snapshot_of(rebuilt, Configuration().encode())
+    meta, content = snapshot_of(rebuilt, Configuration().encode())
     backup.write_snapshot(rebuilt.cluster_id, meta, content)
     return meta
 
 
-def _snapshot_of(rebuilt: Rebuilt, configuration: bytes) -> tuple[SnapshotMeta, list[bytes]]:
+def snapshot_of(rebuilt: Rebuilt, configuration: bytes) -> tuple[SnapshotMeta, list[bytes]]:
     machine = rebuilt.machine
     content, checksum = list(machine.snapshot()), 0  # far smaller than the store, and slow to make twice
     for data in content:

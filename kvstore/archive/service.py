@@ -19,8 +19,9 @@ from kvstore.archive.errors import NothingSaved, PlaceFailed
 from kvstore.archive.expectation import Expectation
 from kvstore.archive.feed import Feed
 from kvstore.archive.keeper import TIDY_SECONDS, Keeper
-from kvstore.archive.place import Place
+from kvstore.archive.owner import Owner
 from kvstore.archive.policy import Policy
+from kvstore.archive.succession import Seat
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.protocol_codes import NONCE_BYTES
@@ -42,18 +43,19 @@ class Service:
         self,
         clients: tuple[Client, Client],
         endpoints: tuple[str, ...],
-        place: Place,
+        seat: Seat,
         policy: Policy,
         *,
         warn: Callable[[str], None],
         on_base: Callable[[Base], None],
     ) -> None:
+        place, self._seat, self._client = seat.place, seat, clients[1]
         # The same after a restart, so that the nodes keep the log for this archive only once.
         feed = Feed(clients[0], sha256(place.address.encode(errors="replace")).digest()[:NONCE_BYTES])
         seconds = clients[0].lowlevel.timeout_seconds
         self._archiver = Archiver(feed, endpoints, place, timeout_seconds=seconds, warn=warn)
         self._keeper = Keeper(clients[1], place, policy, warn=warn)
-        self._expectation = Expectation(clients[1], place.address, policy.every, warn)
+        self._expectation = Expectation(clients[1], seat.root.address, policy.every, warn)
         self._place, self._policy, self._warn, self._on_base = place, policy, warn, on_base
         self._is_stopping = threading.Event()
         self._threads: list[threading.Thread] = []
@@ -86,9 +88,9 @@ class Service:
         finally:
             self._is_stopping.set()
 
-    def has_ended(self) -> bool:
+    def has_ended(self, seconds: float = END_SECONDS) -> bool:
         """After run(), waits a moment for the threads. False: one is still in a call."""
-        until = time.monotonic() + END_SECONDS
+        until = time.monotonic() + seconds
         for thread in self._threads:
             if thread.is_alive():
                 thread.join(max(0.0, until - time.monotonic()))
@@ -146,10 +148,17 @@ class Service:
 
     def _keep(self) -> None:
         try:
+            self._seat.mend()
             keep_up(self._archiver, self._keeper, self._on_base)
+            self._seat.tend(self._policy, int(1000 * time.time()), self._is_serving, self._warn)
         finally:  # an archive whose bases fail is to be missed, too
             assert self._archiver.status is not None
             self._expectation.note(self._archiver.status, self._keeper.newest_base)
+
+    def _is_serving(self) -> bool:
+        self._client.get("/")  # only a cluster with a majority answers
+        status = self._client.status()
+        return Owner(status.cluster_id, status.origin) == self._archiver.owner
 
 
 def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None]) -> None:

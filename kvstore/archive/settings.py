@@ -9,7 +9,7 @@ from kvstore.protocol.command_decoding import decode_write
 
 _OF_SETTINGS: Final = frozenset(
     {codes.CHANGE_USER, codes.SET_QUOTA, codes.KEEP_HISTORY, codes.PURGE_HISTORY}
-    | {codes.KEEP_LATER, codes.SET_TIME, codes.FORGET_ARCHIVE}
+    | {codes.KEEP_LATER, codes.SET_TIME, codes.FORGET_ARCHIVE, codes.CONFIRM_USERS}
     | {codes.SWITCH_RULES, codes.BEGIN_HISTORY, codes.RAISE_VERSION}
 )
 

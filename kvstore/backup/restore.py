@@ -63,7 +63,7 @@ def restore_node(
         header, content = reader.header, _slices(reader)
         amend(RestoredKeys(machine))
         if not keep_revisions:
-            machine.await_raise()
+            machine.await_raise([(header.cluster_id, machine.origin)])
             header, content = header._replace(meta=measured(header.meta, machine)), machine.snapshot()
         return write_node(
             machine, header, content, name=name, data_dir=data_dir, members=members, token=token

@@ -214,6 +214,7 @@ class NodeStatus(NamedTuple):
     clock_offsets_ms: Mapping[str, int] = MappingProxyType({})
     doubtful_since_ms: int = 0  # since then, the cluster's clock is behind the history's time. 0: it is not
     archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
+    replaced: tuple[tuple[str, int], ...] = ()  # id and origin of the clusters before its restores
 
 
 class State(Enum):
@@ -445,7 +446,13 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["alarms"] = tuple(map(_alarm, filter(_is_alarm, alarms))) if isinstance(alarms, list) else ()
     full = fields.get("nearly_full")
     known["nearly_full"] = tuple(map(Bound._make, filter(_is_bound, full))) if isinstance(full, list) else ()
+    rows = fields.get("replaced")
+    known["replaced"] = tuple(map(tuple, filter(_is_cluster, rows))) if isinstance(rows, list) else ()
     return NodeStatus(**known)
+
+
+def _is_cluster(item: object) -> bool:
+    return isinstance(item, list) and [*map(type, item)] == [str, int]
 
 
 def _is_bound(item: object) -> bool:

@@ -36,6 +36,7 @@ ALARMS: Final = {
     "clock_wrong": 30.0,  # a machine that has just started sets its clock sooner
     "time_doubtful": 30.0,
     "certificate_expires": 0.0,
+    "users_unconfirmed": 0.0,
 }
 DAY_SECONDS: Final = 86_400
 CERTIFICATE_SECONDS: Final = 14 * DAY_SECONDS  # before a certificate expires, its alarm begins
@@ -70,6 +71,7 @@ class View(NamedTuple):
     clock_offsets_ms: Mapping[str, int] = {}  # how far the clocks of other members are ahead of this one
     is_time_doubtful: bool = False  # the cluster's clock is behind the history's time
     certificate_seconds: Mapping[str, float] = {}  # until the certificates in use expire, by file
+    has_unconfirmed_users: bool = False
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -106,6 +108,8 @@ def causes(view: View) -> dict[Key, str]:
         found["clock_wrong", each] = f"the clock of {each} differs from the others by more than 5 s"
     if view.is_time_doubtful:
         found["time_doubtful", ""] = "the cluster's clock is behind the history's time, so times are refused"
+    if view.has_unconfirmed_users:
+        found["users_unconfirmed", ""] = "the restore may have brought back users and keys that were removed"
     ending = [(left, file) for file, left in view.certificate_seconds.items() if left < CERTIFICATE_SECONDS]
     if ending:
         texts = [f"the certificate {file} of {node} {_expiry_text(left)}" for left, file in sorted(ending)]

@@ -128,6 +128,7 @@ class NodeGateway(GatewayActor):
             nearly_full=self._overview.nearly_full(now),
             clock_offsets_ms=self._clock_offsets_ms(),
             is_time_doubtful=self._overview.sources.is_time_doubtful(),
+            has_unconfirmed_users=self._overview.sources.has_unconfirmed_users(),
             certificate_seconds={
                 file: expiry - self._unix_time()
                 for file, expiry in self._overview.sources.certificate_expiries().items()

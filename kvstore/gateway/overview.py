@@ -54,6 +54,7 @@ class Sources:
     leases: Callable[[], Mapping[int, int]] = dict  # how many, by the number of their user
     nearly_full: Callable[[], list[Bound]] = list
     is_time_doubtful: Callable[[], bool] = lambda: False
+    has_unconfirmed_users: Callable[[], bool] = lambda: False
     certificate_expiries: Callable[[], Mapping[str, float]] = dict  # Unix times, by file
 
 

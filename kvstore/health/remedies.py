@@ -107,6 +107,13 @@ REMEDIES: Final = {
         "Clients refuse a certificate that has expired. Copy a new one and its key over the old files, and "
         "{subject} loads them by itself. If systemd hands it these files, restart it.",
     ),
+    "users_unconfirmed": Remedy(
+        "warning",
+        "The users of a restored backup need a check",
+        "Users, keys and passwords are as in the backup. Look at `assent user list`, and repeat all removals "
+        "and changes since then. Then end this alarm:",
+        "assent user confirm",
+    ),
     "time_doubtful": Remedy(
         "warning",
         "The clock is behind the history's time",

@@ -271,6 +271,7 @@ def _make_sources(applier: StoreApplier, transport: Transport) -> Sources:
         leases=applier.leases_by_user,
         nearly_full=applier.nearly_full,
         is_time_doubtful=applier.is_time_doubtful,
+        has_unconfirmed_users=applier.has_unconfirmed_users,
     )
     if isinstance(transport, ZeroMqTransport):
         sources.address_of = partial(transport.address_of, CLIENT_PORT)

@@ -106,6 +106,9 @@ class NodeSettings:
     log_format: str = "text"
     log_level: str = "info"
     insecure: bool = False
+    restore_from: str = ""  # the archive or backup with which a cluster begins, if one is founded
+    allow_empty_source: bool = False
+    encryption_key: Path | None = None  # of `restore_from`
 
     @property
     def raft_config(self) -> RaftConfig:

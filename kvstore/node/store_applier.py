@@ -112,6 +112,9 @@ class StoreApplier(ApplierActor):
     def is_time_doubtful(self) -> bool:
         return self._store.history.doubts.behind_ms > 0
 
+    def has_unconfirmed_users(self) -> bool:
+        return self._store.history.descent.has_unconfirmed_users
+
     # -- fair shares -----------------------------------------------------------------------------------
 
     def _begin_brief(self, bodies: list[bytes]) -> list[bytes | LongAnswer]:

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore.protocol_codes import FORGET_ARCHIVE, NOTE_ARCHIVE
+from kvstore.protocol_codes import CONFIRM_USERS, FORGET_ARCHIVE, NOTE_ARCHIVE
 
 # What a note tells.
 BASE: Final = 1  # an archiver writes this archive, whose newest base backup has this age
@@ -43,3 +43,8 @@ def note_body(
 def forget_body(session_id: int, sequence: int, acknowledged_below: int, name: str) -> bytes:
     """The empty name stands for all. The result is `[OK, revision, number of forgotten archives]`."""
     return _pack((session_id, sequence, acknowledged_below, FORGET_ARCHIVE, name))
+
+
+def confirm_users_body(session_id: int, sequence: int, acknowledged_below: int) -> bytes:
+    """The result is `[OK, revision, 1 if a restore had left the users unconfirmed]`."""
+    return _pack((session_id, sequence, acknowledged_below, CONFIRM_USERS))

@@ -609,6 +609,7 @@ _WRITE_CHECKS: Final[dict[int, Callable[[list[Any]], bytes | None]]] = {
     protocol_codes.SET_TIME: lambda command: _check_no_arguments(command[3:]),
     protocol_codes.NOTE_ARCHIVE: _check_note,
     protocol_codes.FORGET_ARCHIVE: _check_forget,
+    protocol_codes.CONFIRM_USERS: lambda command: _check_no_arguments(command[3:]),
     WITH_MESSAGE: _check_message,
     CHANGE_USER: lambda command: change_error(command[4:]),
 }

@@ -54,6 +54,7 @@ WRITES: Final = {
     codes.PIN_HISTORY: Operation("pin_history", Keys.RANGE, allowed_when_full=True, since=4),
     codes.NOTE_ARCHIVE: Operation("note_archive", allowed_when_full=True, since=4),
     codes.FORGET_ARCHIVE: Operation("forget_archive", allowed_when_full=True, audited=True, since=4),
+    codes.CONFIRM_USERS: Operation("confirm_users", allowed_when_full=True, audited=True, since=4),
     codes.LEASE_GRANT: Operation("lease_grant", Keys.NONE),
     codes.LEASE_REVOKE: Operation("lease_revoke", Keys.NONE, allowed_when_full=True, audited=True),
     codes.LEASE_KEEPALIVE: Operation("lease_keepalive", Keys.NONE, allowed_when_full=True),

@@ -25,6 +25,8 @@ def compared_additions(history: History) -> dict[str, Any]:
         "gaps": history.gaps,
         "archives": [(name, *notes) for name, notes in archives.by_name.items()],
         "forgotten_ms": archives.forgotten_ms,
+        "replaced": history.descent.replaced,
+        "unconfirmed": history.descent.has_unconfirmed_users,
     }
 
 
@@ -46,6 +48,8 @@ def load_additions(history: History, parts: Mapping[str, Any]) -> None:
     history.gaps = _rows(parts["gaps"], int, int)
     archives.by_name = {name: Notes(*notes) for name, *notes in _rows(parts["archives"], str, *[int] * 4)}
     [archives.forgotten_ms] = typed([parts["forgotten_ms"]], [int])
+    history.descent.replaced = _rows(parts["replaced"], str, int)
+    [history.descent.has_unconfirmed_users] = typed([parts["unconfirmed"]], [bool])
     history.stamps.epochs += [Epoch(*row) for row in _rows(parts["epochs"], int, int, int)]
     told_ms, behind_ms, stood_ms, shown_ms, rows = typed(parts["doubts"], [int, int, int, int, tuple])
     periods = [Period(*row) for row in _rows(rows, *[int] * 4)]

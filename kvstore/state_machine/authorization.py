@@ -18,6 +18,7 @@ from kvstore.protocol_codes import (
     CHILDREN,
     CLOSE_SESSION,
     COMPACT,
+    CONFIRM_USERS,
     DELETE,
     FORGET_ARCHIVE,
     FROM_KEPT,
@@ -107,6 +108,7 @@ class Judge:
             **dict.fromkeys((CHANGE, MOMENT, KEPT_PATHS), self._anybody),  # the same as for QUOTAS
             RAISE_REVISION: self._administrator,
             CHANGE_USER: self._administrator,
+            CONFIRM_USERS: self._operator,
             USERS: self._users,
             MAY: self._question,
         }

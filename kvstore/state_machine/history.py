@@ -32,6 +32,7 @@ from kvstore.protocol_codes import (
     WITH_MESSAGE,
 )
 from kvstore.state_machine.archives import Archives
+from kvstore.state_machine.descent import Descent
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.users import Users
 from kvstore.store.doubts import Doubts
@@ -68,6 +69,7 @@ class History:
         # From cluster version 4 on:
         self.doubts = Doubts()
         self.archives = Archives()
+        self.descent = Descent()
         self.gaps: list[tuple[int, int]] = []  # the revision before and after each raise, the oldest first
         self.names: dict[int, Author] = {}  # by session. Those of ended sessions stay for a while
         self._by_mark: dict[bytes, Author] = {}  # a cache

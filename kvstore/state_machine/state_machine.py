@@ -34,6 +34,7 @@ from kvstore.protocol_codes import (
     CHANGE_USER,
     CLOCK_STEPPED,
     CLUSTER_VERSION,
+    CONFIRM_USERS,
     COUNT_QUOTAS,
     DELETE,
     FIRST_CLUSTER_VERSION,
@@ -60,6 +61,7 @@ from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.cluster_version import early_refusal, needed_version
 from kvstore.state_machine.compaction_policy import KeptHistory
 from kvstore.state_machine.deferred_freeing import Disposal
+from kvstore.state_machine.descent import Identity
 from kvstore.state_machine.history import NEEDS_HISTORY, History
 from kvstore.state_machine.history_format import FrozenHistory
 from kvstore.state_machine.lease_commands import LeaseCommands
@@ -186,6 +188,7 @@ class StoreMachine(BaseStateMachine):
             protocol.RAISE_REVISION: self._raise_revision,
             RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
             CHANGE_USER: self._change_user,
+            CONFIRM_USERS: lambda _: self.history.descent.confirm_users(self._store.revision),
             SET_QUOTA: lambda command: set_quota(self._store, *command[4:]),
             COUNT_QUOTAS: lambda _: count_quotas(self._store),
             **dict.fromkeys((SWITCH_RULES, RAISE_VERSION), self._raise_version),
@@ -211,6 +214,11 @@ class StoreMachine(BaseStateMachine):
     def highest_number(self) -> int:
         """No revision so far is higher, and no id that the cluster has chosen for a lease or session."""
         return max(self._store.revision, self.applied_index + self.numbering.id_offset + len(self.leases))
+
+    @property
+    def origin(self) -> int:
+        """The same settings found a cluster with the same id again, but not at the same time."""
+        return (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset
 
     @property
     def objects_made(self) -> int:
@@ -650,8 +658,14 @@ class StoreMachine(BaseStateMachine):
         self.applied_index = state.applied_index
         self.watch_plane.restart(state.store.revision)
 
-    def await_raise(self) -> None:
+    def adopt_newest_rules(self, time_ms: int) -> None:
+        """Raises the cluster version of a backup, for a new cluster whose members all know that version."""
+        self._raise_version([0, 0, 0, RAISE_VERSION, CLUSTER_VERSION, time_ms])
+
+    def await_raise(self, replaced: Iterable[Identity] = ()) -> None:
         """Makes this state of a backup the first of a new cluster. Drops the history, as the raise would."""
+        if self.cluster_version >= 4:  # the snapshots of earlier versions have no place for it
+            self.history.descent.replace(replaced)
         if self._store.compact_revision < self._store.revision:
             self._store.compact(self._store.revision)
         self._number(self.numbering._replace(awaits_raise=True))
@@ -698,8 +712,8 @@ class StoreMachine(BaseStateMachine):
             "rules": self.cluster_version,  # its name in release 0.3
             "history_time_ms": self.history.stamps.time_ms,
             "doubtful_since_ms": self.history.doubts.behind_ms,
-            # The same settings found a cluster with the same id again, but not at the same time.
-            "origin": (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset,
+            "origin": self.origin,
+            "replaced": self.history.descent.replaced,
             "nearly_full": self.nearly_full(),
             **self.watch_plane.status(),
         }

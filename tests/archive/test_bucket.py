@@ -9,8 +9,7 @@ import pytest
 
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.errors import PlaceFailed
-from kvstore.archive.place import fill, scratch_file, upload_checked
-from kvstore.cli.admin.archive import archive_at
+from kvstore.archive.place import archive_at, fill, scratch_file, upload_checked
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
 
 ADDRESS = f"s3://{BUCKET}/assent"

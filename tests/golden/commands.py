@@ -90,6 +90,7 @@ def version_4() -> list[bytes]:
         archives.note_body(0, 0, 0, "/archive", archives.VERIFIED, 0, 0),
         archives.note_body(0, 0, 0, "s3://ended", archives.BASE, 0, 3_600_000),
         archives.forget_body(0, 0, 0, "s3://ended"),
+        archives.confirm_users_body(0, 0, 0),
         leases.grant_body(0, 0, 0, 60, 81),
         put(0, 0, 0, b"/full/claim", b"", lease=81),
         put(0, 0, 0, b"/full/one too many", b"", lease=81),

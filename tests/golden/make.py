@@ -42,7 +42,8 @@ from raft.fence_mark import FenceMark
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
 from tests.golden import commands
-from tests.kvstore.archive.world import World, records
+from tests.kvstore.archive.successors import Cluster, founded
+from tests.kvstore.archive.world import records
 from tests.kvstore.state_machine.machine_log import Log
 
 HERE = Path(__file__).parent
@@ -339,21 +340,26 @@ def make_encrypted(target: Path) -> dict[str, object]:
 
 
 def make_archive(target: Path) -> dict[str, object]:
-    """Two encrypted spans, with a gap between them."""
+    """Encrypted: a cluster with two spans and a gap between them, and one that was restored from it."""
     target.mkdir()
-    world = World(EncryptedPlace(Directory(target), encryption.EncryptionKey(SECRET)))
+    root = EncryptedPlace(Directory(target), encryption.EncryptionKey(SECRET))
+    world = Cluster(root).join()
     for step in range(6):
         world.work()
         world.first_index = len(world.log) if step == 3 else 1
         world.save()
-    spans = [[span.start.revision, span.end.revision] for span in world.catalog.spans]
+    with tempfile.TemporaryDirectory() as scratch:
+        write_encryption_key(key_file := Path(scratch, "key"), SECRET)
+        machine = founded(target, Path(scratch, "data"), 0xBB, encryption_key=key_file)
+    worlds = [world, Cluster(root, 0xBB, machine, world.now_ms + 60_000).join().live()]
+    spans = [(each, span.start.revision, span.end.revision) for each in worlds for span in each.catalog.spans]
     values = {
-        revision: {item.key.decode(): item.value.hex() for item in records(world.machine, revision)}
-        for first, last in spans
+        revision: {item.key.decode(): item.value.hex() for item in records(each.machine, revision)}
+        for each, first, last in spans
         for revision in range(first, last + 1)
     }
     about = {"owner": world.archiver.owner, "key_file": _key_file(), "policy": world.policy}
-    return about | {"spans": spans, "values": values}
+    return about | {"spans": [span[1:] for span in spans], "values": values, "newest": worlds[-1].cluster_id}
 
 
 MAKERS: dict[str, Callable[[Path], dict[str, object]]] = {

@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from kvstore.archive.encrypted_place import with_key
+from kvstore.archive.line import Line
 from kvstore.archive.owner import FORMAT_VERSION, read_owner
 from kvstore.archive.place import Directory, blocks_of
 from kvstore.archive.policy import read_policy
-from kvstore.archive.replay import Replay
+from kvstore.archive.unpack import unpacked
 from kvstore.backup import encryption
 from kvstore.cli.admin.backup_files import key_in
-from kvstore.cli.admin.unpack import unpacked
 from tests.kvstore.archive.world import records
 
 
@@ -36,10 +36,12 @@ def test_an_encrypted_backup(version, tmp_path):
 def test_an_archive(version, tmp_path):
     directory = Path(__file__).with_name(f"archive-{version}")
     expected = json.loads(directory.with_suffix(".json").read_text())
-    replay = Replay(place := with_key(Directory(directory), key_of(expected, tmp_path)))
-    assert replay.verify() == [] and list(read_owner(place)) == expected["owner"]
+    line = Line(place := with_key(Directory(directory), key_of(expected, tmp_path)))
+    assert line.verify() == [] and list(read_owner(place)) == expected["owner"]
     assert "policy" not in expected or list(read_policy(place)) == expected["policy"]
-    assert [[span.start.revision, span.end.revision] for span in replay.catalog.spans] == expected["spans"]
+    spans = [span for part in line.based for span in part.catalog.spans]
+    assert [[span.start.revision, span.end.revision] for span in spans] == expected["spans"]
+    assert line.newest().cluster_id == expected.get("newest", expected["owner"][0])
     for revision, values in expected["values"].items():
-        found = records(replay.at_revision(int(revision)).machine)
+        found = records(line.store_at(int(revision)).machine)
         assert {item.key.decode(): item.value.hex() for item in found} == values

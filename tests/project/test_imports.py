@@ -250,6 +250,7 @@ TABLE = {
             "kvstore.state_machine",
             "kvstore.watch",
             "kvstore.gateway",
+            "kvstore.archive",
             "kvstore.backup",
             "kvstore.client",
             "kvstore.http.optional_packages",

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from kvstore.archive import restore
-    from kvstore.archive.catalog import Catalog, Mark
+    from kvstore.archive.catalog import Mark
+    from kvstore.archive.line import Line
     from kvstore.archive.place import Place
-    from kvstore.archive.replay import Replay
     from kvstore.state_machine.state_machine import StoreMachine
 
 TELL_SECONDS = 3.0  # for a node to answer after a check; the cluster may be gone for good
@@ -53,22 +53,6 @@ def moment_options(command: Command) -> Command:
     return command
 
 
-def archive_at(source: Path | str) -> Place | None:
-    """Returns None if `source` is a single backup file."""
-    if isinstance(source, Path) and (str(source) == "-" or not source.is_dir()):
-        return None
-    from kvstore.archive.bucket import Bucket
-    from kvstore.archive.errors import AccessRefused
-    from kvstore.archive.place import place_at
-
-    if isinstance(source, str):
-        folder, _, name = source.rpartition("/")
-        with suppress(AccessRefused):  # credentials for an archive often allow only what lies below it
-            if name and folder != "s3:/" and Bucket(folder).has(name):
-                return None
-    return place_at(source)
-
-
 def opened(address: Path | str, key_file: str) -> Place:
     """Returns the archive at `address`. Raises WrongKey unless the key is its own, or both have none."""
     from kvstore.archive.encrypted_place import with_key
@@ -85,10 +69,10 @@ def store_in(
     `present_revision` asks the cluster. An archive that has reached it also has all times up to now.
     """
     from kvstore.archive.errors import BeyondTheEnd
-    from kvstore.archive.restore import store_at
+    from kvstore.archive.place import archive_at
+    from kvstore.archive.unpack import unpacked
     from kvstore.backup.backup_file import USE_ANOTHER, reading
     from kvstore.backup.restorable_check import restored_in_memory
-    from kvstore.cli.admin.unpack import unpacked
 
     if archive_at(source) is None:
         with (
@@ -98,14 +82,15 @@ def store_in(
         ):
             return restored_in_memory(reader, plain, remedy=USE_ANOTHER), f"the backup {source}"
     place, present = opened(source, key_file), present_revision()
-    with replaying(place) as (replay, _):
+    with replaying(place) as (line, _):
+        part = line.part_at(when)
         try:
-            rebuilt = store_at(replay, when)
+            rebuilt = line.store_at(when)
         except BeyondTheEnd:
-            if isinstance(when, int) or replay.catalog.spans[-1].end.revision != present:
+            if isinstance(when, int) or part.catalog.spans[-1].end.revision != present:
                 raise
-            rebuilt = store_at(replay, None)
-    for damage in replay.damages.values():
+            rebuilt = line.store_at(None)
+    for damage in part.replay.damages.values():
         warn(damage)
     if when is None and rebuilt.mark.revision == present:
         warn("the archive's newest moment is the present: name an earlier one with --to")
@@ -113,19 +98,21 @@ def store_in(
 
 
 @contextmanager
-def replaying(place: Place) -> Iterator[tuple[Replay, Progress]]:
+def replaying(place: Place) -> Iterator[tuple[Line, Progress]]:
     from kvstore.archive.errors import WrongArchive
-    from kvstore.archive.replay import Replay
+    from kvstore.archive.line import Line
 
     # The collector would walk a growing store again and again, and find nothing.
     gc.disable()
     try:
         with Progress("listing the archive") as progress:
-            try:
-                replay = Replay(place, lambda doing: setattr(progress, "doing", doing))
-            except WrongArchive as error:
-                raise click.UsageError(str(error)) from None
-            yield replay, progress
+            line = Line(place, lambda doing: setattr(progress, "doing", doing))
+            if not line.based:
+                try:
+                    line.newest()
+                except WrongArchive as error:
+                    raise click.UsageError(str(error)) from None
+            yield line, progress
     finally:
         gc.enable()
 
@@ -184,7 +171,7 @@ def export(
     """
     from contextlib import ExitStack
 
-    from kvstore.archive.restore import moment_of, write_moment
+    from kvstore.archive.restore import write_moment
     from kvstore.backup.backup_file import BackupFile
 
     if revision and at:
@@ -193,8 +180,8 @@ def export(
     with local_file(file, overwrite=force) as path, ExitStack() as stack:
         backup = BackupFile(path, overwrite=force, key=key_in(key_file))  # before the long part
         stack.callback(backup.abandon)
-        with replaying(place) as (replay, progress):
-            moment = moment_of(replay, revision or at, keeps_users=keep_users)
+        with replaying(place) as (line, progress):
+            moment = line.moment_of(revision or at, keeps_users=keep_users)
             progress.doing = "writing the backup"
             meta = write_moment(moment.rebuilt, backup)
             backup.commit()
@@ -218,9 +205,11 @@ def list_moments(ctx: click.Context, address: Path | str, key_file: str) -> None
     ARCHIVE is the directory or the s3:// address of `assent snapshot schedule --continuous`. Each revision
     within a line can be restored. Only the names of the files are read: `assent snapshot verify` checks them.
     """
-    with replaying(opened(address, key_file)) as (replay, _):
-        catalog = replay.catalog
-    _show(ctx.obj, catalog, {})
+    with replaying(opened(address, key_file)) as (line, _):
+        catalog = line.based[-1].catalog
+    _show(ctx.obj, line, {})
+    if why := line.why_uncertain():
+        warn(f"the last line may not be the newest: {why}")
     if catalog.restorable_index < catalog.last_index:
         warn("later changes are there, but cannot be restored until the archiver has saved another base")
 
@@ -237,35 +226,36 @@ def verify(ctx: click.Context, address: Path | str, key_file: str) -> None:
 
     The cluster is told of a good result, so that it can warn when the checks stop. It need not be running.
     """
-    with replaying(place := opened(address, key_file)) as (replay, _):
-        problems = replay.verify()
+    with replaying(opened(address, key_file)) as (line, _):
+        problems = line.verify()
     if ctx.obj.write_out == "json":
-        _show(ctx.obj, replay.catalog, {"problems": problems})
+        _show(ctx.obj, line, {"problems": problems})
     elif not problems:
-        _show(ctx.obj, replay.catalog, {})
+        _show(ctx.obj, line, {})
         output.write_line(b"all of it was restored on trial")
     for problem in problems:
         warn(problem)
     output.flush()
     if not problems:
-        _tell_the_cluster(ctx.obj, place)
+        _tell_the_cluster(ctx.obj, line)
     ctx.exit(exit_codes.CORRUPT if problems else exit_codes.OK)
 
 
-def _tell_the_cluster(invocation: Invocation, place: Place) -> None:
+def _tell_the_cluster(invocation: Invocation, line: Line) -> None:
     from kvstore.archive.expectation import note_verified
     from kvstore.errors import AssentError
 
     try:
         with invocation.client() as client:
-            why_not = note_verified(client, place, min(invocation.timeout_seconds, TELL_SECONDS))
+            seconds = min(invocation.timeout_seconds, TELL_SECONDS)
+            why_not = note_verified(client, line.root.address, line.clusters, seconds)
     except (AssentError, click.UsageError) as error:
         why_not = str(error)
     if why_not:
         warn(f"the archive is sound, but the cluster was not told so: {why_not}")
 
 
-def _show(invocation: Invocation, catalog: Catalog, more: dict[str, Any]) -> None:
+def _show(invocation: Invocation, line: Line, more: dict[str, Any]) -> None:
     from kvstore.archive.catalog import time_of
     from kvstore.cli.times import format_time
 
@@ -275,25 +265,29 @@ def _show(invocation: Invocation, catalog: Catalog, more: dict[str, Any]) -> Non
     def cells(mark: Mark) -> tuple[str, str]:
         return str(mark.revision), format_time(time_of(mark.time_ms))
 
-    if catalog.has_met_fork:
-        warn("an archiver has refused nodes whose log is not this archive's. Their changes are not in it")
-    spans, newest = catalog.spans, catalog.spans[-1].end
+    for text in line.left_out():
+        warn(text)
+    spans = [(part.cluster_id, span) for part in line.based for span in part.catalog.spans]
+    newest = spans[-1][1].end
     if invocation.write_out == "json":
         listed = [
-            {"from": as_json(span.start), "to": as_json(span.end), "bases": len(span.bases)} for span in spans
+            {"from": as_json(span.start), "to": as_json(span.end), "bases": len(span.bases), "cluster_id": of}
+            for of, span in spans
         ]
-        facts = {"spans": listed, "newest_revision": newest.revision, "bytes": sum(catalog.sizes.values())}
-        output.write_json(facts | more)
+        size_bytes = sum(sum(part.catalog.sizes.values()) for part in line.parts)
+        output.write_json({"spans": listed, "newest_revision": newest.revision, "bytes": size_bytes} | more)
         return
+    header = ["FROM REVISION", "FROM TIME", "TO REVISION", "TO TIME", "BASES"]
+    header += ["CLUSTER"] if len(line.based) > 1 else []
     rows = []
-    for span in spans:
+    for of, span in spans:
         end = span.end._replace(time_ms=span.last_time_ms)
-        rows.append((*cells(span.start.rounded_up), *cells(end), str(len(span.bases))))
+        rows.append((*cells(span.start.rounded_up), *cells(end), str(len(span.bases)), of)[: len(header)])
     if invocation.write_out == "simple":
         for row in rows:
             output.write_line(*(cell.encode() for cell in row))
         return
-    output.write_table(("FROM REVISION", "FROM TIME", "TO REVISION", "TO TIME", "BASES"), rows)
+    output.write_table(header, rows)
     if len(spans) > 1:
         output.write_line(b"the revisions between two lines are not in the archive")
     output.write_line(f"the newest moment is --rev {newest.revision}".encode())

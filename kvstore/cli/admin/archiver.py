@@ -28,8 +28,13 @@ if TYPE_CHECKING:
     from kvstore.archive.place import Place
     from kvstore.archive.policy import Policy
     from kvstore.archive.service import Service
+    from kvstore.archive.succession import Seat
 
 GIVE_UP_SECONDS = 600
+MOST_CLUSTERS = (
+    32  # changes of the cluster that one process follows; nodes of two must not take turns forever
+)
+SWITCH_SECONDS = 60  # for the calls to a lost cluster to end
 FROZEN_SECONDS = 30  # beyond that time, until an interpreter in which no thread runs is ended
 
 
@@ -58,21 +63,46 @@ def keep_options(command: Command) -> Command:
     return command
 
 
-def follow(invocation: Invocation, place: Place, options: Mapping[str, int | None], pace: Pace) -> int:
-    """Writes the archive until a signal comes. Returns the exit code of the last try."""
+def follow(invocation: Invocation, root: Place, options: Mapping[str, int | None], pace: Pace) -> int:
+    """Writes the archive until a signal comes. Returns the exit code of the last try.
+
+    When the nodes turn out to be of a restored cluster, it goes on with that one.
+    """
+    from kvstore.archive.owner import OtherCluster
+    from kvstore.archive.succession import Seat
+    from kvstore.client import ClusterMismatch
+
+    root.write_every_seconds = pace.write_every or root.write_every_seconds
+    seat = Seat.last_in(root)
+    policy = _policy_of(seat.place, options)
+    for _ in range(MOST_CLUSTERS):
+        try:
+            return _follow(invocation, seat, policy, pace)
+        except OtherCluster as other:
+            seat = Seat.of(root, other.cluster, other.replaced, policy)
+            warn(
+                f"the nodes are of the cluster {other.cluster.cluster_id}, so {seat.place.address} is written"
+            )
+        except ClusterMismatch:
+            if pace.once:
+                raise
+    raise click.UsageError("the nodes of --endpoints are of several clusters: name only those of one")
+
+
+def _follow(invocation: Invocation, seat: Seat, policy: Policy, pace: Pace) -> int:
     from kvstore.archive.service import Service
 
     def on_base(base: Base) -> None:
+        address = seat.place.address
         if invocation.write_out == "json":
-            output.write_json({"file": f"{place.address}/{base.name}", "revision": base.mark.revision})
+            output.write_json({"file": f"{address}/{base.name}", "revision": base.mark.revision})
         else:
-            output.write_line(f"saved a base backup at {base.mark} to {place.address}".encode())
+            output.write_line(f"saved a base backup at {base.mark} to {address}".encode())
         output.flush()
 
-    policy = _policy_of(place, options)
-    place.write_every_seconds = pace.write_every or place.write_every_seconds
+    # New clients, because a client speaks only to the cluster that it has met first.
     with invocation.client() as one, invocation.client() as other:
-        service = Service((one, other), invocation.endpoints, place, policy, warn=warn, on_base=on_base)
+        service = Service((one, other), invocation.endpoints, seat, policy, warn=warn, on_base=on_base)
         if pace.once:
             service.once()
             return exit_codes.OK
@@ -94,6 +124,9 @@ def _policy_of(place: Place, options: Mapping[str, int | None]) -> Policy:
 def _run(service: Service, patience_seconds: int) -> int:
     import faulthandler
 
+    from kvstore.archive.owner import OtherCluster
+    from kvstore.client import ClusterMismatch
+
     def rewind() -> None:
         """A call that hangs with the interpreter's lock stops all threads, but for this one of C."""
         faulthandler.dump_traceback_later(patience_seconds + FROZEN_SECONDS, exit=True, file=2)
@@ -104,7 +137,8 @@ def _run(service: Service, patience_seconds: int) -> int:
     except KeyboardInterrupt:
         pass
     except Exception as error:
-        if exit_codes.code_of(error) is None:
+        is_other = isinstance(error, OtherCluster | ClusterMismatch)
+        if exit_codes.code_of(error) is None or (is_other and service.has_ended(SWITCH_SECONDS)):
             raise
         warn(exit_codes.message_of(error))
         return _end(service, error)
@@ -167,16 +201,25 @@ def prune(
     from kvstore.archive.catalog import PREFIXES, Catalog
     from kvstore.archive.policy import read_policy
     from kvstore.archive.rotation import surplus
+    from kvstore.archive.succession import surplus_before
 
-    place = opened(address, key_file)
-    with replaying(place) as (replay, _):
-        catalog = replay.catalog
-    names = surplus(catalog, read_policy(place).with_options(options), int(1000 * time.time()))
-    left = Catalog({name: catalog.sizes[name] for name in catalog.sizes.keys() - names})
-    size_bytes, start = sum(catalog.sizes[name] for name in names), left.spans[-1].start.rounded_up
+    with replaying(opened(address, key_file)) as (line, _):
+        newest, now_ms = line.based[-1], int(1000 * time.time())
+    policy = read_policy(newest.place).with_options(options)
+    doomed = dict(surplus_before(line, policy, now_ms)) | {newest: surplus(newest.catalog, policy, now_ms)}
+    names = [(part, name) for part, some in doomed.items() for name in some]
+    left = {
+        part: Catalog(dict.fromkeys(part.catalog.sizes.keys() - doomed.get(part, ()), 0))
+        for part in line.parts
+    }
+    size_bytes, bases = (
+        sum(part.catalog.sizes[name] for part, name in names),
+        sum(len(each.bases) for each in left.values()),
+    )
+    start = left[newest].spans[-1].start.rounded_up
     what = (
         f"{output.counted(len(names), 'file')} with {size_bytes / (1 << 20):.1f} MiB. The archive keeps "
-        f"{output.counted(len(left.bases), 'base backup')}, and each moment from {start} on"
+        f"{output.counted(bases, 'base backup')}, and each moment from {start} on"
     )
     if names and not (dry_run or yes):
         if not has_terminal():
@@ -184,11 +227,11 @@ def prune(
         if not agrees(f"This deletes {what}. Go on?"):
             ctx.exit(exit_codes.GENERAL)
     with Progress("deleting"):
-        for name in () if dry_run else names:
-            place.delete(name)
-        place.sweep(() if dry_run else PREFIXES)
+        for part, name in () if dry_run else names:
+            part.place.delete(name)
+        newest.place.sweep(() if dry_run else PREFIXES)
     if ctx.obj.write_out == "json":
-        facts = {"files": len(names), "bytes": size_bytes, "bases_left": len(left.bases)}
+        facts = {"files": len(names), "bytes": size_bytes, "bases_left": bases}
         output.write_json({**facts, "from_revision": start.revision, "deleted": not dry_run})
     else:
         output.write_line(f"{'would delete' if dry_run else 'deleted'} {what}".encode())

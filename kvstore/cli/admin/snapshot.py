@@ -109,8 +109,8 @@ def schedule(
     tells monitors when the last good snapshot was taken.
 
     With --continuous, DIR becomes an archive, from which each moment can be restored. It belongs to one
-    cluster, and several commands may write it. It remembers --every and what to keep, until these options are
-    given anew. DIR may also be s3://BUCKET/PATH.
+    cluster and those that are restored from it, and several commands may write it. It remembers --every and
+    what to keep, until these options are given anew. DIR may also be s3://BUCKET/PATH.
     """
     for name in ("keep_changes", "write_every", "give_up_after"):
         if options[name] and not continuous:
@@ -248,14 +248,16 @@ def restore(
         raise click.UsageError("--keep-revisions leaves the keys as they are, so it cannot pause jobs")
     if revision and at:
         raise click.UsageError("use either --rev or --at, not both")
-    if archive.archive_at(file) is not None:
+    from kvstore.archive.place import archive_at
+
+    if archive_at(file) is not None:
         place = archive.opened(file, key_file)
         _restore_moment(ctx.obj, place, revision or at, keep_users, members, node, jobs)
         return
     if revision or at:
         raise click.UsageError(f"--rev and --at need an archive, and {file} is a backup of one moment")
+    from kvstore.archive.unpack import unpacked
     from kvstore.backup.restore import restore_node
-    from kvstore.cli.admin.unpack import unpacked
 
     with Progress("restoring the keys"), unpacked(file, key_in(key_file)) as plain:
         restored = restore_node(plain, members=members, amend=jobs.amend, **node)
@@ -290,23 +292,23 @@ def _restore_moment(
     node: dict[str, Any],
     jobs: RestoredJobs,
 ) -> None:
-    from kvstore.archive.restore import moment_of, restore_moment, store_at
+    from kvstore.archive.restore import restore_moment
     from kvstore.backup.restored_keys import RestoredKeys
     from raft.disk.directory_from_snapshot import check_free
 
     check_free(node["data_dir"])  # before the long part
-    with archive.replaying(place) as (replay, progress):
+    with archive.replaying(place) as (line, progress):
         if len(members) > 1 and not isinstance(when, int):
             # "The newest" and "2h ago" are other moments on the next machine.
-            revision = store_at(replay, when).mark.revision
+            revision = line.store_at(when).mark.revision
             which = "that time" if when else "the newest moment"
             raise click.UsageError(
                 f"all members need the same moment. For {which}, give each --rev {revision}"
             )
-        moment = moment_of(replay, when, keeps_users=keeps_users)
+        moment = line.moment_of(when, keeps_users=keeps_users)
         progress.doing = "writing the data directory"
         jobs.amend(RestoredKeys(moment.rebuilt.machine))
-        restored = restore_moment(moment.rebuilt, members=members, **node)
+        restored = restore_moment(moment.rebuilt, members=members, replaced=line.clusters, **node)
     _show_restored(invocation, restored, node, jobs, archive.facts_of(moment), str(moment.mark))
     archive.warn_of(moment)
 

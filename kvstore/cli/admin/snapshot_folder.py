@@ -17,11 +17,11 @@ from typing import Final, TypeVar
 
 from kvstore.archive.place import Place, upload_checked
 from kvstore.archive.rotation import Rotation
+from kvstore.archive.unpack import unpacked
 from kvstore.backup.backup_file import BackupRefused, reading
 from kvstore.backup.encryption import GIVE_THE_KEY, EncryptionKey, WrongKey
 from kvstore.backup.restorable_check import restored_in_memory
 from kvstore.backup.restore import restore_node
-from kvstore.cli.admin.unpack import unpacked
 from raft.disk.file_system import OsFiles, failure_of
 
 UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it has passed a trial restore

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from kvstore.cli import Group, output
+from kvstore.cli.admin.confirm_users import confirm
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.errors import RequestFailed, UserExists, UserNotFound
@@ -57,6 +58,9 @@ def user() -> None:
 
     A user may do only what it was granted. The key in root.key may do everything.
     """
+
+
+user.add_command(confirm)
 
 
 @user.command("add")

@@ -148,8 +148,9 @@ def inspect(ctx: click.Context, file: Path | str, key_file: str) -> None:
     FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input. It may also
     be an s3:// address. For an archive, this command is `assent snapshot verify`.
     """
-    from kvstore.cli.admin.archive import archive_at, verify
-    from kvstore.cli.admin.unpack import unpacked
+    from kvstore.archive.place import archive_at
+    from kvstore.archive.unpack import unpacked
+    from kvstore.cli.admin.archive import verify
 
     if archive_at(file) is not None:
         ctx.invoke(verify, address=file, key_file=key_file)

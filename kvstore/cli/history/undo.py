@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from kvstore.cli import escapes, exit_codes, output
-from kvstore.cli.admin.archive import archive_at, store_in
+from kvstore.cli.admin.archive import store_in
 from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
 from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.asking import YES, agrees, has_terminal
@@ -144,6 +144,8 @@ def revert(
 
     Example: assent revert /app --to '2h ago'
     """
+    from kvstore.archive.place import archive_at
+
     place = None if backup is None else archive_at(backup)
     if place is None and (when is None) == (backup is None):
         raise click.UsageError("give either --to WHEN or --from FILE")

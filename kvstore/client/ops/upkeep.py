@@ -70,6 +70,12 @@ def forget_archive_steps(name: str = "") -> Steps[int]:
     return count
 
 
+def confirm_users_steps() -> Steps[bool]:
+    """Ends the alarm about the users of a restored backup. Returns whether they were unconfirmed."""
+    [was_unconfirmed] = yield from _write(archives.confirm_users_body, 1)
+    return bool(was_unconfirmed)
+
+
 def _write(body: Callable[..., bytes], count: int, *given: Any) -> Steps[list[int]]:
     return once_upgraded(partial(_write_call, body, count, *given), 4)
 

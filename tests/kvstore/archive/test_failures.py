@@ -15,6 +15,7 @@ from kvstore.archive.expectation import Expectation
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import moment_of, store_at
+from kvstore.archive.succession import Seat
 from kvstore.errors import NoLeader
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import set_time_body, time_body, version_bodies
@@ -343,7 +344,12 @@ def running(monkeypatch):
         monkeypatch.setattr(service, name, 0.001)
     world.place.write_every_seconds = 0.001
     world.service = service.Service(
-        (world, world), ("n1",), world.place, world.policy, warn=world.warnings.append, on_base=lambda _: None
+        (world, world),
+        ("n1",),
+        Seat(world.place),
+        world.policy,
+        warn=world.warnings.append,
+        on_base=lambda _: None,
     )
     yield world
     for thread in world.service._threads:

@@ -13,6 +13,7 @@ from kvstore.archive.errors import NoSuchMoment, PlaceFailed, WrongArchive
 from kvstore.archive.place import ABANDONED_SECONDS, Directory, read_catalog
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
+from kvstore.archive.succession import Seat
 from kvstore.errors import DeadlineExceeded, NoLeader
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
 from tests.kvstore.client.fake_server import wait_for
@@ -270,7 +271,12 @@ def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_wr
     world.place.write_every_seconds = 0.005
     world.place.sweep = lambda _: bases.append(world.catalog.bases)  # the end of a round
     running = service.Service(
-        (world, world), ("n1",), world.place, world.policy, warn=world.warnings.append, on_base=lambda _: None
+        (world, world),
+        ("n1",),
+        Seat(world.place),
+        world.policy,
+        warn=world.warnings.append,
+        on_base=lambda _: None,
     )
 
     def run():

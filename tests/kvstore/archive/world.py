@@ -59,6 +59,9 @@ class MemoryPlace:
     def sizes(self):
         return {name: len(data) for name, data in self.files.items()}
 
+    def folders(self):
+        return set()
+
     def read(self, name):
         if name not in self.files:
             raise FileMissing(name)
@@ -92,6 +95,8 @@ def _as_file(data):
 
 class World:
     """It answers as the nodes do: it is the archiver's feed, and the keeper's client."""
+
+    cluster_id = CLUSTER_ID
 
     def __init__(self, place=None, seed=0, began_ms=BEGAN_MS, span_seconds=1000 * HOUR):
         self.place, self.random = place or MemoryPlace(), random.Random(seed)
@@ -173,7 +178,7 @@ class World:
     def status(self, endpoint, seconds):
         about = {
             "node": "n1",
-            "cluster_id": CLUSTER_ID,
+            "cluster_id": self.cluster_id,
             "applied_index": len(self.log),
             "peers": {},
             "fenced": None,
@@ -192,9 +197,9 @@ class World:
     def save_snapshot(self, file, timeout_seconds):
         meta = measured(SnapshotMeta(len(self.log), 1, Configuration().encode(), 0, 0), self.machine)
         content = b"".join(self.machine.snapshot())
-        file.write(SnapshotHeader(CLUSTER_ID, CHUNK_BYTES, meta).encode())
+        file.write(SnapshotHeader(self.cluster_id, CHUNK_BYTES, meta).encode())
         for number, start in enumerate(range(0, len(content), CHUNK_BYTES)):
             file.write(encode_chunk(meta, number, content[start : start + CHUNK_BYTES]))
         return SimpleNamespace(
-            node="n1", cluster_id=CLUSTER_ID, log_index=len(self.log), revision=self.machine.revision
+            node="n1", cluster_id=self.cluster_id, log_index=len(self.log), revision=self.machine.revision
         )

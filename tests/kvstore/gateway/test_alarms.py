@@ -54,6 +54,7 @@ def test_each_alarm_has_a_cause() -> None:
         nearly_full=[Bound("leases", "", 90, 100, "web", 85)],
         clock_offsets_ms={"n2": 6000, "n3": 0},
         is_time_doubtful=True,
+        has_unconfirmed_users=True,
         certificate_seconds={"etcd.pem": 5.0},
     )
     assert {name for name, _ in causes(everything)} == ALARMS.keys()

@@ -267,6 +267,7 @@ TABLE: dict[str, Row] = {
     "ask what would be discarded": Row(
         protocol_codes.WOULD_DROP, lambda _: history.would_drop_body(b"/app", 9, 0), OPERATORS
     ),
+    "confirm the users": Row(protocol_codes.CONFIRM_USERS, write(protocol_codes.CONFIRM_USERS), OPERATORS),
     "set the time back": Row(protocol_codes.SET_TIME, write(protocol_codes.SET_TIME), OPERATORS),
     "pin keys": Row(
         protocol_codes.PIN_HISTORY, write(protocol_codes.PIN_HISTORY, b"/app/a", b"/app/b", 1, 9), WRITERS

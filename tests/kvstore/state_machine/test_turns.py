@@ -96,6 +96,7 @@ OTHERS: dict[int, bytes] = {
     codes.PIN_HISTORY: of(codes.PIN_HISTORY, b"a", b"b", 1, 9),
     codes.NOTE_ARCHIVE: of(codes.NOTE_ARCHIVE, "a", 1, 0, 0),
     codes.FORGET_ARCHIVE: of(codes.FORGET_ARCHIVE, ""),
+    codes.CONFIRM_USERS: of(codes.CONFIRM_USERS),
 }
 
 

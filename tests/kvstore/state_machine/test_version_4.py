@@ -21,6 +21,7 @@ NEW = [
     history.pin_body(2, 1, 1, b"/a", b"/b", 1, 9),
     archives.note_body(2, 1, 1, "a", archives.BASE, 0, 9),
     archives.forget_body(2, 1, 1, ""),
+    archives.confirm_users_body(2, 1, 1),
     history.step_body(1, 9, 1),
 ]
 

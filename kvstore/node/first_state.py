@@ -1,0 +1,122 @@
+"""`--restore-from`: gives a cluster that is being founded the newest state of an archive or a backup file.
+
+Knows archives, backups and the data directory, and nothing of the founding. It only reads the source.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import time
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kvstore.archive.encrypted_place import with_key
+from kvstore.archive.errors import DamagedArchive
+from kvstore.archive.line import Line
+from kvstore.archive.owner import Owner
+from kvstore.archive.place import S3, Place, archive_at
+from kvstore.archive.replay import Rebuilt
+from kvstore.archive.restore import snapshot_of
+from kvstore.archive.unpack import unpacked
+from kvstore.backup.backup_file import USE_ANOTHER, reading
+from kvstore.backup.encryption import EncryptionKey
+from kvstore.backup.restorable_check import restored_in_memory
+from kvstore.errors import AssentError
+from kvstore.key_files import KeyFileUnusable, read_encryption_key
+from kvstore.node.settings import NodeSettings
+from raft import Configuration
+from raft.disk.directory_from_snapshot import restore_directory
+from raft.storage import StorageError
+
+log = logging.getLogger("assent.node")
+
+_OF_THE_FILE_SYSTEM: Final = {"lost+found"}
+
+
+class SourceUnusable(Exception):
+    """The source is damaged, unreachable, or empty although no setting allows that."""
+
+
+class _Found(NamedTuple):
+    rebuilt: Rebuilt
+    clusters: list[Owner]  # that the archive knows
+    may_be_stale: bool  # so it may have users that were removed
+
+
+def restore_first_state(
+    settings: NodeSettings, cluster_id: int, storage_id: int, addresses: dict[str, str]
+) -> bool:
+    """Makes the data directory of a founder, with all of `addresses` as voters. A crash only needs a repeat.
+
+    Returns False, and writes nothing, if the source is empty and may be. Raises SourceUnusable, and the
+    errors of restore_directory().
+    """
+    try:
+        return _restore(settings, cluster_id, storage_id, addresses)
+    finally:
+        gc.collect()  # a store has cycles, and the node is about to load its own
+
+
+def _restore(settings: NodeSettings, cluster_id: int, storage_id: int, addresses: dict[str, str]) -> bool:
+    source = settings.restore_from
+    try:
+        found = _read(settings)
+    except (AssentError, StorageError, KeyFileUnusable, OSError) as error:
+        raise SourceUnusable(f"nothing is founded, because {source} cannot be restored: {error}") from None
+    if found is None:
+        if not settings.allow_empty_source:
+            raise SourceUnusable(
+                f"nothing is founded, because {source} is empty. Check its address, and that its disk is "
+                "mounted. To begin with an empty cluster, give --allow-empty-source"
+            )
+        log.warning("event=empty_source source=%r", source)
+        return False
+    rebuilt, machine = found.rebuilt, found.rebuilt.machine
+    replaced = [*found.clusters, rebuilt.owner]
+    # All founders know these rules, and only their snapshots can say where the cluster comes from.
+    machine.adopt_newest_rules(int(1000 * time.time()))
+    machine.await_raise(replaced)
+    machine.history.descent.has_unconfirmed_users |= found.may_be_stale
+    meta, content = snapshot_of(rebuilt, Configuration(addresses, addresses=addresses).encode())
+    ids = f"{cluster_id:016x}", settings.name, f"{storage_id:016x}"
+    restore_directory(settings.data_dir, *ids, meta, content)
+    about = source, rebuilt.cluster_id, machine.revision, machine.status()["keys"]
+    log.info("event=restored source=%r of_cluster=%s revision=%d keys=%d", *about)
+    return True
+
+
+def _read(settings: NodeSettings) -> _Found | None:
+    """Returns None if the source is reachable and empty."""
+    address, key_file = settings.restore_from, settings.encryption_key
+    source = address if address.startswith(S3) else Path(address).absolute()
+    key = EncryptionKey(read_encryption_key(str(key_file))) if key_file else None
+    if isinstance(source, Path) and not (source.is_dir() or source.is_file()):
+        raise AssentError("there is no such directory or file. Check its name, and that its disk is mounted")
+    if (place := archive_at(source)) is not None:
+        return _read_archive(place, key)
+    with unpacked(source, key) as plain, reading(plain) as reader:
+        machine = restored_in_memory(reader, plain, remedy=USE_ANOTHER)
+        return _Found(Rebuilt(machine, reader.header.cluster_id, reader.meta.term), [], may_be_stale=True)
+
+
+def _read_archive(place: Place, key: EncryptionKey | None) -> _Found | None:
+    # Some tools make a folder in object storage by writing an object with an empty name.
+    if not {*place.sizes(), *place.folders()} - {"", *_OF_THE_FILE_SYSTEM}:
+        return None
+    line = Line(with_key(place, key))
+    if not line.based and not line.why_uncertain():
+        raise DamagedArchive(
+            "it is not empty, and has no base backup of an archive. Name an archive, or one backup file. If "
+            "an archiver ended before its first base backup, delete its files to begin with an empty cluster"
+        )
+    try:
+        moment = line.moment_of(None)
+    except DamagedArchive as error:
+        how = (
+            "`assent snapshot export --rev N` writes an earlier moment to a file, which --restore-from takes"
+        )
+        raise DamagedArchive(f"{str(error).rstrip('.')}. {how}") from None
+    for warning in moment.warnings:
+        log.warning("event=restore_warning reason=%r", warning)
+    return _Found(moment.rebuilt, line.clusters, may_be_stale=bool(line.left_out()))
