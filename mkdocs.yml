@@ -89,6 +89,7 @@ nav:
       - docs/deployment.md
       - docs/configuration.md
       - docs/operations.md
+      - docs/seeds.md
       - docs/membership.md
       - docs/second-site.md
       - docs/security.md

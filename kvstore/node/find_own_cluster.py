@@ -113,13 +113,13 @@ def compare_endpoint(settings: NodeSettings, configuration: Configuration) -> No
     The log may be old, and the known endpoint may lead here through another machine. So this is no error.
     """
     known, _ = split_address(configuration.addresses.get(settings.name, ""))
-    if known not in ("", settings.peer):
+    if known not in ("", settings.advertised_peer):
         log.warning(
             "event=other_peer_endpoint peer=%s known_as=%s reason=%r remedy=%r",
-            settings.peer,
+            settings.advertised_peer,
             known,
             "the other members look for this node where it is known, or where they were told since",
-            f"if it has moved: `assent member update {settings.name} {settings.peer}`",
+            f"if it has moved: `assent member update {settings.name} {settings.advertised_peer}`",
         )
 
 

@@ -50,7 +50,7 @@ class SideProcess:
         self._key_file = None if guard is None else _nameless_file()
         flags = {
             "beside": settings.name,
-            "endpoints": settings.advertised_client,
+            "endpoints": settings.local_client,
             # Empty: none, whatever the environment says.
             "keys": "" if self._key_file is None else f"/dev/fd/{self._key_file}",
             "log-format": settings.log_format,

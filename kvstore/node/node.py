@@ -321,7 +321,7 @@ def _make_gateway(
         guard=guard,
         sources=sources,
         announce=Announce(
-            settings.advertised_client, settings.advertised_watch, settings.peer, origin.cluster_id
+            settings.advertised_client, settings.advertised_watch, settings.advertised_peer, origin.cluster_id
         ),
         storage_id=origin.storage_id,
         about={

@@ -98,7 +98,7 @@ class WaitingActor(Actor):
         except protocol.MalformedFrame as error:
             packed: bytes = msgpack.packb((protocol.BAD_REQUEST, error.reason))
             return packed
-        name, peer = self._settings.name, self._settings.peer
+        name, peer = self._settings.name, self._settings.advertised_peer
         if not isinstance(request, Initialise):
             text = (
                 f"{name} is of no cluster yet: `assent cluster init` makes one, `assent member add` joins one"
@@ -132,7 +132,7 @@ class WaitingActor(Actor):
             "leader_client": None,
             "client_endpoint": settings.advertised_client,
             "watch_endpoint": settings.advertised_watch,
-            "peer_endpoint": settings.peer,
+            "peer_endpoint": settings.advertised_peer,
             "storage_id": f"{0:016x}",
             "peers": {},
             "member": "waiting",
@@ -176,7 +176,7 @@ def wait_to_be_added(
     log.info(
         "waiting name=%s client=%s peer=%s", settings.name, system.endpoint("client"), system.endpoint("peer")
     )
-    log.warning("event=waiting remedy=%r", _REMEDY.format(name=settings.name, peer=settings.peer))
+    log.warning("event=waiting remedy=%r", _REMEDY.format(name=settings.name, peer=settings.advertised_peer))
     if manager is not None:
         manager.tell_ready(system, "waits to be added to a cluster")
     try:

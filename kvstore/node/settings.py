@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.key_files import KeyFileUnusable, read_cluster_keys
+from kvstore.node import seed_settings
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
 from kvstore.state_machine.compaction_policy import HistoryPolicy
@@ -69,7 +70,7 @@ class NodeSettings:
 
     name: str
     data_dir: Path
-    peer: str  # == cluster[name], if there is a cluster
+    peer: str  # where it listens
     client: str
     watch: str
     # The first members of a new cluster, with this node: peer endpoints by name. Empty for a node that waits
@@ -77,6 +78,15 @@ class NodeSettings:
     cluster: dict[str, str]
     cluster_id: int  # 63 bits, from `cluster` and the cluster token; 0 without a cluster
     join: tuple[str, ...] = ()  # client endpoints of the cluster that this node wants to join
+    seeds: tuple[str, ...] = ()  # peer endpoints, whose hosts may stand for many; empty: none are given
+    founders: tuple[str, ...] = ()  # names of nodes, sorted; empty: the hosts of the seeds
+    voters: int = 0  # how many are wanted; 0: not said here
+    no_repair: bool = False
+    restore_from: str = ""  # what a cluster begins with, if this node takes part in founding one
+    allow_empty_source: bool = False
+    advertise_peer: str = ""  # these are empty unless others are told another endpoint than the bound one
+    advertise_client: str = ""
+    advertise_watch: str = ""
     heartbeat_interval_ms: int = 50
     election_timeout_ms: int = 400  # at least three heartbeats
     priority: int = 1  # in elections; 0: the node never leads
@@ -130,14 +140,25 @@ class NodeSettings:
         return HistoryPolicy(self.history_revisions, size_bytes, self.history_seconds, recent_bytes)
 
     @property
+    def advertised_peer(self) -> str:
+        """The peer endpoint that others are told."""
+        return self.advertise_peer or self.peer
+
+    @property
     def advertised_client(self) -> str:
         """The client endpoint that others are told. A wildcard is replaced by the peer endpoint's host."""
-        return _advertised(self.client, self.peer)
+        return self.advertise_client or _advertised(self.client, self.advertised_peer)
 
     @property
     def advertised_watch(self) -> str:
         """The watch endpoint that others are told."""
-        return _advertised(self.watch, self.peer)
+        return self.advertise_watch or _advertised(self.watch, self.advertised_peer)
+
+    @property
+    def local_client(self) -> str:
+        """The client endpoint for the processes beside the node, which must not depend on its address."""
+        is_ipv6 = self.client.startswith("tcp://[")
+        return _advertised(self.client, "tcp://[::1]:1" if is_ipv6 else "tcp://127.0.0.1:1")
 
     @property
     def etcd_url(self) -> str:
@@ -145,7 +166,9 @@ class NodeSettings:
         if not self.etcd:
             return ""
         scheme = "https" if self.etcd_tls_cert else "http"
-        return _advertised(f"tcp://{self.etcd}", self.peer).replace("tcp", scheme, 1)
+        return _advertised(f"tcp://{self.etcd}", self.advertise_client or self.advertised_peer).replace(
+            "tcp", scheme, 1
+        )
 
 
 def derive_cluster_id(cluster: Mapping[str, str], token: str = "") -> int:
@@ -182,6 +205,13 @@ def _endpoint(value: object) -> str:
         endpoints.parse_endpoint(text)
     except ValueError as error:
         raise ValueError(f"{text!r} {error}") from None
+    return text
+
+
+def _reachable(value: object) -> str:
+    text = _endpoint(value)
+    if endpoints.parse_endpoint(text).is_wildcard:
+        raise ValueError(f"{text!r} is an endpoint to which nobody can connect")
     return text
 
 
@@ -341,10 +371,19 @@ MOST_ELECTION_MS = LEAST_TTL_SECONDS * 2000 // 3
 _MILLISECONDS_EXPECTED = "a whole number of milliseconds, 5 to 60000"
 _ELECTION_EXPECTED = f"a whole number of milliseconds, at most {MOST_ELECTION_MS}"
 _SETTINGS = (
+    _Setting("seeds", seed_settings.parse_seeds, seed_settings.SEEDS_EXPECTED, (), False),  # changes defaults
     _Setting("name", _name, node_names.EXPECTED, None, True),
     _Setting("data_dir", _path, "the path of a directory of this node's own", None, True),
     _Setting("cluster", _cluster, f"1 to {MAX_CLUSTER_NODES} nodes as n1=tcp://host:port,n2=…", None, False),
     _Setting("join", _endpoints, f"client endpoints, separated by commas: {endpoints.EXPECTED}", (), False),
+    _Setting("founders", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED, (), False),
+    _Setting("voters", _whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
+    _Setting("no_repair", _flag, "true or false", False, False),
+    _Setting("restore_from", _text, "the address of an archive or of a backup file", "", False),
+    _Setting("allow_empty_source", _flag, "true or false", False, False),
+    _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),
+    _Setting("advertise_client", _reachable, endpoints.EXPECTED, "", False),
+    _Setting("advertise_watch", _reachable, endpoints.EXPECTED, "", False),
     _Setting("peer", _endpoint, endpoints.EXPECTED, None, False),
     _Setting("client", _endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7001", False),
     _Setting("watch", _endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7201", False),
@@ -397,7 +436,7 @@ _FOR_A_SINGLE_NODE = frozenset(
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
         *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),
-        *("log_format", "log_level", "insecure"),
+        *("log_format", "log_level", "insecure", "advertise_client", "advertise_watch"),
     }
 )
 
@@ -432,12 +471,17 @@ def load_settings(
     is_read = written is not None  # without the file, missing or conflicting settings cannot be found
     values: dict[str, object] = {}
     sources: dict[str, str] = {}
+    given = {each.name: _find(each, flags, environment, written or {}, config) for each in _SETTINGS}
     for setting in _SETTINGS:
-        raw, source = _find(setting, flags, environment, written or {}, config)
+        raw, source = given[setting.name]
         if raw is None and defaults is not None:
             raw, source = defaults.get(setting.name), "the default"
+        if raw is None and values.get("seeds"):
+            raw = _default_with_seeds(setting.name, given["data_dir"][0], values.get("peer"))
+            source = "the default with --seeds"
         if raw is None:
-            if setting.required and is_read:
+            has_default = setting.name == "name" and "seeds" not in values  # once the seeds are corrected
+            if setting.required and is_read and not has_default:
                 ways = f"{setting.flag}, {setting.variable} or {setting.name!r} in the file"
                 problems.append(Problem(setting.name, f"missing (give {ways})", setting.expected, ""))
             else:
@@ -454,6 +498,16 @@ def load_settings(
     if all(sources[name] == "the default" for name in ("history_mib", "history_seconds")):
         values["recent_history_mib"] = RECENT_HISTORY_MIB
     return _settings(values)
+
+
+def _default_with_seeds(name: str, data_dir: object, peer: object) -> str | None:
+    """With seeds, a node listens at the usual ports of all its addresses, or of the host of --peer."""
+    if name == "name":
+        return seed_settings.default_name(Path(data_dir).expanduser() if isinstance(data_dir, str) else None)
+    if name not in seed_settings.USUAL_PORTS:
+        return None
+    host = endpoints.parse_endpoint(peer).host if isinstance(peer, str) else ""
+    return f"tcp://{host or '0.0.0.0'}:{seed_settings.USUAL_PORTS[name]}"
 
 
 def refuse_open_names(settings: NodeSettings) -> None:
@@ -519,7 +573,9 @@ def _read_file(config: Path, problems: list[Problem]) -> dict[str, object] | Non
 
 
 def _check_together(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
-    _check_membership(values, sources, problems)
+    _check_seeds(values, sources, problems)
+    if values.get("seeds") == ():
+        _check_membership(values, sources, problems)
     _check_planes(values, sources, problems)
     _check_times(values, sources, problems)
     _check_certificate(values, sources, problems)
@@ -527,6 +583,21 @@ def _check_together(values: dict[str, object], sources: dict[str, str], problems
     if values.get("insecure") is False:
         _check_reach(values, sources, problems)
         _check_reach_of_page(values, sources, problems)
+
+
+def _check_seeds(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
+    if values.get("seeds"):
+        for name in filter(values.get, ("cluster", "join", "cluster_token")):
+            wrong = "has no meaning beside --seeds, through which a node finds its cluster"
+            problems.append(Problem(name, wrong, "one of the two", sources[name]))
+        if str(values.get("peer")).startswith("ipc://"):
+            problems.append(Problem("peer", "seeds reach no socket file", "tcp://host:port", sources["peer"]))
+    elif "seeds" in values:
+        for name in filter(values.get, ("founders", "voters", "restore_from")):
+            problems.append(Problem(name, "is for nodes that form their cluster", "--seeds", sources[name]))
+    if values.get("allow_empty_source") and values.get("restore_from") == "":
+        source = sources["allow_empty_source"]
+        problems.append(Problem("allow_empty_source", "there is no source", "--restore-from", source))
 
 
 def _check_membership(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
@@ -546,8 +617,8 @@ def _check_membership(values: dict[str, object], sources: dict[str, str], proble
         return
     if values.get("peer", "") is None:
         values["peer"], sources["peer"] = cluster[name], f"{name} in {sources['cluster']}"
-    elif "peer" in values and values["peer"] != cluster[name]:
-        wrong = f"{values['peer']!r} is not what the cluster has for {name}"
+    elif "peer" in values and (told := values.get("advertise_peer") or values["peer"]) != cluster[name]:
+        wrong = f"{told!r} is not what the cluster has for {name}"
         expected = (
             f"{cluster[name]!r}, or none at all. If {name} is a member that has moved, keep --peer and leave "
             "out --cluster: a changed list is that of another cluster"
@@ -558,6 +629,8 @@ def _check_membership(values: dict[str, object], sources: dict[str, str], proble
 def _check_waiting(values: dict[str, object], sources: dict[str, str], problems: list[Problem]) -> None:
     """A node without a cluster needs a peer endpoint to which the members can connect."""
     peer = values.get("peer", "")
+    if peer and values.get("advertise_peer"):
+        return
     if peer is None:
         ways = "give --peer, ASSENT_PEER or 'peer' in the file; or the cluster with --cluster"
         problems.append(Problem("peer", f"missing ({ways})", endpoints.EXPECTED, ""))

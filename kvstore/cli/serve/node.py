@@ -18,13 +18,20 @@ if TYPE_CHECKING:
 
 _ENDPOINT = "tcp://HOST:PORT"
 _FLAGS = (
-    ("--name", "NAME", "The name of this node, unique in its cluster."),
+    ("--seeds", "HOSTS", "Names or addresses through which the nodes find each other, and form a cluster."),
+    ("--name", "NAME", "The name of this node, unique in its cluster.  [default with --seeds: the host's]"),
     ("--data-dir", "DIR", "Where this node keeps its data. No other node may use it."),
+    ("--founders", "NAMES", "The nodes that found the cluster, all together.  [default: a list of --seeds]"),
+    ("--voters", "N", "How many nodes have a vote. Others are learners.  [default: as many as now]"),
+    ("--restore-from", "ARCHIVE", "If a cluster is founded, begin with the newest state of this archive."),
     ("--cluster", "n1=ENDPOINT,…", "All members of a new cluster and their peer endpoints."),
     ("--join", "ENDPOINTS", "For a node to be added: client endpoints of the existing cluster."),
     ("--peer", _ENDPOINT, "Where other nodes connect.  [default: as in --cluster]"),
     ("--client", _ENDPOINT, "Where clients connect.  [default: tcp://127.0.0.1:7001]"),
     ("--watch", _ENDPOINT, "Where watchers subscribe.  [default: tcp://127.0.0.1:7201]"),
+    ("--advertise-peer", _ENDPOINT, "What other nodes are told, if they cannot connect to --peer itself."),
+    ("--advertise-client", _ENDPOINT, "What clients are told in place of --client."),
+    ("--advertise-watch", _ENDPOINT, "What watchers are told in place of --watch."),
     ("--cluster-token", "TEXT", "Separates two clusters that have the same endpoints."),
     ("--heartbeat-interval-ms", "N", "How often the leader sends heartbeats.  [default: 50]"),
     ("--election-timeout-ms", "N", "How long the leader may be silent before an election.  [default: 400]"),
@@ -70,6 +77,18 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
 )
 @_flags
 @click.option(
+    "--no-repair",
+    is_flag=True,
+    default=None,
+    help="Admit and rebuild no node, and move no vote, unless asked.",
+)
+@click.option(
+    "--allow-empty-source",
+    is_flag=True,
+    default=None,
+    help="Found an empty cluster if the archive of --restore-from has nothing yet.",
+)
+@click.option(
     "--http-edit", is_flag=True, default=None, help="Let the web UI change keys, and operate the cluster."
 )
 @click.option(
@@ -89,10 +108,12 @@ def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
     `assent node --etcd 127.0.0.1:2379` is enough.
 
     \b
-    The first of three nodes:
-      assent node --name n1 --data-dir data/n1 --cluster n1=tcp://HOST1:7101,n2=tcp://HOST2:7101,n3=…
+    The same line on each of three machines:
+      assent node --keys cluster.key --data-dir /var/lib/assent --seeds HOST1,HOST2,HOST3
 
-    With --name but without --cluster, the node waits for `assent cluster init` or `assent member add`.
+    With --seeds, nodes listen at ports 7101, 7001 and 7201 of all their addresses, form their cluster, and
+    rebuild a member that lost its disk. Without it, --cluster names all first members. With neither, the node
+    waits for `assent cluster init` or `assent member add`.
 
     Each option can also be set in the environment (ASSENT_NAME, ASSENT_DATA_DIR, …) or in the file that
     --config names. Options override the environment, which overrides the file.
