@@ -98,9 +98,9 @@ class Line:
         """Returns why the last part with a base may not be the newest one, or nothing."""
         based, address = self.based, self.root.address
         replaced = {cluster_id for part in based for cluster_id in part.replaced}
-        if self.noted is not None and self.noted not in replaced | {part.folder for part in based}:
-            if not self.noted:
-                return f"{address}/{NEWEST_NAME} is damaged. Delete it if no folder beside it is missing"
+        if self.noted == "":
+            return f"{address}/{NEWEST_NAME} is damaged. Delete it if no folder beside it is missing"
+        if self.noted and self.noted not in replaced | {part.folder for part in based}:
             return f"the base backups of the newest cluster are missing in {address}/{self.noted}"
         for part in self.parts:
             if part.folder and part.record is None and part.folder not in replaced:

@@ -41,14 +41,16 @@ class Seat:
         line = Line(root)
         if own := next((part for part in line.parts if part.is_of(cluster)), None):
             return cls(root, own.folder, own.record)
-        recorded = [part for part in line.based or line.parts if part.record]
-        if not recorded:
+        if not line.parts:
             return cls(root)
-        last = recorded[-1]
-        assert last.record is not None
-        if not any(map(last.is_of, replaced)) or any(cluster.cluster_id == p.cluster_id for p in line.parts):
-            raise of_another(root, last.record.owner, cluster)
-        number = 1 + max(part.record.number for part in line.parts if part.record)
+        # A folder that has lost its record is passed over. It may be this cluster's own.
+        records = [part.record for part in line.parts if part.record]
+        based = [part.record for part in line.based if part.record]
+        is_taken = any(each.owner.cluster_id == cluster.cluster_id for each in records)
+        for last in (based or records)[-1:]:
+            if is_taken or not any(map(last.owner.admits, replaced)):
+                raise of_another(root, last.owner, cluster)
+        number = 1 + max((each.number for each in records), default=0)
         record = Record(cluster, number, tuple(each.cluster_id for each in replaced))
         seat = cls(root, cluster.cluster_id, record)
         if policy != Policy():  # first, because the next archiver reads it where the record is
@@ -80,7 +82,9 @@ class Seat:
                     f"{Line(self.root).why_uncertain()}. First stop the wrong one, or give it a new archive"
                 )
         elif line.based[-1:] == [own]:
-            self._lead(line, own)
+            # A lost cluster must not hide that the files of its successor are missing.
+            if not line.why_uncertain() or is_serving():
+                self._lead(line, own)
             line = Line(self.root) if line.why_uncertain() else line
             if (why := line.why_uncertain()) and why != self._told:
                 warn(f"the newest moment cannot be restored without a person: {why}")

@@ -30,8 +30,8 @@ def test_a_cluster_that_is_destroyed_under_load_comes_back(tmp_path):
     assert disaster(tmp_path, random.Random(1), kills=1, calm_seconds=1).revision > 1
 
 
-def test_the_runbook_all_is_lost_as_printed(tmp_path):
-    text = section(ROOT / "docs/backup.md", "All is lost")
+def test_the_runbook_for_a_restore_by_hand_as_printed(tmp_path):
+    text = section(ROOT / "docs/backup.md", "Restore by hand")
     listing, restore, check, schedule = [
         line.strip() for line in text.splitlines() if line.strip().startswith("assent ")
     ]
@@ -82,11 +82,8 @@ def test_the_runbook_all_is_lost_as_printed(tmp_path):
             assert client.history.stamps([item]) == [stamp]
             assert client.put("/app/next", "").revision > 10**15
         assent.run(*words(check))
-        refused = assent.run(
-            "snapshot", "schedule", archive, "--continuous", expect=exit_codes.DATA_DIRECTORY
-        )
-        assert "one cluster" in refused.stderr
         assent.run(*words(schedule), "--once")
+        assert assent.json(*words(listing))["newest_revision"] > 10**15
 
 
 @pytest.fixture(scope="module")

@@ -80,9 +80,7 @@ def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
     lags = [status.archive_lag_ms / 1000 for status in cluster.statuses if status.archive_lag_ms]
     if any(each.is_of_lost_cluster for each in expected):
         found = "this cluster was restored from one with a continuous backup, and has none of its own yet"
-        remedy = (
-            "Start `assent snapshot schedule --continuous` with a new address, or: `assent snapshot forget`."
-        )
+        remedy = "Start `assent snapshot schedule --continuous` again, or: `assent snapshot forget`."
         yield CheckResult(WARNING, "archive", found, remedy)
         return
     if not lags and not expected:

@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import tick_body
 from kvstore.protocol.users import user_body
 from kvstore.protocol_codes import ADD_USER, REMOVE_USER
+from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, World, records
 
 KEY = "--encryption-key", "key"
@@ -191,3 +193,40 @@ def test_prune_shows_what_would_go_and_deletes_only_with_consent():
     assert facts("prune", "archive", *less, "--yes") == planned | {"deleted": True}
     assert len(world.place.sizes()) == len(files) - planned["files"] and len(world.catalog.bases) == 1
     assert facts("verify", "archive")["newest_revision"] == world.machine.revision
+
+
+def two_clusters():
+    Path("archive").mkdir()
+    root = Directory(Path("archive"))
+    first = Cluster(root, began_ms=LONG_AGO_MS).join().live(3, HOUR)
+    machine = founded("archive", Path("data"), 0xBB)
+    return first, Cluster(root, 0xBB, machine, first.now_ms + 60_000).join().live(3, HOUR)
+
+
+def test_each_command_knows_all_clusters_of_an_archive():
+    first, second = two_clusters()
+    listed = facts("verify", "archive")
+    assert [span["cluster_id"] for span in listed["spans"]] == [first.cluster_id, second.cluster_id]
+    assert listed["newest_revision"] == second.machine.revision and listed["problems"] == []
+    assert second.cluster_id in run("list", "archive", "-w", "table").stdout
+    assert facts("export", "archive", "newest")["cluster_id"] == second.cluster_id
+    for cluster in (first, second):
+        revision = cluster.machine.revision
+        assert restored("archive", "--rev", revision)["old_cluster_id"] == cluster.cluster_id
+        machine, _ = store_in(Path("archive"), revision, "", lambda: 0)
+        assert records(machine) == records(cluster.machine)
+    assert store_in(Path("archive"), None, "", lambda: 0)[0].revision == second.machine.revision
+
+    Path("archive", max(first.catalog.pieces).name).write_bytes(b"?")
+    run("verify", "archive", expect=exit_codes.CORRUPT)
+    facts("prune", "archive", "--yes", "--keep", 1, "--keep-changes", "1m")
+    assert [span["cluster_id"] for span in facts("verify", "archive")["spans"]] == [second.cluster_id]
+
+
+def test_no_command_takes_the_predecessor_for_a_missing_cluster():
+    first, second = two_clusters()
+    shutil.rmtree(Path("archive", second.cluster_id))
+    for words in (("verify", "archive"), ("export", "archive", "newest")):
+        assert second.cluster_id in run(*words, expect=exit_codes.CORRUPT).stderr
+    assert second.cluster_id in run("list", "archive").stderr
+    assert facts("export", "archive", "chosen", "--rev", first.machine.revision)

@@ -1,0 +1,305 @@
+"""An archive through several losses: what `--restore-from` finds in it, and who may go on writing it."""
+
+import gzip
+import itertools
+import json
+import random
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from kvstore import protocol
+from kvstore.archive.catalog import Gap, time_of
+from kvstore.archive.encrypted_place import EncryptedPlace
+from kvstore.archive.errors import DamagedArchive, NoSuchMoment, WrongArchive
+from kvstore.archive.line import Line
+from kvstore.archive.owner import read_record
+from kvstore.archive.place import Directory
+from kvstore.backup.encryption import EncryptionKey, WrongKey
+from kvstore.key_files import write_encryption_key
+from kvstore.node.first_state import SourceUnusable
+from kvstore.protocol.archives import confirm_users_body
+from kvstore.protocol.users import user_body
+from kvstore.protocol_codes import ADD_USER, CLUSTER_VERSION, REMOVE_USER
+from tests.kvstore.archive.successors import Cluster, founded
+from tests.kvstore.archive.world import HOUR, records
+
+GOLDEN = Path(__file__).parents[2] / "golden"
+
+
+class Site:
+    """An address, and the clusters that are founded from it. Their ids fall, so no name gives the order."""
+
+    def __init__(self, directory):
+        self.directory, self.path = directory, directory / "archive"
+        self.path.mkdir()
+        self.root, self.numbers, self.options = Directory(self.path), itertools.count(0xA9, -1), {}
+
+    def found(self, source=None, **options):
+        self.number = next(self.numbers)
+        self.data_dir = self.directory / f"data-{self.number}"
+        return founded(source or self.path, self.data_dir, self.number, **self.options | options)
+
+    def first(self, **options):
+        return Cluster(self.root, **options).join().live()
+
+    def after(self, lost, source=None, seconds=60, **options):
+        machine = self.found(source)
+        return Cluster(self.root, self.number, machine, lost.now_ms + 1000 * seconds, **options)
+
+    def restores(self, cluster, *, is_sure=True):
+        probe = self.after(cluster)
+        assert probe.machine.history.descent.has_unconfirmed_users != is_sure
+        assert values(probe.machine) == values(cluster.machine)
+
+    def refuses(self, why, source=None):
+        with pytest.raises(SourceUnusable, match=why):
+            self.found(source, allow_empty_source=True)
+        assert not self.data_dir.exists()
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def values(machine):
+    return {item.key: item.value for item in records(machine)}
+
+
+def backup_of(cluster, file):
+    with file.open("wb") as opened:
+        cluster.save_snapshot(opened, 1)
+    return file
+
+
+@pytest.mark.parametrize("seconds", [60, -1000 * HOUR])
+def test_each_loss_restores_the_newest_cluster_whatever_the_clocks_say(site, seconds):
+    cluster = site.first()
+    for _ in range(3):
+        lost, cluster = cluster, site.after(cluster, seconds=seconds).join().live()
+        assert cluster.machine.revision > lost.machine.revision
+        assert read_record(site.root.below(cluster.cluster_id)).replaced[-1] == lost.cluster_id
+        site.restores(cluster)
+    assert Line(site.root).verify() == []
+
+
+def test_an_empty_source_founds_an_empty_cluster_only_if_that_is_allowed(site):
+    (site.path / "lost+found").mkdir()
+    with pytest.raises(SourceUnusable, match="--allow-empty-source"):
+        site.found()
+    assert site.found(allow_empty_source=True) is None and not site.data_dir.exists()
+
+
+def test_nothing_else_counts_as_empty(site):
+    site.refuses("mounted", site.path / "missing")
+    (site.path / "link").symlink_to(site.path / "unmounted")
+    site.refuses("mounted", site.path / "link")
+    (site.path / "link").unlink()
+    (site.path / "assent-20261224T044530Z").touch()
+    site.refuses("one backup file")
+    site.refuses("cannot be restored", site.path / "assent-20261224T044530Z")
+    (site.path / "assent-20261224T044530Z").unlink()
+    Cluster(site.root).join()
+    site.refuses("no base backup")
+
+
+def test_a_loss_before_the_first_base_restores_the_predecessor_and_raises_the_alarm(site):
+    first = site.first()
+    second = site.after(first).join()
+    site.restores(first, is_sure=False)
+    third = site.after(second)
+    second.live()  # its first base was still on its way
+    site.restores(third.join().live(), is_sure=False)
+
+
+def _cut(file):
+    file.write_bytes(file.read_bytes()[:-1])
+
+
+DAMAGES = {
+    "the last piece is cut": lambda folder: _cut(max(folder.glob("changes-*"))),
+    "a piece is missing": lambda folder: sorted(folder.glob("changes-*"))[-2].unlink(),
+    "the base is cut": lambda folder: [_cut(each) for each in folder.glob("base-*")],
+    "the base is missing": lambda folder: [each.unlink() for each in folder.glob("base-*")],
+    "the folder is missing": shutil.rmtree,
+    "the record is cut": lambda folder: (folder / "archive.json").write_text("{"),
+    "the record is missing": lambda folder: (folder / "archive.json").unlink(),
+    "the note is damaged": lambda folder: (folder.parent / "newest").write_text("?"),
+    "a gap ends it": lambda folder: (folder / Gap(10**6, 10**7).name).touch(),
+    "a later version": lambda folder: (folder / "archive.json").write_text('{"format": 4}'),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_newest_part_never_gives_an_older_state(site, damage):
+    first = site.first()
+    second = site.after(first).join().live(4)
+    DAMAGES[damage](site.path / second.cluster_id)
+    first.is_serving = False
+    with suppress(WrongArchive):
+        first.keep()  # the archiver of the lost cluster still runs
+    site.refuses("cannot be restored")
+    if damage != "a later version":  # a person may still choose an earlier moment
+        moment = Line(site.root).moment_of(first.machine.revision)
+        assert moment.warnings and values(moment.rebuilt.machine) == values(first.machine)
+
+
+def test_neither_a_lost_note_nor_a_damaged_predecessor_matters(site):
+    second = site.after(site.first()).join().live()
+    for file in site.path.iterdir():
+        if file.is_file():
+            file.unlink() if file.name == "newest" else _cut(file)
+    site.restores(second)
+
+
+def test_the_files_of_a_predecessor_do_not_pass_for_the_newest(site):
+    folder = site.path / site.after(site.first()).join().live().cluster_id
+    for file in [*folder.glob("base-*"), *folder.glob("changes-*")]:
+        file.unlink()
+    for file in [*site.path.glob("base-*"), *site.path.glob("changes-*")]:
+        shutil.copy(file, folder)
+    site.refuses("another cluster")
+
+
+@pytest.mark.parametrize("loss", ["all", "record", "record, and a restart"])
+def test_an_archiver_mends_its_emptied_folder(site, loss):
+    second = site.after(site.first()).join().live()
+    if loss == "all":
+        shutil.rmtree(site.path)
+        site.path.mkdir()
+    else:
+        (site.path / second.cluster_id / "archive.json").unlink()
+    site.restores((second.join() if "restart" in loss else second).live())
+
+
+def test_an_unrelated_cluster_and_a_second_heir_are_refused(site):
+    first = site.first()
+    one, other = site.after(first), site.after(first)
+    one.join().live()
+    files = sorted(site.path.rglob("*"))
+    for stranger in (other, Cluster(site.root, 0xCC), Cluster(site.root, began_ms=1_900_000_000_000)):
+        with pytest.raises(WrongArchive, match="name a new directory"):
+            stranger.join()
+    assert sorted(site.path.rglob("*")) == files
+    site.restores(one)
+
+
+def test_two_heirs_that_come_at_once_need_a_person(site):
+    first = site.first()
+    one, other = site.after(first), site.after(first)
+    one.join(), other.join()
+    one.live(), other.live()
+    site.refuses("side by side")
+    assert "side by side" in other.warnings[-1] and "side by side" in Line(site.root).verify()[0]
+    shutil.rmtree(site.path / other.cluster_id)
+    site.restores(one.live())
+
+
+@pytest.mark.parametrize("right", ["old", "new"])
+def test_a_cluster_that_outlives_its_heir_s_arrival_needs_a_person(site, right):
+    old = site.first()
+    new = site.after(old).join().live()
+    old.is_serving = False
+    old.keep()  # the archiver of a lost cluster still runs
+    site.restores(new)
+    old.is_serving = True
+    with pytest.raises(WrongArchive, match="still serve"):
+        old.live()
+    site.refuses("still served")
+    if right == "new":
+        (site.path / "outlived").unlink()
+        site.restores(new)
+    else:
+        shutil.rmtree(site.path / new.cluster_id)
+        site.restores(old.live())
+        assert not (site.path / "outlived").exists()
+
+
+def test_the_files_of_lost_clusters_grow_old_as_all_others(site):
+    options = {"span_seconds": 7 * HOUR}
+    first = site.first(**options)
+    second = site.after(first, **options).join().live()
+    third = site.after(second, **options).join().live(5, HOUR)
+    for lost in (first, second):
+        assert values(Line(site.root).store_at(lost.machine.revision).machine) == values(lost.machine)
+    third.live(6, HOUR)
+    assert {each.name for each in site.path.iterdir()} == {
+        "archive.json",
+        "policy.json",
+        "newest",
+        third.cluster_id,
+    }
+    assert Line(site.root).verify() == []
+    site.restores(site.after(third).join().live())
+
+
+def test_a_moment_of_a_lost_cluster_lacks_the_users_that_its_heir_removed(site):
+    first = site.first()
+    first.write(user_body(0, 0, 0, ADD_USER, "leaked"))
+    first.live(3)
+    second = site.after(first).join()
+    second.write(user_body(0, 0, 0, REMOVE_USER, "leaked"))
+    second.live()
+    line = Line(site.root)
+    for when in (first.machine.revision, time_of(first.now_ms - 1000)):
+        assert line.moment_of(when).removed == ["leaked"]
+    assert line.store_at(time_of(second.now_ms)).cluster_id == second.cluster_id
+    for when in (first.machine.revision + 1, time_of(first.now_ms + 30_000)):
+        with pytest.raises(NoSuchMoment, match="the next one begins"):
+            line.store_at(when)
+
+
+def test_a_single_file_leaves_the_users_unconfirmed_through_further_losses(site, tmp_path):
+    first = site.first()
+    packed = tmp_path / "backup.gz"
+    packed.write_bytes(gzip.compress(backup_of(first, tmp_path / "backup").read_bytes()))
+    second = site.after(first, packed).join().live()
+    site.restores(second, is_sure=False)
+    second.write(confirm_users_body(0, 0, 0))
+    site.restores(second.live())
+
+
+def test_an_encrypted_archive_needs_its_key(site, tmp_path):
+    for name in "ab":
+        write_encryption_key(tmp_path / name, name.encode() * 32)
+    site.root = EncryptedPlace(site.root, EncryptionKey(b"a" * 32))
+    site.options = {"encryption_key": tmp_path / "a"}
+    second = site.after(site.first()).join()
+    second.write(protocol.put_body(0, 0, 0, b"/secret", b"open sesame"))
+    site.restores(second.live())
+    assert not any(b"sesame" in file.read_bytes() for file in site.path.rglob("*") if file.is_file())
+    for key_file, why in ((None, "is encrypted"), (tmp_path / "b", "not with"), (tmp_path / "c", "/c")):
+        site.options = {"encryption_key": key_file}
+        site.refuses(why)
+
+
+def test_an_archive_of_version_0_3_goes_on_and_stays_as_it_is(site):
+    shutil.copytree(GOLDEN / "archive-1", site.path, dirs_exist_ok=True)
+    before = {file: file.read_bytes() for file in site.path.iterdir()}
+    expected = json.loads((GOLDEN / "archive-1.json").read_text())
+    heir = site.after(Cluster(None))
+    newest = expected["values"][str(expected["spans"][-1][1])]
+    assert {key.decode(): value.hex() for key, value in values(heir.machine).items()} == newest
+    site.restores(heir.join().live())
+    assert all(file.read_bytes() == data for file, data in before.items())
+
+
+@pytest.mark.parametrize("backup", sorted(path.name for path in GOLDEN.glob("backup-*.bin")))
+def test_a_backup_of_each_version_founds_a_cluster(site, backup):
+    machine = site.found(GOLDEN / backup)
+    assert machine.cluster_version == CLUSTER_VERSION and machine.history.descent.has_unconfirmed_users
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_changed_record_is_read_or_refused(site, seed):
+    second = site.after(site.first()).join()
+    file, generator = site.path / second.cluster_id / "archive.json", random.Random(seed)
+    fields = json.loads(file.read_text())
+    for _ in range(100):
+        value = generator.choice([None, -1, 3, 1e99, "", "x", [], [1], [[]], {}, True])
+        file.write_text(json.dumps(fields | {generator.choice(sorted(fields)): value}))
+        with suppress(DamagedArchive, WrongArchive, WrongKey):
+            assert Line(site.root).newest().folder == ""
