@@ -9,6 +9,7 @@ from typing import Final
 
 PROTOCOL_VERSION: Final = 1
 VERSION_BYTE: Final = b"\x01"
+CHANNEL_BYTE: Final = b"\x02"  # in its place: see protocol/channels.py. Unknown before version 0.4
 
 # Kinds of a request frame.
 WRITE: Final = 1
@@ -305,6 +306,8 @@ PREVIOUS_TREE_TOPIC_PREFIX: Final = b"\x00U"
 CLUSTER_TOPIC: Final = b"\x00C"
 USERS_TOPIC: Final = b"\x00R"  # the revision of the users; unknown before version 0.3
 NAME_TOPIC_PREFIX: Final = b"\x00N"  # a subscriber names itself; unknown before version 0.3
+ID_TOPIC_PREFIX: Final = b"\x00I"  # a subscriber asks whose watch port this is; unknown before version 0.4
+ID_TOPIC_BYTES: Final = 10  # with 8 random ones
 RESERVED_TOPIC_BYTE: Final = 0  # a topic that starts with it is never a path topic
 
 WATCH_HEARTBEAT_SECONDS: Final = 0.5

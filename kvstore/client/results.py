@@ -213,6 +213,8 @@ class NodeStatus(NamedTuple):
     # How far the clocks of the other members are ahead of this node's, as far as it has compared them lately.
     clock_offsets_ms: Mapping[str, int] = MappingProxyType({})
     doubtful_since_ms: int = 0  # since then, the cluster's clock is behind the history's time. 0: it is not
+    watch_id: int = 0  # differs for each node and start. 0: it relays nothing, as versions before 0.4
+    relayed: int = 0  # channels of its clients to other nodes
     archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
     replaced: tuple[tuple[str, int], ...] = ()  # id and origin of the clusters before its restores
 

@@ -254,8 +254,7 @@ class GatewayActor(Actor):
             try:
                 request = protocol.decode_request(payload)
             except protocol.MalformedFrame as error:
-                self.counters["malformed_client_frame"] += 1
-                self._send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, error.reason), 0)
+                self._take_unknown(connection, payload, error.reason)
                 continue
             kind, first, timeout_ms, bodies, confirmed_below = request
             caller = caller_of(connection) or self._callers.meet(connection)
@@ -284,6 +283,11 @@ class GatewayActor(Actor):
         self._pass_on(now)
         if not self._intake.is_idle or (self._due_at > now + SWEEP_SECONDS and self._pending):
             self._schedule(now)
+
+    def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
+        """Takes a frame that is no request. `relay.py` looks for channels here, at no cost to requests."""
+        self.counters["malformed_client_frame"] += 1
+        self._send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
 
     def _take_other(
         self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float

@@ -7,7 +7,7 @@ the same however many subscribe to it. So its oldest subscriber pays for it, and
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Final
 
 from actors.reserve import has_room
@@ -147,11 +147,13 @@ class Watchers:
             else:
                 del self._topics[topic]
 
-    def end(self, topic: bytes) -> None:
-        """The topic has lost its last subscriber. Without keys, no earlier departure is reported."""
+    def end(self, topic: bytes, but: Container[Watcher] = ()) -> None:
+        """The topic has lost its last subscriber at the watch port. Without keys, no earlier departure is
+        reported."""
         if topic in self._topics:
             for watcher in reversed(list(self._topics[topic][1])):
-                self.leave(watcher, topic)
+                if watcher not in but:
+                    self.leave(watcher, topic)
 
     def sweep(self) -> None:
         """Forgets the connections that have ended."""

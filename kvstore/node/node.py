@@ -43,13 +43,14 @@ from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
 from kvstore.gateway.metrics import series_of_loop
-from kvstore.gateway.node_gateway import NodeGateway
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
+from kvstore.gateway.relay import Forwarded, OpenChannels, RelayingGateway, Returned
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.certificate_watch import check_certificates, watch_certificates
+from kvstore.node.channel_applier import ChannelApplier
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
@@ -60,7 +61,6 @@ from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
 from kvstore.node.raise_after_restore import RaiseAfterRestore
 from kvstore.node.settings import NodeSettings
-from kvstore.node.store_applier import StoreApplier
 from kvstore.node.store_replication import StoreReplication
 from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
@@ -242,6 +242,7 @@ def build_system(
     sources = _make_sources(applier, transport)
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
+    applier.serve_channels(system.incarnation, sources)
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -261,7 +262,7 @@ def build_system(
     return system
 
 
-def _make_sources(applier: StoreApplier, transport: Transport) -> Sources:
+def _make_sources(applier: ChannelApplier, transport: Transport) -> Sources:
     """Only real sockets have addresses. Over another transport, a connection counts as open for good."""
     most = transport.limits.client_connections
     sources = Sources(
@@ -289,6 +290,8 @@ def _make_codec() -> Codec:
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)
     codec.register(FIRST_FREE_TAG + 5, KnownVersion, remote=True)
     codec.register(FIRST_FREE_TAG + 7, ClockReading, remote=True)  # 6 had another meaning in version 0.3
+    for tag, relayed in enumerate((Forwarded, Returned, OpenChannels), FIRST_FREE_TAG + 20):
+        codec.register(tag, relayed, remote=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)
@@ -304,13 +307,14 @@ def _make_gateway(
     sources: Sources,
     unix_time: Callable[[], float],
     clocks: Clocks | None,
-) -> NodeGateway:
+) -> RelayingGateway:
     process = process_vitals(clock)
 
     def vitals() -> dict[str, object]:
         return {**process(), "watchers": system.connections(WATCH_PORT), "gateway_processes": []}
 
-    return NodeGateway(
+    return RelayingGateway(
+        incarnation=system.incarnation,
         vitals=vitals,
         hosts=origin.hosts,
         is_open=settings.is_open,
@@ -387,7 +391,7 @@ def _make_applier(
     transport: Transport,
     guard: NodeGuard | None,
     clocks: Clocks | None,
-) -> StoreApplier:
+) -> ChannelApplier:
     plane = WatchPlane(
         rng.randint(1, MAX_INCARNATION),
         max_streams=with_reserve(MAX_STREAMS),
@@ -405,7 +409,7 @@ def _make_applier(
     raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
     household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
-    return StoreApplier(
+    return ChannelApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,
         housekeeper=household,

@@ -11,7 +11,11 @@ from kvstore import protocol
 from kvstore.protocol import CLUSTER_TOPIC, RESERVED_TOPIC_BYTE, watch
 from kvstore.protocol.clients import parse_name_topic
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import KEY_RANGE, READS, TREE
+from kvstore.protocol_codes import ID_TOPIC_BYTES, ID_TOPIC_PREFIX, KEY_RANGE, READS, TREE
+
+
+def is_id_topic(topic: bytes) -> bool:
+    return len(topic) == ID_TOPIC_BYTES and topic.startswith(ID_TOPIC_PREFIX)
 
 
 def may_subscribe(topic: bytes, may: Callable[[Right], bool]) -> bool:
@@ -20,7 +24,7 @@ def may_subscribe(topic: bytes, may: Callable[[Right], bool]) -> bool:
     A subscriber receives all topics that begin with the subscribed one. So a topic that begins like a stream
     topic must be complete. A mere prefix, even the empty topic, would match the streams of other users.
     """
-    if topic == CLUSTER_TOPIC or parse_name_topic(topic) is not None:
+    if topic == CLUSTER_TOPIC or is_id_topic(topic) or parse_name_topic(topic) is not None:
         return True
     if topic and topic[0] != RESERVED_TOPIC_BYTE:
         return may(Right(READS, KEY_RANGE, *protocol.prefix_range(topic)))

@@ -157,7 +157,7 @@ class AsyncRequester:
             self._engine.looked_at = now
             self._engine.connections.touch_all()
             self._engine.connections.drain()
-        call.pinned = self._engine.core.links.pin(endpoint)
+        self._engine.core.pin(call, endpoint)
         return self._ask(call, timeout_seconds)
 
     async def _pages_of(self, pager: Pager, timeout_seconds: float | None) -> AsyncIterator[RangeResult]:

@@ -193,7 +193,7 @@ class Requester:
 
     def _pinned(self, endpoint: str, call: Call) -> Call:
         with self._lock:
-            call.pinned = self._engine.core.links.pin(endpoint)
+            self._engine.core.pin(call, endpoint)
         return call
 
     def _pages_of(self, pager: Pager, timeout_seconds: float | None) -> Iterator[RangeResult]:

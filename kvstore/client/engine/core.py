@@ -40,6 +40,8 @@ from kvstore.client.ops.call import (
 )
 from kvstore.client.ops.kv import close_session_call, open_session_call
 from kvstore.client.results import State, decode_status
+from kvstore.protocol import channels
+from kvstore.protocol.node_names import EXPECTED, is_name
 from kvstore.protocol_codes import LIMIT_TEXT
 
 if TYPE_CHECKING:
@@ -70,6 +72,9 @@ class ClientCore:
         self.state = State.SUSPENDED
         self.state_changes: deque[State] = deque(maxlen=64)  # taken by the owner, for its listeners
         self.on_rejected: Callable[[], None] = lambda: None  # called when all nodes reject this client
+        # For the channels of the watches: takes a frame, and those that have ended, which their owner takes.
+        self.on_channel: Callable[[int, bytes, float], None] = lambda channel, frame, now: None
+        self.ended_channels: list[int] = []
         self.revision = 0  # highest of any linearizable answer
         self._wire = wire
         self._rng = rng
@@ -81,6 +86,7 @@ class ClientCore:
         # Calls to be sent, by kind; no queue is empty. Calls that were sent before come first.
         self._queues: defaultdict[int, deque[Call]] = defaultdict(deque)
         self._has_pinned = False  # a pinned call may be waiting, in its link
+        self._named: list[Call] = []  # wait until a link to their node is found
         self._pending_calls = PendingCalls(max_outstanding * QUEUE_FACTOR)
         self._in_flight = 0  # calls pending on links
         self._max_in_flight = max_outstanding
@@ -125,12 +131,31 @@ class ClientCore:
         """The number of the last call that was taken."""
         return self._pending_calls.serial
 
+    def pin(self, call: Call, endpoint: str) -> None:
+        """Makes a call one for a single node. Raises ValueError if `endpoint` is invalid.
+
+        One of the client's own endpoints means whichever node answers there. Any other that a member
+        advertises means that member, and so does `node://` with its name.
+        """
+        if isinstance(endpoint, str) and endpoint.startswith(channels.NODE_SCHEME):
+            call.node = endpoint.removeprefix(channels.NODE_SCHEME)
+            if not is_name(call.node):
+                raise ValueError(f"endpoint: {endpoint!r} names no node: expected {EXPECTED}")
+            return
+        call.pinned = self.links.pin(endpoint)
+        if endpoint not in self.links.configured:
+            call.node = self.links.detours.name_at(endpoint)
+
     def submit(self, call: Call, now: float) -> None:
         """Takes a call, which leaves at the next flush(). If this raises, the call was not taken."""
         if self._is_closed:
             raise errors.ClientClosed
         self._pending_calls.admit(call)
         call.min_revision = self.revision
+        if call.node:
+            self._pending_calls.queue(call, self._named)
+            self._has_pinned = True
+            return
         if call.pinned is not None:
             self._submit_pinned(call, call.pinned, now)
             return
@@ -177,17 +202,36 @@ class ClientCore:
         if self._check_at is None and self._in_flight:
             self._check_at = now + CHECK_SECONDS
 
+    def _place_named(self, now: float) -> None:
+        """Pins the calls that name their node to a link, as far as there is one."""
+        named, self._named = self._named, []
+        for call in [each for each in named if not each.done]:
+            way = self.links.detours.way_for(call, now)
+            if way is None:
+                self._named.append(call)
+            elif isinstance(way, Link):
+                call.pinned = way
+                self._submit_pinned(call, way, now)
+            else:
+                self._finish(call, error=way)
+        if self._named:
+            self._check_at = self._check_at or now + CHECK_SECONDS
+            if self.links.search_at is None and self.links.first_ready() is None:
+                self.start(now)
+
     def _flush_pinned(self, now: float) -> None:
+        if self._named:
+            self._place_named(now)
         for link in self.links.all:
             if link.state is LinkState.READY:
                 for call in link.take_waiting():
                     if not call.done:
                         self._send(link, call.kind, [call], now)
-        self._has_pinned = any(link.waiting for link in self.links.all)
+        self._has_pinned = bool(self._named) or any(link.waiting for link in self.links.all)
 
     def _route(self, kind: int, now: float) -> Link | None:
         """Returns the link for calls of this kind, or None if they have to wait."""
-        if kind == protocol.READ and self.links.reads_near and (link := self.links.near(now)) is not None:
+        if kind == protocol.READ and self.links.prefers_near and (link := self.links.near(now)) is not None:
             return link
         link = self.links.for_kind(kind)
         if link is None and kind == protocol.READ:
@@ -266,7 +310,7 @@ class ClientCore:
     def _send_frame(self, link: Link, kind: int, batch: list[Call], bodies: list[bytes], now: float) -> None:
         first = self.links.take_request_ids(len(batch))
         frame = encode_frame(kind, first, batch, bodies, link.pending, now)
-        if not self._wire.send(link.connection, frame):
+        if not self._wire.send(link.outlet, link.head + frame):
             self.counters["send_refused"] += 1
             self._retry(batch)
             if batch[0].pinned is None:  # a node that refuses a pinned call delays no calls for the others
@@ -312,7 +356,24 @@ class ClientCore:
                 link.has_served, link.served_at = True, now
             self._pause_seconds = FIRST_PAUSE_SECONDS
         except protocol.MalformedFrame:
+            self._on_other_frame(link, payload, now)
+
+    def _on_other_frame(self, link: Link, payload: bytes, now: float) -> None:
+        """Takes a frame that is no reply. Channels are looked for only here, which costs replies nothing."""
+        try:
+            channel, frame = channels.split_reply(payload)
+        except protocol.MalformedFrame:
             self.counters["malformed_frames"] += 1
+            return
+        if channel not in link.channels:
+            return
+        link.heard_at = now
+        if channel not in self.links.by_connection:
+            self.on_channel(channel, frame, now)
+        elif frame:
+            self.on_frame(channel, frame, now)
+        else:
+            self.on_lost(channel, now)
 
     def _on_result(self, call: Call, result: list[Any]) -> None:
         if result[0] != protocol.OK:
@@ -415,7 +476,8 @@ class ClientCore:
             return
         if not self.links.on_status(link, decode_status(result), now):
             self._drop(link, now, self.links.mismatch)
-            if not any(other.state is not LinkState.CLOSED for other in self.links.all):
+            is_last = all(other.state is LinkState.CLOSED for other in self.links.all)
+            if is_last and self.links.is_witness(link):
                 self._end_all_calls()
                 self.on_rejected()
         self._follow_leader(now)
@@ -424,7 +486,7 @@ class ClientCore:
 
     def _end_all_calls(self) -> None:
         """No node accepts this client any more. A change that was sent before may have been applied."""
-        for call in [call for queue in self._queues.values() for call in queue]:
+        for call in [call for queue in (*self._queues.values(), self._named) for call in queue]:
             if not call.is_internal:
                 rejection = self.links.rejection
                 unknown = errors.OutcomeUnknown(str(rejection)) if call.may_be_applied else None
@@ -486,10 +548,19 @@ class ClientCore:
 
     def _drop(self, link: Link, now: float, why: Exception | None = None) -> None:
         """Closes a link. Its calls go to other nodes, except pinned ones, which end."""
+        self._drop_channels(link, now)
         self._reclaim(link)
         for call in link.take_waiting():
             self._finish(call, error=why or self.links.unreachable(link.endpoint))
         self.links.close(link)
+
+    def _drop_channels(self, link: Link, now: float) -> None:
+        for channel in sorted(link.channels):
+            if (detour := self.links.by_connection.get(channel)) is not None:
+                self._drop(detour, now)
+            else:
+                self.ended_channels.append(channel)
+        link.channels.clear()
 
     def _reclaim(self, link: Link, *, is_connected: bool = False) -> None:
         """Takes back the calls that are pending on a link, to send them elsewhere with the same session and
@@ -556,6 +627,11 @@ class ClientCore:
             self._check(now)
         if self.links.search_at is not None and now >= self.links.search_at and not self._is_closed:
             self._note_time(now, self.links.search_at)
+            for link in self.links.detours.to_redial(now):
+                self.counters["redials"] += 1
+                self._drop_channels(link, now)
+                self.links.close(link)
+                self.links.open(link, now)
             self.links.search_step(now, is_awaited=self._pending_calls.outstanding > 0)
         self.flush(now)
 
@@ -636,13 +712,13 @@ class ClientCore:
     def close(self) -> None:
         """Ends all calls and connections for good."""
         self._is_closed = True
-        for link in self.links.all:
+        for link in sorted(self.links.all, key=lambda link: not link.is_detour):  # before their carriers
             self._reclaim(link)
             for call in link.take_waiting():
                 self._finish(call, error=errors.ClientClosed())
             self.links.close(link)
         self.links.search_at = self._check_at = None
-        for queue in self._queues.values():
+        for queue in (*self._queues.values(), self._named):
             for call in queue:
                 unknown = errors.OutcomeUnknown("the client was closed before the outcome was known")
                 self._finish(call, error=unknown if call.may_be_applied else errors.ClientClosed())

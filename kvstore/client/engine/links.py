@@ -7,6 +7,7 @@ what the calls say.
   for its STATUS.
 - While no leader is in reach, all known endpoints are tried, and probed again every few milliseconds.
 - A client connects to the leader only when a call needs it. Until then, a node that follows it answers reads.
+- A node that cannot be connected to is reached through another one: see `detours.py`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kvstore import protocol
 from kvstore.client.arguments import wrong
 from kvstore.client.engine import timeouts
+from kvstore.client.engine.detours import Detours
+from kvstore.client.engine.link import Link, LinkState
 from kvstore.client.errors import ClusterMismatch, KeyRefused
 from kvstore.client.ops.call import CHANGES, FOR_ANY_NODE, Call
 from kvstore.client.results import NodeStatus
@@ -34,6 +37,7 @@ from kvstore.errors import (
     Throttled,
     Unreachable,
 )
+from kvstore.protocol.channels import request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
@@ -42,7 +46,9 @@ if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
     from kvstore.client.engine.endpoints import EndpointsOfFile
 
-MAX_LINKS: Final = 32
+__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Verdict", "Wire"]
+
+MAX_LINKS: Final = 32  # without detours
 MAX_OPEN_PROBES: Final = 8  # for each link; the answer to an older one is ignored
 
 
@@ -62,104 +68,10 @@ class Wire(Protocol):
         ...
 
 
-class LinkState(Enum):
-    CLOSED = "closed"
-    OPENING = "opening"  # not connected yet, or its node has not named its cluster yet
-    READY = "ready"
-
-
 class Verdict(Enum):
     KEEP = "keep"
     RECLAIM = "reclaim"  # send its pending calls elsewhere
     DROP = "drop"  # do so, and close the connection as well
-
-
-class Link:
-    """One endpoint and its node. A link lasts as long as the client, and has one connection after the
-    other."""
-
-    __slots__ = (
-        "barred_until",
-        "busy_until",
-        "connected_at",
-        "connection",
-        "endpoint",
-        "greeting_seconds",
-        "has_served",
-        "has_trees",
-        "heard_at",
-        "is_member",
-        "key_refusal",
-        "leader_term",
-        "lists_clients",
-        "node",
-        "open_probes",
-        "pending",
-        "probed_at",
-        "reclaim_at",
-        "refused",
-        "served_at",
-        "shunned_until",
-        "silence_factor",
-        "silence_factor_until",
-        "state",
-        "tells_users",
-        "waiting",
-        "watch_endpoint",
-    )
-
-    def __init__(self, endpoint: str) -> None:
-        self.endpoint = endpoint
-        self.state = LinkState.CLOSED
-        self.connection = 0  # 0 if and only if CLOSED
-        self.connected_at: float | None = None  # None unless connected
-        self.refused = False  # the last attempt to connect failed
-        self.barred_until = float("-inf")
-        self.key_refusal: Refusal | None = None  # why its node rejected this client's key
-        self.node: str | None = None  # its name, once it is known
-        self.is_member = True  # False: it waits to be added, was removed, or is fenced
-        self.leader_term = 0  # of the leader that it named last; 0: it named none
-        self.watch_endpoint: str | None = None
-        self.has_trees = False  # its watch plane has streams of trees
-        self.lists_clients = False  # its node has said so on this connection, and knows this client's name
-        self.has_served = False  # it has answered a call on this connection
-        self.tells_users = False  # its watch plane has the topic of the users' revision
-        self.served_at = 0.0  # when it last answered a call
-        self.shunned_until = float("-inf")  # it was slow, and so is not used as the near node
-        self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on this connection
-        self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
-        self.greeting_seconds = 0.0  # how long its node took to first answer on this connection
-        self.heard_at = 0.0
-        self.busy_until = float("-inf")
-        self.silence_factor = 1  # it may be silent for longer by this factor, until `silence_factor_until`
-        self.silence_factor_until = float("-inf")
-        # Request ids of the probes without an answer, ascending. A distant node is probed again before its
-        # first answer arrives, and each answer counts.
-        self.open_probes: list[int] = []
-        self.probed_at = 0.0
-        self.reclaim_at: float | None = None  # of a former leader: when its pending calls go to the new one
-
-    def note_late_answer(self, now: float) -> None:
-        """Called when a frame arrives after a silence. Marks the node as busy if the answer was slow."""
-        oldest = next(iter(self.pending.values())).sent_at
-        if now - max(oldest, self.heard_at) > timeouts.SLOW_SECONDS:
-            self.busy_until = now + timeouts.BUSY_SECONDS
-
-    def end_probes(self, first: int, end: int) -> None:
-        """Forgets the open probes in a span of request ids."""
-        self.open_probes = [number for number in self.open_probes if not first <= number < end]
-
-    def take_waiting(self) -> list[Call]:
-        waiting, self.waiting = self.waiting, []
-        return waiting
-
-    def pending_between(self, first: int, end: int) -> list[Call]:
-        """Returns the pending calls of a span of request ids. A node chose the span, so it may be of any
-        length."""
-        pending = self.pending
-        if end - first <= len(pending):
-            return [pending[number] for number in range(first, end) if number in pending]
-        return [call for number, call in pending.items() if first <= number < end]
 
 
 class Links:
@@ -191,8 +103,9 @@ class Links:
         self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = timeouts.ExtraWait()
+        self.detours = Detours(self)
         self._wire = wire
-        self._rng = rng
+        self.rng = rng
         self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes report them
         self._foreseen: set[str] = set()
         self._next_connection = 1
@@ -228,6 +141,11 @@ class Links:
             self._follower = next(filter(self._follows_leader, self.all), None)
         return self._follower
 
+    @property
+    def prefers_near(self) -> bool:
+        """A detour to the leader passes through a node that can answer reads itself."""
+        return self.reads_near or (self.believed_leader is not None and self.believed_leader.is_detour)
+
     def near(self, now: float) -> Link | None:
         """The first of the client's own endpoints whose node follows the leader, and was not slow lately."""
         if self.leader_term != self.lost_term:
@@ -237,11 +155,16 @@ class Links:
         return None
 
     def _follows_leader(self, link: Link) -> bool:
-        return link.state is LinkState.READY and link.is_member and link.leader_term == self.leader_term
+        is_ready = link.state is LinkState.READY and link.is_member and not link.is_detour
+        return is_ready and link.leader_term == self.leader_term
 
     def ready(self) -> Iterator[Link]:
-        """Yields the links that can be used, in the order of the client's endpoints."""
-        return (link for link in self.all if link.state is LinkState.READY and link.is_member)
+        """Yields the links that can be used, in the order of the client's endpoints. Detours are none."""
+        return (
+            link
+            for link in self.all
+            if link.state is LinkState.READY and link.is_member and not link.is_detour
+        )
 
     def first_ready(self) -> Link | None:
         """The link for calls that any node can answer."""
@@ -256,11 +179,16 @@ class Links:
     @property
     def rejection(self) -> KeyRefused | ClusterMismatch | None:
         """The reason why running nodes reject this client, or None."""
-        refusing = [link for link in self.all if link.key_refusal]
+        refusing = [link for link in self.all if link.key_refusal and self.is_witness(link)]
         if refusing:
             reason = next(link.key_refusal.reason for link in refusing if link.key_refusal is not None)
             return KeyRefused(tuple(link.endpoint for link in refusing), reason)
-        return self.mismatch
+        witnesses = [link.endpoint for link in self.all if self.is_witness(link)]
+        return self.mismatch if self._mismatch is not None and self._mismatch[0] in witnesses else None
+
+    def is_witness(self, link: Link) -> bool:
+        """Tells whether the fate of this link says anything about the cluster."""
+        return not link.is_detour and (link.node is not None or not self.detours.is_confined)
 
     @property
     def is_rejected(self) -> bool:
@@ -268,7 +196,7 @@ class Links:
         refused = [
             link.state is LinkState.CLOSED and link.key_refusal is not None and link.key_refusal.is_certain
             for link in self.all
-            if not link.refused
+            if not link.refused and self.is_witness(link)
         ]
         return bool(refused) and all(refused)
 
@@ -277,7 +205,7 @@ class Links:
         for link in self.all:
             if link.endpoint == endpoint:
                 return link
-        if len(self.all) >= MAX_LINKS:
+        if sum(not link.is_detour for link in self.all) >= MAX_LINKS:
             self.counters["endpoints_ignored"] += 1
             return None
         link = Link(endpoint)
@@ -299,16 +227,19 @@ class Links:
 
     def _find_node(self, name: str | None, endpoint: str | None) -> Link | None:
         """Returns a link to a node that another node named. An endpoint that already leads to that node is
-        better than the named one: there may be a proxy."""
-        named = [link for link in self.all if link.node == name and name is not None]
-        for link in named:
-            if link.state is LinkState.READY:
-                return link
-        if named:
-            return named[0]
-        return self.find(endpoint) if endpoint is not None and self._is_usable(endpoint) else None
+        better than the named one: there may be a proxy. If another node answers there, a detour helps."""
+        ready = None if name is None else self.detours.ready(name)
+        if ready is not None and ready.is_member:
+            return ready
+        named = (link for link in self.all if link.node == name and name is not None and not link.is_detour)
+        link = next(named, None)
+        if link is None and endpoint is not None and self.is_usable(endpoint):
+            link = self.find(endpoint)
+        if name is not None and (link is None or link.state is LinkState.READY):
+            return self.detours.detour(name) or link
+        return link
 
-    def _is_usable(self, endpoint: str) -> bool:
+    def is_usable(self, endpoint: str) -> bool:
         try:
             return not parse_endpoint(endpoint).is_wildcard
         except ValueError:
@@ -327,17 +258,25 @@ class Links:
         self._next_connection += 1
         return self._next_connection - 1
 
-    def open(self, link: Link, now: float) -> None:
+    def open(self, link: Link, now: float, carrier: Link | None = None) -> None:
         assert link.state is LinkState.CLOSED, f"{link.endpoint} is {link.state.value}"
         link.connection = self.take_connection()
         link.state = LinkState.OPENING
         link.connected_at = None
         link.refused = False
-        link.has_served = link.lists_clients = False
+        link.has_served = link.lists_clients = link.watches_by_channel = False
+        link.opened_at = now
         link.open_probes = []
         self.by_connection[link.connection] = link
-        self.counters["connections_opened"] += 1
-        self._wire.open(link.connection, link.endpoint)
+        if carrier is None:
+            link.outlet = link.connection
+            self.counters["connections_opened"] += 1
+            self._wire.open(link.connection, link.endpoint)
+        else:
+            carrier.channels.add(link.connection)
+            link.carrier, link.outlet = carrier, carrier.connection
+            link.head = request_head(link.connection, link.node or "")
+            link.connected_at = link.heard_at = now
         self.probe(link, now)
 
     def on_connected(self, link: Link, now: float) -> None:
@@ -348,7 +287,7 @@ class Links:
 
     def on_key_refused(self, link: Link, refusal: Refusal, now: float) -> None:
         """Leaves the node alone for a moment."""
-        link.barred_until = now + timeouts.KEY_REFUSED_SECONDS * self._rng.uniform(0.75, 1.25)
+        link.barred_until = now + timeouts.KEY_REFUSED_SECONDS * self.rng.uniform(0.75, 1.25)
         # A client that was connected to the cluster has its key. So its nodes may only have been busy.
         link.key_refusal = refusal._replace(is_certain=refusal.is_certain or self.cluster_id is None)
 
@@ -359,27 +298,33 @@ class Links:
         assert not link.pending, f"{len(link.pending)} calls pending on {link.endpoint}"
         if link is self.leader():
             self.lost_term = self.leader_term
-        self._wire.close(link.connection)
+        if link.carrier is None:
+            self._wire.close(link.connection)
+        else:
+            self.send(link, b"")
+            link.carrier.channels.discard(link.connection)
+            link.carrier = None
         del self.by_connection[link.connection]
         link.connection = 0
         link.state = LinkState.CLOSED
         link.connected_at = None
         link.reclaim_at = None
 
+    def send(self, link: Link, frame: bytes) -> bool:
+        return self._wire.send(link.outlet, link.head + frame)
+
     def probe(self, link: Link, now: float) -> None:
         """Asks for the node's STATUS. The answer comes to on_status()."""
         request_id = self.take_request_ids(1)
         frame = protocol.encode_request(protocol.STATUS, request_id, timeouts.PROBE_TIMEOUT_MILLISECONDS, [])
-        if self._wire.send(link.connection, frame):
+        if self.send(link, frame):
             link.open_probes.append(request_id)
             del link.open_probes[:-MAX_OPEN_PROBES]
             link.probed_at = now
 
     def tell(self, link: Link, body: bytes) -> bool:
         """Sends a request of kind CLIENTS that gets no answer. Returns whether it has left."""
-        return self._wire.send(
-            link.connection, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body])
-        )
+        return self.send(link, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body]))
 
     def may_probe(self, link: Link, now: float) -> bool:
         return link.connected_at is not None and now >= self._next_probe_at(link)
@@ -416,6 +361,7 @@ class Links:
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint
+        self.detours.learn(link, status, now)
         link.has_trees = status.watch_trees
         link.tells_users = not status.version.startswith(("0.1.", "0.2."))
         if status.lists_clients and not link.lists_clients and self.program is not None:
@@ -427,14 +373,14 @@ class Links:
             self._add_members(status.peers)
         self._foresee_members()
         if self.key_file is not None:
-            members = filter(self._is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
+            members = filter(self.is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
             self.key_file.learn([each.endpoint for each in self.ready()], list(members))
         if status.role == "leader":
             if status.term >= self.leader_term:
                 self.follow(self._twin(link, now) or link, status.term, now)
         elif status.leader is not None:
             is_news = status.term > self.leader_term
-            if is_news or (status.term == self.leader_term and self.leader() is None):
+            if is_news or (status.term == self.leader_term and self.leader() in (None, link)):
                 named = self._find_node(status.leader, status.leader_client)
                 if named is not None and named is not link:
                     self.follow(named, status.term, now)
@@ -446,7 +392,7 @@ class Links:
         """Returns the link to the leader if it leads to the same node as this one, by another endpoint, and
         works."""
         leader = self.leader()
-        if leader is None or leader.node != link.node:
+        if leader is None or leader.node != link.node or leader.is_detour:
             return None
         return None if leader.pending and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
 
@@ -487,6 +433,7 @@ class Links:
             return True  # the refused calls were sent before another leader was found
         if self.believed_leader is refusing:
             self.forget_leader()
+        self.detours.leader = name or self.detours.leader
         named = self._find_node(name, endpoint)
         if named is None or named is refusing:
             return False
@@ -553,7 +500,8 @@ class Links:
             self._interval_seconds = min(self._interval_seconds * 1.3, limit_seconds)
         else:
             self._interval_seconds = timeouts.SEARCH_SECONDS
-        self.search_at = now + self._interval_seconds * self._rng.uniform(0.75, 1.25)
+        seconds = min(self._interval_seconds, self.detours.seek_leader(now))
+        self.search_at = now + seconds * self.rng.uniform(0.75, 1.25)
 
     def _is_new(self) -> bool:
         """Tells whether no node has answered or refused this client yet. The first one may only be busy."""
@@ -585,7 +533,7 @@ class Links:
         if self.search_at is not None and now - self._search_began_at > timeouts.LEARN_AFTER_SECONDS:
             stored = () if self.key_file is None else self.key_file.read_again(now)
             for endpoint in (*self._member_endpoints.values(), *stored):
-                if self._is_usable(endpoint):
+                if self.is_usable(endpoint):
                     self.find(endpoint)
         for link in self.all:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
@@ -636,8 +584,9 @@ class Links:
         link = self.for_reads()
         if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and self.may_probe(link, now):
             self.probe(link, now)
+        self.detours.try_direct(now)
         first = self.all[0]
-        if self.reads_near and now >= self._near_due_at and not self._follows_leader(first):
+        if self.prefers_near and now >= self._near_due_at and not self._follows_leader(first):
             self._near_due_at = now + timeouts.ASK_NEAR_SECONDS  # it may be back, or know the new leader
             if first.state is LinkState.CLOSED and now >= first.barred_until:
                 self.open(first, now)
@@ -658,16 +607,19 @@ class Links:
 
     def close_spare(self) -> None:
         """Closes second links to the same node, which a search opens when nodes name each other's endpoints
-        differently from the client."""
+        differently from the client. A detour is such a link once the direct way is open."""
         seen: set[str | None] = set()
-        for link in sorted(self.ready(), key=lambda link: link is not self.believed_leader):
-            if link.node in seen and not link.pending and not link.waiting:
+        detours = [link for link in self.all if link.is_detour and link is not self.believed_leader]
+        for link in (*sorted(self.ready(), key=lambda link: link is not self.believed_leader), *detours):
+            if link.node in seen and not (link.pending or link.waiting or link.channels):
                 self.close(link)
             seen.add(link.node)
 
     def reclaim_time(self, link: Link, now: float) -> float:
         """Returns when the pending calls of a former leader go to the new one: at once if the former one is
-        silent."""
+        silent. So they do from a detour to the same node, or later writes would overtake them."""
+        if link.is_detour and self.believed_leader is not None and self.believed_leader.node == link.node:
+            return now
         return now if now - link.heard_at > timeouts.RECLAIM_SECONDS else now + timeouts.RECLAIM_SECONDS
 
     def judge(self, link: Link, now: float) -> Verdict:
@@ -712,7 +664,7 @@ class Links:
                 if silent_seconds > timeouts.SLOW_SECONDS
                 else timeouts.SLOW_PROBE_SECONDS,
             )
-            if self.reads_near and self.leader() not in (None, link):
+            if self.prefers_near and self.leader() not in (None, link):
                 link.shunned_until = now + timeouts.SHUN_SECONDS
                 if now - link.served_at > timeouts.SLOW_SECONDS:
                     return Verdict.RECLAIM

@@ -50,6 +50,13 @@ RECLAIM_SECONDS: Final = 0.1  # how long a former leader may still take to answe
 REFRESH_SECONDS: Final = 5.0  # how often the leader is asked for the current members
 PROBE_TIMEOUT_MILLISECONDS: Final = 1000
 
+# Detours.
+DIRECT_SECONDS: Final = 0.2  # how long connecting to a node may take, before a detour is tried beside it
+DETOUR_AGAIN_SECONDS: Final = 0.05  # between two attempts to open a detour to the leader
+FIRST_DIRECT_AGAIN_SECONDS: Final = 1.0  # then the direct way is tried again: it may only have been slow
+DIRECT_AGAIN_SECONDS: Final = 5.0  # and from then on this often
+REDIAL_SECONDS: Final = 1.0  # how long a search stays with the node that a load balancer chose
+
 # The extra wait.
 CROWD_FACTOR: Final = 4  # for each second of delay, a node may be silent for this many seconds more
 LEAST_DELAY_SECONDS: Final = 0.1  # shorter delays are ignored: any process is a little late

@@ -263,11 +263,26 @@ class Stream:
 
 
 class Subscriber:
-    """One connection to a node's watch plane. Owned by Watches, and closed with its last watch."""
+    """One connection to a node's watch plane, or a channel to it. Closed with its last watch."""
 
-    __slots__ = ("connection", "has_ended", "hears_users", "link", "name_topic", "refusal", "streams")
+    __slots__ = (
+        "connection",
+        "has_ended",
+        "head",
+        "hears_users",
+        "id_topic",
+        "link",
+        "name_topic",
+        "opened_at",
+        "refusal",
+        "streams",
+        "taken",
+        "trial",
+        "unreported_bytes",
+        "watch_id",
+    )
 
-    def __init__(self, connection: int, link: Link) -> None:
+    def __init__(self, connection: int, link: Link, now: float) -> None:
         self.connection = connection
         self.has_ended = False  # it takes no new watch
         self.hears_users = False
@@ -275,6 +290,13 @@ class Subscriber:
         self.name_topic = b""  # by which it has named itself; empty: its node knows no names
         self.refusal = ""  # why its node last refused a stream
         self.streams: dict[bytes, Stream] = {}  # by topic; never one without watches
+        self.opened_at = now
+        self.watch_id = link.watch_id  # of the node that it is meant for
+        self.id_topic = b""  # under which that node has yet to show itself; until then no message counts
+        # Of a channel:
+        self.head = b""  # precedes each frame; empty: this is no channel
+        self.taken = self.unreported_bytes = 0  # frames in all, and bytes since the last report
+        self.trial: Subscriber | None = None  # an attempt to reach the watch port after all
 
 
 def size_bytes_of(batch: WatchBatch) -> int:

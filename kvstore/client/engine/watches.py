@@ -13,11 +13,12 @@ history itself is compacted.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from kvstore import errors, protocol
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.links import Link, LinkState
+from kvstore.client.engine.subscribers import Subscribers, SubscriberWire
 from kvstore.client.engine.watch import (
     MAX_BATCHES,
     MAX_WATCH_BYTES,
@@ -34,7 +35,6 @@ from kvstore.client.ops.kv import history_call, status_call
 from kvstore.client.results import History, NodeStatus, WatchBatch, make_batch, make_full_batch, split_batch
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol import watch as watch_frames
-from kvstore.protocol.clients import name_topic
 from kvstore.protocol.watch import NO_EPOCH, StreamHeader
 from kvstore.protocol_codes import USERS_TOPIC
 
@@ -51,27 +51,14 @@ LEADER_WAIT_SECONDS: Final = 2.0
 TICK_SECONDS: Final = 0.25
 
 
-class SubscriberWire(Protocol):
-    """Moves subscriptions. Its connections are numbered together with those of the core's wire."""
-
-    def open_subscriber(self, connection: int, endpoint: str) -> None: ...
-
-    def close(self, connection: int) -> None: ...
-
-    def subscribe(self, connection: int, topic: bytes) -> None: ...
-
-    def unsubscribe(self, connection: int, topic: bytes) -> None: ...
-
-
 class Watches:
     """All watches of one client. Owned by that client."""
 
     def __init__(self, core: ClientCore, wire: SubscriberWire, *, has_keys: bool = False) -> None:
         self._core = core
         self._has_keys = has_keys  # so its user may have no right to watch everything
-        self._wire = wire
         self._watches: dict[Watch, None] = {}  # an ordered set of those that have not ended
-        self._subscribers: dict[int, Subscriber] = {}  # by connection
+        self._subscribers = Subscribers(core.links, wire)
         self._answers: list[tuple[Watch, int, Call]] = []  # pages of history, to be taken by on_time()
         self._tick_at: float | None = None
         # Called with a revision of the users and one of the store, before the events up to the latter. Only
@@ -79,6 +66,7 @@ class Watches:
         self.on_users: Callable[[int, int], None] | None = None
         self.counters = core.counters
         core.on_rejected = self._on_rejected
+        core.on_channel = self._on_channel
 
     def active(self) -> list[Watch]:
         """Returns the watches that have not ended."""
@@ -178,15 +166,15 @@ class Watches:
         if link is None:
             self._tick_at = min(self._tick_at or now + RETRY_SECONDS, now + RETRY_SECONDS)
             return
-        subscriber = self._subscriber_of(link)
+        subscriber = self._subscribers.of(link, now)
         watch.adapt_to(link)
         if self.on_users is not None and link.tells_users and not subscriber.hears_users:
             subscriber.hears_users = True
-            self._wire.subscribe(subscriber.connection, USERS_TOPIC)
+            self._subscribers.subscribe(subscriber, USERS_TOPIC)
         stream = subscriber.streams.get(watch.topic)
         if stream is None:
             stream = subscriber.streams[watch.topic] = Stream(now)
-            self._wire.subscribe(subscriber.connection, watch.topic)
+            self._subscribers.subscribe(subscriber, watch.topic)
         if isinstance(watch, ClusterWatch):
             other = stream.watches[0] if stream.is_live else None
             assert other is None or isinstance(other, ClusterWatch), "the cluster's topic has a watch of keys"
@@ -223,19 +211,6 @@ class Watches:
         watch.placeless_since = now
         return usable[0] if usable else None
 
-    def _subscriber_of(self, link: Link) -> Subscriber:
-        for subscriber in self._subscribers.values():
-            if subscriber.link is link and not subscriber.has_ended:
-                return subscriber
-        assert link.watch_endpoint is not None, f"{link.endpoint} told of no watch endpoint"
-        subscriber = Subscriber(self._core.links.take_connection(), link)
-        self._subscribers[subscriber.connection] = subscriber
-        self._wire.open_subscriber(subscriber.connection, link.watch_endpoint)
-        if link.lists_clients and (program := self._core.links.program) is not None:
-            subscriber.name_topic = name_topic(program)
-            self._wire.subscribe(subscriber.connection, subscriber.name_topic)
-        return subscriber
-
     def _leave(self, watch: Watch) -> None:
         """Takes a watch off its node, and drops the state that belongs to that node's stream."""
         watch.attempt += 1
@@ -250,10 +225,9 @@ class Watches:
         if not stream.watches:
             del subscriber.streams[watch.topic]
             if subscriber.streams:
-                self._wire.unsubscribe(subscriber.connection, watch.topic)
+                self._subscribers.unsubscribe(subscriber, watch.topic)
             else:
-                del self._subscribers[subscriber.connection]
-                self._wire.close(subscriber.connection)
+                self._subscribers.close(subscriber)
 
     def _move(self, watch: Watch, now: float) -> None:
         """Moves a watch to another node, because this one does not serve it. A full watch moves only when its
@@ -351,8 +325,8 @@ class Watches:
         if isinstance(call.error, errors.PermissionDenied):
             self._end(watch, call.error)
         elif call.error is None and subscriber.streams[watch.topic].watches[0] is watch:
-            self._wire.unsubscribe(subscriber.connection, watch.topic)
-            self._wire.subscribe(subscriber.connection, watch.topic)
+            self._subscribers.unsubscribe(subscriber, watch.topic)
+            self._subscribers.subscribe(subscriber, watch.topic)
 
     def _on_status(self, watch: ClusterWatch, status: NodeStatus, now: float) -> None:
         if watch.wants_status:
@@ -422,8 +396,30 @@ class Watches:
 
     # -- the stream --------------------------------------------------------------------------------------
 
+    def _on_channel(self, connection: int, frame: bytes, now: float) -> None:
+        if not frame:
+            self.on_lost(connection, now)
+        for parts in self._subscribers.messages_in(connection, frame):
+            self.on_message(connection, parts, now)
+
+    def _change_way(self, subscriber: Subscriber | None, now: float) -> None:
+        """Takes the watches off a way to their node that is not the best, without blaming the node."""
+        if subscriber is not None:
+            subscriber.has_ended = True
+            watches = [watch for stream in subscriber.streams.values() for watch in stream.watches]
+            for watch in watches:
+                was_full = watch.phase is Phase.FULL
+                self._leave(watch)
+                watch.phase, watch.placeless_since = Phase.FULL if was_full else Phase.PLACELESS, now
+            for watch in watches:
+                if watch.phase is Phase.PLACELESS:
+                    self._place(watch, now)
+
     def on_message(self, connection: int, parts: list[bytes], now: float) -> None:
         subscriber = self._subscribers.get(connection)
+        if subscriber is not None and subscriber.id_topic:
+            self._change_way(self._subscribers.identify(subscriber, parts, now), now)
+            return
         stream = subscriber.streams.get(parts[0]) if subscriber is not None else None
         if stream is None:
             if parts[0] == USERS_TOPIC:
@@ -537,7 +533,9 @@ class Watches:
     def on_lost(self, connection: int, now: float) -> None:
         """A connection ended, or could not be made."""
         subscriber = self._subscribers.get(connection)
-        if subscriber is not None:
+        if subscriber is not None and subscriber.id_topic:
+            self._change_way(self._subscribers.give_up(subscriber, now), now)
+        elif subscriber is not None:
             subscriber.has_ended = True
             for stream in list(subscriber.streams.values()):
                 for watch in list(stream.watches):
@@ -550,6 +548,8 @@ class Watches:
 
     def on_time(self, now: float) -> None:
         """Takes pages of history, and looks for silent streams. Called whenever something has happened."""
+        while self._core.ended_channels:
+            self.on_lost(self._core.ended_channels.pop(), now)
         while self._answers:
             answers, self._answers = self._answers, []
             for watch, attempt, call in answers:
@@ -569,7 +569,9 @@ class Watches:
     def _tick(self, now: float) -> None:
         self._tick_at = now + TICK_SECONDS if self._watches else None
         was_silent = False
-        for subscriber in list(self._subscribers.values()):
+        for subscriber in self._subscribers.tend(now):
+            self._change_way(subscriber, now)
+        for subscriber in self._subscribers.all():
             for stream in list(subscriber.streams.values()):
                 if now - stream.heard_at > self._silence_seconds(stream):
                     self.counters["watch_silences"] += 1

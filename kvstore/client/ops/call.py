@@ -51,6 +51,9 @@ class Call:
     serial: int = 0  # for the use of PendingCalls
     pinned: Link | None = None  # the only link to send it on; None: the core chooses
     endpoint: str = ""  # in a series of calls: the only node to ask; empty: the core chooses
+    node: str = ""  # the only node to ask, until a link to it is found
+    tried_direct: bool = False  # in the search for that link
+    detours: int = 0  # how many it has tried
     is_internal: bool = False  # the client's own, and not counted against the limit of outstanding calls
     is_paced: bool = False  # its maker backs off by itself: the call ends if a node is overloaded
     session_id: int = 0

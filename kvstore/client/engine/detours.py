@@ -1,0 +1,203 @@
+"""Ways to nodes that this client cannot connect to: channels through a node that it does reach.
+
+May know: links, calls, and time as it is passed in.
+
+- A *detour* is a link like any other, whose connection is a channel inside that of its *carrier*. So it is
+  probed, judged and lost as the others are, and no retry needs a rule of its own.
+- The direct way comes first, and is tried again while a detour is in use. It counts only if the right node of
+  the right cluster answers there: an advertised address may mean something else on the client's machine.
+- An endpoint may be a load balancer. While no leader is found, a new connection may reach a better node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from kvstore.client.engine import timeouts
+from kvstore.client.engine.link import Link, LinkState
+from kvstore.protocol.channels import node_endpoint
+
+if TYPE_CHECKING:
+    from kvstore.client.engine.links import Links
+    from kvstore.client.ops.call import Call
+    from kvstore.client.results import NodeStatus
+
+MOST_NODES: Final = 64
+
+
+class Detours:
+    """Owned by the links of one client."""
+
+    def __init__(self, links: Links) -> None:
+        self._links = links
+        self.advertised: dict[str, str] = {}  # client endpoints by node, as the members report them
+        self.leader: str | None = None  # the name of the last leader that a node reported
+        # This client has needed a detour. So endpoints at which no member ever answered prove nothing.
+        self.is_confined = False
+        self._by_node: dict[str, Link] = {}
+        self._rotation = 0  # among the carriers
+
+    def learn(self, link: Link, status: NodeStatus, now: float) -> None:
+        """Takes a member's answer to a probe."""
+        kept = {node: endpoint for node, endpoint in self.advertised.items() if node in status.members}
+        known = {**kept, **status.peers, status.node: status.client_endpoint}
+        if len(known) <= MOST_NODES:
+            self.advertised = known
+        if status.leader is not None and status.term >= self._links.leader_term:
+            self.leader = status.leader
+        self.is_confined |= link.is_detour
+        link.watch_id = status.watch_id
+        link.is_advertised = (
+            link.endpoint == status.client_endpoint and link.endpoint not in status.peers.values()
+        )
+
+    def name_at(self, endpoint: str) -> str:
+        """Returns the only member that advertises this endpoint, or nothing."""
+        names = [node for node, advertised in self.advertised.items() if advertised == endpoint]
+        return names[0] if len(names) == 1 else ""
+
+    # -- the two ways ----------------------------------------------------------------------------------
+
+    def direct(self, node: str) -> Link | None:
+        """The link to the endpoint that this node advertises. Another node may answer there."""
+        endpoint = self.advertised.get(node)
+        return self._links.find(endpoint) if endpoint and self._links.is_usable(endpoint) else None
+
+    def ready(self, node: str) -> Link | None:
+        """A link at which this node answers, a direct one if there is one."""
+        found = [link for link in self._links.all if link.node == node and link.state is LinkState.READY]
+        return min(found, key=lambda link: (not link.is_member, link.is_detour), default=None)
+
+    def detour(self, node: str) -> Link | None:
+        """The detour to a node, which may be closed. None if no node that answers could carry it."""
+        if node not in self._by_node:
+            if len(self._by_node) >= MOST_NODES:
+                self._forget_unused()
+            if not self._carriers(node) or len(self._by_node) >= MOST_NODES:
+                return None
+            link = self._by_node[node] = Link(node_endpoint(node))
+            link.node, link.is_detour = node, True
+            link.barred_until = float("inf")  # only this class opens it
+            self._links.all.append(link)
+        return self._by_node[node]
+
+    def _forget_unused(self) -> None:
+        for node, link in list(self._by_node.items()):
+            if link.state is LinkState.CLOSED and link is not self._links.believed_leader:
+                self._links.all.remove(self._by_node.pop(node))
+
+    def _carriers(self, node: str) -> list[Link]:
+        return [link for link in self._links.ready() if link.watch_id and link.node != node]
+
+    def _open(self, node: str, now: float) -> bool:
+        """Opens the detour to a node, through each carrier in turn. Returns whether it is open."""
+        link, carriers = self.detour(node), self._carriers(node)
+        if link is not None and link.state is LinkState.CLOSED and carriers:
+            self._rotation += 1
+            link.retry_at = now + timeouts.FIRST_DIRECT_AGAIN_SECONDS
+            self._links.counters["detours_opened"] += 1
+            self._links.open(link, now, carriers[self._rotation % len(carriers)])
+        return link is not None and link.state is not LinkState.CLOSED
+
+    def _is_worth_waiting(self, direct: Link | None, now: float) -> bool:
+        """Tells whether a direct attempt is young enough. In a crowd, a detour would only add to the work."""
+        if direct is None or direct.state is not LinkState.OPENING or direct.refused:
+            return False
+        if direct.connected_at is not None:
+            return now - direct.connected_at < timeouts.GREETING_SECONDS + self._links.extra_wait.for_all()
+        if self.is_confined and direct.node is None:
+            return False
+        slowest = max((link.greeting_seconds for link in self._links.ready()), default=0.0)
+        extra_seconds = timeouts.CROWD_FACTOR * slowest + self._links.extra_wait.for_all()
+        return now - direct.opened_at < timeouts.DIRECT_SECONDS + extra_seconds
+
+    def try_direct(self, now: float) -> None:
+        """Tries the direct way now and then, to each node that is reached by a detour."""
+        for node, link in self._by_node.items():
+            if link.state is LinkState.READY and now >= link.retry_at:
+                link.retry_at = now + timeouts.DIRECT_AGAIN_SECONDS
+                self._dial(self.direct(node), now)
+
+    def _dial(self, link: Link | None, now: float) -> None:
+        """Connects, in place of an attempt that has failed or is old: the kernel waits ever longer."""
+        if link is None:
+            return
+        is_old = link.refused or now - link.opened_at >= timeouts.DIRECT_AGAIN_SECONDS
+        if link.state is LinkState.OPENING and link.connected_at is None and is_old:
+            self._links.close(link)
+        if link.state is LinkState.CLOSED and now >= link.barred_until:
+            self._links.open(link, now)
+
+    # -- the leader ------------------------------------------------------------------------------------
+
+    def seek_leader(self, now: float) -> float:
+        """A step of the search: opens a detour to the leader if the direct way does not work.
+
+        Returns in how many seconds the next step should come at the latest.
+        """
+        if self.leader is None or self.ready(self.leader) is self._links.leader() is not None:
+            return float("inf")
+        if not self._carriers(self.leader):
+            return float("inf")
+        believed = self._links.believed_leader
+        is_direct = believed is not None and not believed.is_detour
+        if not self._is_worth_waiting(believed if is_direct else self.direct(self.leader), now):
+            link = self.detour(self.leader)
+            if link is not None and now - link.opened_at >= timeouts.DETOUR_AGAIN_SECONDS:
+                self._open(self.leader, now)
+        return timeouts.DIRECT_SECONDS if is_direct else timeouts.MAX_SEARCH_SECONDS
+
+    def to_redial(self, now: float) -> Iterator[Link]:
+        """Yields the links that may be to a load balancer, and have been of no use to this search."""
+        links = self._links
+        if links.search_seconds(now) < timeouts.REDIAL_SECONDS + links.extra_wait.for_all():
+            return
+        for link in links.all[: len(links.configured)]:
+            is_unknown = link.node is None and len(links.configured) > 1  # the others are tried instead
+            if link.is_advertised or is_unknown or link.pending or link.refused:
+                continue
+            # A handshake may just be slow, so each further attempt has twice the time.
+            seconds = timeouts.REDIAL_SECONDS * (1 if link.state is LinkState.READY else 2 << link.redials)
+            if link.state is not LinkState.CLOSED and now - link.opened_at >= seconds:
+                link.redials = 0 if link.state is LinkState.READY else min(link.redials + 1, 2)
+                yield link
+
+    # -- calls for one node ----------------------------------------------------------------------------
+
+    def way_for(self, call: Call, now: float) -> Link | Exception | None:
+        """Returns the link for a call that names its node, or why there is none. None: it has to wait.
+
+        If the caller gave an endpoint, `call.pinned` is its link, which gets the call when all else fails.
+        """
+        links, node = self._links, call.node
+        if (link := self.ready(node)) is not None:
+            return link
+        is_alone = links.first_ready() is None
+        if call.pinned is not None and not self._carriers(node) and not (is_alone and self.is_confined):
+            return call.pinned
+        direct = call.pinned or self.direct(node)
+        if direct is not None and not call.tried_direct:
+            call.tried_direct = True
+            self._dial(direct, now)
+        if is_alone or self._is_worth_waiting(direct, now):
+            return None
+        detour = self._by_node.get(node)
+        if detour is not None and detour.state is LinkState.OPENING:
+            return None
+        if call.detours < len(self._carriers(node)) and node in self.advertised and self._open(node, now):
+            call.detours += 1
+            return None
+        return call.pinned or self._why_not(node, direct, now)
+
+    def _why_not(self, node: str, direct: Link | None, now: float) -> Exception | None:
+        """No detour leads to a node. Returns None while the direct way may still open."""
+        if direct is None:
+            return self._links.unreachable(node_endpoint(node))
+        is_hopeless = self.is_confined and now - direct.opened_at > timeouts.GREETING_SECONDS
+        if direct.state is LinkState.OPENING and not direct.refused and not is_hopeless:
+            return None
+        mismatch = self._links.mismatch
+        if mismatch is not None and mismatch.endpoint == direct.endpoint and now < direct.barred_until:
+            return mismatch
+        return self._links.unreachable(direct.endpoint)

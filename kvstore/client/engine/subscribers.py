@@ -1,0 +1,190 @@
+"""The ways to the watch planes of nodes: a connection to the watch port, or a channel in the node's link.
+
+May know: links, topics, and time as it is passed in; nothing of what a stream says.
+
+The watch port comes first. It counts only once the node of the link has shown itself there, because its
+advertised address may lead anywhere on this machine. Otherwise the watches take a channel, which reaches the
+link's own node even behind a load balancer. The watch port is then tried again now and then.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from kvstore.client.engine import timeouts
+from kvstore.client.engine.link import Link, LinkState
+from kvstore.client.engine.links import Links
+from kvstore.client.engine.watch import Subscriber
+from kvstore.protocol import MalformedFrame, channels
+from kvstore.protocol.clients import name_topic
+from kvstore.protocol_codes import ID_TOPIC_BYTES, ID_TOPIC_PREFIX
+
+# How long the watch port may take if the client port was reached as advertised. It is probably only busy.
+PATIENT_SECONDS: Final = 1.0
+
+
+class SubscriberWire(Protocol):
+    """Moves subscriptions. Its connections are numbered together with those of the core's wire."""
+
+    def open_subscriber(self, connection: int, endpoint: str) -> None: ...
+
+    def close(self, connection: int) -> None: ...
+
+    def subscribe(self, connection: int, topic: bytes) -> None: ...
+
+    def unsubscribe(self, connection: int, topic: bytes) -> None: ...
+
+
+class Subscribers:
+    """Owned by the watches of one client. Some methods return a subscriber whose watches must leave it."""
+
+    def __init__(self, links: Links, wire: SubscriberWire) -> None:
+        self._links = links
+        self._wire = wire
+        self._by_connection: dict[int, Subscriber] = {}
+        self.get = self._by_connection.get
+
+    def all(self) -> list[Subscriber]:
+        return list(self._by_connection.values())
+
+    def of(self, link: Link, now: float) -> Subscriber:
+        """Returns the subscriber for the node of this link, a new one if necessary."""
+        for subscriber in self._by_connection.values():
+            is_channel = bool(subscriber.head)
+            if subscriber.link is link and not subscriber.has_ended and is_channel is link.watches_by_channel:
+                return subscriber
+        if not link.watches_by_channel:
+            return self._named(self._connect(link, now))
+        subscriber = Subscriber(self._links.take_connection(), link, now)
+        subscriber.head = channels.request_head(subscriber.connection, channels.OWN_WATCHES)
+        self._by_connection[subscriber.connection] = subscriber
+        link.channels.add(subscriber.connection)
+        self._links.counters["watch_channels"] += 1
+        self._try_port(subscriber, now)
+        return self._named(subscriber)
+
+    def _connect(self, link: Link, now: float) -> Subscriber:
+        assert link.watch_endpoint is not None, f"{link.endpoint} told of no watch endpoint"
+        subscriber = Subscriber(self._links.take_connection(), link, now)
+        self._by_connection[subscriber.connection] = subscriber
+        self._wire.open_subscriber(subscriber.connection, link.watch_endpoint)
+        if link.watch_id:
+            subscriber.id_topic = ID_TOPIC_PREFIX + self._links.rng.randbytes(ID_TOPIC_BYTES - 2)
+            self.subscribe(subscriber, subscriber.id_topic)
+        return subscriber
+
+    def _named(self, subscriber: Subscriber) -> Subscriber:
+        if subscriber.link.lists_clients and (program := self._links.program) is not None:
+            subscriber.name_topic = name_topic(program)
+            self.subscribe(subscriber, subscriber.name_topic)
+        return subscriber
+
+    def close(self, subscriber: Subscriber) -> None:
+        self._end_trial(subscriber)
+        del self._by_connection[subscriber.connection]
+        if subscriber.head:
+            self._send(subscriber, b"")
+            subscriber.link.channels.discard(subscriber.connection)
+        else:
+            self._wire.close(subscriber.connection)
+
+    def subscribe(self, subscriber: Subscriber, topic: bytes) -> None:
+        if subscriber.head:
+            self._send(subscriber, channels.SUBSCRIBE + topic)
+        else:
+            self._wire.subscribe(subscriber.connection, topic)
+
+    def unsubscribe(self, subscriber: Subscriber, topic: bytes) -> None:
+        if subscriber.head:
+            self._send(subscriber, channels.UNSUBSCRIBE + topic)
+        else:
+            self._wire.unsubscribe(subscriber.connection, topic)
+
+    # -- channels --------------------------------------------------------------------------------------
+
+    def _send(self, subscriber: Subscriber, frame: bytes) -> None:
+        """A frame that the connection does not take leaves its stream silent, and the watch begins again."""
+        if subscriber.connection in subscriber.link.channels:
+            self._links.send(subscriber.link, subscriber.head + frame)
+
+    def messages_in(self, connection: int, frame: bytes) -> list[list[bytes]]:
+        """Returns the messages in a frame of a channel. The node sends more only as they are taken."""
+        subscriber = self.get(connection)
+        if subscriber is None:
+            return []
+        subscriber.taken += 1
+        subscriber.unreported_bytes += len(frame)
+        if (
+            subscriber.taken % channels.REPORT_FRAMES == 0
+            or subscriber.unreported_bytes >= channels.REPORT_BYTES
+        ):
+            subscriber.unreported_bytes = 0
+            self._send(subscriber, channels.encode_received(subscriber.taken))
+        try:
+            return channels.decode_messages(frame)
+        except MalformedFrame:
+            self._links.counters["malformed_stream_messages"] += 1
+            return []
+
+    # -- which way -------------------------------------------------------------------------------------
+
+    def identify(self, subscriber: Subscriber, parts: list[bytes], now: float) -> Subscriber | None:
+        """Takes a message from a watch port whose node has not shown itself yet."""
+        if parts[0] != subscriber.id_topic:
+            return None  # the right node greets each stream after that
+        if parts[1:] != [subscriber.watch_id.to_bytes(8)]:
+            return self.give_up(subscriber, now)
+        self.unsubscribe(subscriber, subscriber.id_topic)
+        subscriber.id_topic = b""
+        channel = self._tried_by(subscriber)
+        if channel is not None:
+            channel.trial, channel.link.watches_by_channel = None, False
+            self._named(subscriber)
+        return channel
+
+    def give_up(self, subscriber: Subscriber, now: float) -> Subscriber | None:
+        """The node of the link was not found at its watch endpoint."""
+        if (channel := self._tried_by(subscriber)) is not None:
+            self._end_trial(channel)
+            return None
+        link = subscriber.link
+        if link.watch_id == subscriber.watch_id:
+            link.watches_by_channel = self._links.detours.is_confined = True
+            link.retry_at = now + timeouts.FIRST_DIRECT_AGAIN_SECONDS
+        return subscriber
+
+    def tend(self, now: float) -> list[Subscriber]:
+        """Called now and then. Gives up watch ports that stay silent, and tries others again."""
+        leaving = []
+        for subscriber in self.all():
+            link = subscriber.link
+            if subscriber.head:
+                self._try_port(subscriber, now)
+            elif not subscriber.streams:
+                if not subscriber.id_topic:
+                    self.close(subscriber)  # a trial has succeeded, and no watch came
+            elif link.state is LinkState.READY and link.watch_id != subscriber.watch_id:
+                leaving.append(subscriber)  # the link has reached another node, whose history does not fit
+            elif subscriber.id_topic and now - subscriber.opened_at >= self._patience_seconds(link):
+                self.give_up(subscriber, now)
+                leaving.append(subscriber)
+        return leaving
+
+    def _patience_seconds(self, link: Link) -> float:
+        is_likely = link.is_advertised and not self._links.detours.is_confined
+        extra_seconds = timeouts.CROWD_FACTOR * link.greeting_seconds + self._links.extra_wait.for_all()
+        return (PATIENT_SECONDS if is_likely else timeouts.DIRECT_SECONDS) + extra_seconds
+
+    def _try_port(self, channel: Subscriber, now: float) -> None:
+        if now >= channel.link.retry_at and channel.connection in channel.link.channels:
+            channel.link.retry_at = now + timeouts.DIRECT_AGAIN_SECONDS
+            self._end_trial(channel)
+            channel.trial = self._connect(channel.link, now)
+
+    def _tried_by(self, trial: Subscriber) -> Subscriber | None:
+        return next((each for each in self._by_connection.values() if each.trial is trial), None)
+
+    def _end_trial(self, channel: Subscriber) -> None:
+        trial, channel.trial = channel.trial, None
+        if trial is not None:
+            self.close(trial)
