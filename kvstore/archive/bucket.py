@@ -74,6 +74,8 @@ class Bucket:
             )
         except FileMissing:
             return {}  # a path exists only while it has objects
+        if any(each["name"] == self._root and each["type"] == "file" for each in found):
+            raise PlaceFailed(f"{self.address} is one object. For a backup, check the right to read it")
         prefix = f"{self._root}/"
         chosen = (each for each in found if each["type"] == kind and each["name"].startswith(prefix))
         return {each["name"].removeprefix(prefix): each["size"] for each in chosen}

@@ -71,7 +71,7 @@ class Line:
     def __init__(self, root: Place, tell: Callable[[str], None] = lambda _: None) -> None:
         self.root = root
         self.noted = _read_newest(root)  # before the folders, which must therefore have its base
-        folders = sorted(filter(_CLUSTER_ID.fullmatch, root.folders()))
+        folders = sorted(filter(_CLUSTER_ID.fullmatch, {*root.folders(), self.noted or ""}))
         parts = (Part(root, folder, tell) for folder in ("", *folders))
         self.parts = [part for part in parts if part.record or part.catalog.last_index]
         self.parts.sort(key=lambda part: (bool(part.folder), part.record.number if part.record else 0))

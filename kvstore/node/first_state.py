@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import re
 import time
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -31,7 +32,8 @@ from raft.storage import StorageError
 
 log = logging.getLogger("assent.node")
 
-_OF_THE_FILE_SYSTEM: Final = {"lost+found"}
+# What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
+_NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
 
 
 class SourceUnusable(Exception):
@@ -101,8 +103,7 @@ def _read(settings: NodeSettings) -> _Found | None:
 
 
 def _read_archive(place: Place, key: EncryptionKey | None) -> _Found | None:
-    # Some tools make a folder in object storage by writing an object with an empty name.
-    if not {*place.sizes(), *place.folders()} - {"", *_OF_THE_FILE_SYSTEM}:
+    if all(map(_NO_CONTENT.fullmatch, [*place.sizes(), *place.folders()])):
         return None
     line = Line(with_key(place, key))
     if not line.based and not line.why_uncertain():

@@ -72,6 +72,9 @@ class Handler(BaseHTTPRequestHandler):
         items.append(
             f"<KeyCount>{len(items)}</KeyCount><IsTruncated>{str(len(keys) > PAGE).lower()}</IsTruncated>"
         )
+        below = [key.removeprefix(prefix) for key in objects if key.startswith(prefix) and after is None]
+        for folder in {key.partition("/")[0] for key in below if "/" in key}:
+            items.append(f"<CommonPrefixes><Prefix>{escape(prefix + folder)}/</Prefix></CommonPrefixes>")
         if len(keys) > PAGE:
             items.append(f"<NextContinuationToken>{escape(keys[PAGE - 1])}</NextContinuationToken>")
         return f"<ListBucketResult>{''.join(items)}</ListBucketResult>"

@@ -10,7 +10,9 @@ import pytest
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.errors import PlaceFailed
 from kvstore.archive.place import archive_at, fill, scratch_file, upload_checked
+from kvstore.node.first_state import SourceUnusable
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
+from tests.kvstore.archive.successors import Cluster, founded
 
 ADDRESS = f"s3://{BUCKET}/assent"
 
@@ -90,3 +92,24 @@ def test_a_server_with_habits_of_its_own(serve, monkeypatch):
     bucket.delete("missing")
     with pytest.raises(PlaceFailed, match="AWS_REQUEST_CHECKSUM_CALCULATION"):
         bucket.write("name", b"")
+
+
+def test_only_a_path_without_objects_is_an_empty_source(serve, tmp_path):
+    def refusal(verb, key, signed):
+        return (403, "AccessDenied") if key.startswith("closed") or key == "unreadable" else None
+
+    serve(refusal, {"assent/": b"", "unreadable": b"a backup", "deep/below/file": b"?"})
+    for path in ("assent", "never"):
+        assert founded(f"s3://{BUCKET}/{path}", tmp_path / "data", 1, allow_empty_source=True) is None
+    for address in ("s3://missing/assent", *(f"s3://{BUCKET}/{p}" for p in ("closed", "unreadable", "deep"))):
+        with pytest.raises(SourceUnusable):
+            founded(address, tmp_path / "data", 1, allow_empty_source=True)
+
+
+def test_the_archive_goes_on_in_a_bucket(serve, tmp_path):
+    objects, root = serve(), Bucket(ADDRESS)
+    first = Cluster(root).join().live(1)
+    second = Cluster(root, 0xBB, founded(ADDRESS, tmp_path / "second", 0xBB)).join().live(1)
+    del objects["assent/newest"]  # so that the listing has to show the folder
+    assert founded(ADDRESS, tmp_path / "third", 0xCC).revision == second.machine.revision
+    assert second.machine.revision > first.machine.revision

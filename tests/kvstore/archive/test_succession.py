@@ -88,6 +88,7 @@ def test_each_loss_restores_the_newest_cluster_whatever_the_clocks_say(site, sec
 
 def test_an_empty_source_founds_an_empty_cluster_only_if_that_is_allowed(site):
     (site.path / "lost+found").mkdir()
+    (site.path / ".keep").touch()
     with pytest.raises(SourceUnusable, match="--allow-empty-source"):
         site.found()
     assert site.found(allow_empty_source=True) is None and not site.data_dir.exists()
