@@ -147,8 +147,12 @@ def restore_moment(
     return write_node(machine, header, content, name=name, data_dir=data_dir, members=members, token=token)
 
 
-def write_moment(rebuilt: Rebuilt, backup: BackupFile) -> SnapshotMeta:
-    """Writes a backup, as `assent snapshot save` would have then. A restore sets the members."""
+def write_moment(rebuilt: Rebuilt, backup: BackupFile, replaced: Sequence[Owner] = ()) -> SnapshotMeta:
+    """Writes a backup, as `assent snapshot save` would have then. A restore sets the members.
+
+    A cluster that is restored from it replaces those in `replaced`, as if it came from their archive.
+    """
+    rebuilt.machine.replace_clusters(replaced)
     meta, content = snapshot_of(rebuilt, Configuration().encode())
     backup.write_snapshot(rebuilt.cluster_id, meta, content)
     return meta

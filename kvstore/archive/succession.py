@@ -47,8 +47,9 @@ class Seat:
         records = [part.record for part in line.parts if part.record]
         based = [part.record for part in line.based if part.record]
         is_taken = any(each.owner.cluster_id == cluster.cluster_id for each in records)
+        is_copy = any(each.origin == cluster.origin for each in replaced)  # with --keep-revisions
         for last in (based or records)[-1:]:
-            if is_taken or not any(map(last.owner.admits, replaced)):
+            if is_taken or is_copy or not any(map(last.owner.admits, replaced)):
                 raise of_another(root, last.owner, cluster)
         number = 1 + max((each.number for each in records), default=0)
         record = Record(cluster, number, tuple(each.cluster_id for each in replaced))

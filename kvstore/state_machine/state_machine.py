@@ -662,10 +662,13 @@ class StoreMachine(BaseStateMachine):
         """Raises the cluster version of a backup, for a new cluster whose members all know that version."""
         self._raise_version([0, 0, 0, RAISE_VERSION, CLUSTER_VERSION, time_ms])
 
+    def replace_clusters(self, replaced: Iterable[Identity]) -> None:
+        if self.cluster_version >= 4:  # the snapshots of earlier versions have no place for them
+            self.history.descent.replace(replaced)
+
     def await_raise(self, replaced: Iterable[Identity] = ()) -> None:
         """Makes this state of a backup the first of a new cluster. Drops the history, as the raise would."""
-        if self.cluster_version >= 4:  # the snapshots of earlier versions have no place for it
-            self.history.descent.replace(replaced)
+        self.replace_clusters(replaced)
         if self._store.compact_revision < self._store.revision:
             self._store.compact(self._store.revision)
         self._number(self.numbering._replace(awaits_raise=True))

@@ -183,7 +183,7 @@ def export(
         with replaying(place) as (line, progress):
             moment = line.moment_of(revision or at, keeps_users=keep_users)
             progress.doing = "writing the backup"
-            meta = write_moment(moment.rebuilt, backup)
+            meta = write_moment(moment.rebuilt, backup, line.clusters)
             backup.commit()
     keys = moment.rebuilt.machine.status()["keys"]
     assert isinstance(keys, int)

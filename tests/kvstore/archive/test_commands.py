@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from kvstore import protocol
 from kvstore.archive.catalog import time_of
 from kvstore.archive.encrypted_place import with_key
-from kvstore.archive.errors import NoSuchMoment
+from kvstore.archive.errors import NoSuchMoment, WrongArchive
 from kvstore.archive.place import Directory
 from kvstore.archive.replay import Replay
 from kvstore.cli import cli, exit_codes
@@ -230,3 +230,15 @@ def test_no_command_takes_the_predecessor_for_a_missing_cluster():
         assert second.cluster_id in run(*words, expect=exit_codes.CORRUPT).stderr
     assert second.cluster_id in run("list", "archive").stderr
     assert facts("export", "archive", "chosen", "--rev", first.machine.revision)
+
+
+def test_a_cluster_from_an_exported_earlier_moment_may_go_on_and_a_copy_for_a_look_may_not():
+    first, second = two_clusters()
+    run("export", "archive", "chosen", "--rev", first.machine.revision)
+    copy = Cluster(first.root, 0xDD, began_ms=LONG_AGO_MS)
+    copy.machine.replace_clusters(store_in(Path("chosen"), None, "", lambda: 0)[0].history.descent.replaced)
+    with pytest.raises(WrongArchive):
+        copy.join()
+    third = Cluster(first.root, 0xCC, founded("chosen", Path("third"), 0xCC), second.now_ms + 60_000)
+    third.join().live()
+    assert facts("export", "archive", "newest")["cluster_id"] == third.cluster_id
