@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from collections.abc import Iterable
 from typing import Protocol
 
 from actors.address import Address, address_of
@@ -38,6 +39,12 @@ class Context(Protocol):
     def connect_peer(self, node: str, endpoint: str, storage_id: int = 0) -> None: ...
 
     def disconnect_peer(self, node: str) -> None: ...
+
+    def mute(self, nodes: Iterable[str]) -> None: ...
+
+    def call(self, actor: Actor, endpoint: str, message: object) -> None: ...
+
+    def hang_up(self, endpoint: str) -> None: ...
 
     def storage_of(self, node: str) -> int: ...
 
@@ -90,6 +97,12 @@ class Actor:
         """Takes messages from nodes that have another data directory than before.
 
         They must not be obeyed. This method exists so that such a node can be told that it is refused.
+        """
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        """Takes what other nodes sent with `call`. They may be of any cluster, or be this node itself.
+
+        Unlike messages of peers, these are not checked for their order.
         """
 
     def peer_lost(self, node: str) -> None:
@@ -150,6 +163,21 @@ class Actor:
     def disconnect_peer(self, node: str) -> None:
         """End the connection to a peer. Messages in its queue are lost."""
         self._context.disconnect_peer(node)
+
+    def mute(self, nodes: Iterable[str]) -> None:
+        """From now on, drop all messages of this node for these nodes, and for no others."""
+        self._context.mute(nodes)
+
+    def call(self, endpoint: str, message: object) -> None:
+        """Send at once to this actor's namesake at a peer endpoint, whichever node is there.
+
+        The first calls are lost, until there is a connection. Raises EndpointUnusable.
+        """
+        self._context.call(self, endpoint, message)
+
+    def hang_up(self, endpoint: str) -> None:
+        """End the connection that `call` has made."""
+        self._context.hang_up(endpoint)
 
     def storage_of(self, node: str) -> int:
         """Returns the storage id of a peer, 0 if it is not known."""

@@ -8,6 +8,8 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
+ANYBODY = "\0"  # in place of a node's name: whichever node gets the frame
+
 
 class Address(NamedTuple):
     """Identifies an actor in the whole cluster."""

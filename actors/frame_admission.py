@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import count
 
-from actors.address import Address
+from actors.address import ANYBODY, Address
 from actors.drop_counters import Counters
 from actors.errors import MalformedFrame
 from actors.frame_header import (
@@ -108,7 +108,8 @@ class FrameFilter:
         # Headers that passed every check but that of the sequence, all of present lives. The key is the
         # prefix and the first byte of the sequence, which tells the connection.
         self._known: dict[bytes, tuple[_Connection, Header]] = {}
-        # The last header that `admit` refused only because of its storage id. The owner clears it.
+        # The last header that `admit` refused only because of its storage id, or that is of a call. The owner
+        # clears it.
         self.turned_away: Header | None = None
 
     def allow(self, node: str, storage_id: int = 0) -> None:
@@ -168,7 +169,9 @@ class FrameFilter:
         except MalformedFrame as error:
             report("peer_malformed_header", f"reason={error.reason!r}")
             return None
-        if self._cluster_id is not None and header.cluster_id != self._cluster_id:
+        if header.destination.node == ANYBODY:
+            self.turned_away = header
+        elif self._cluster_id is not None and header.cluster_id != self._cluster_id:
             report("peer_wrong_cluster", f"theirs={header.cluster_id} ours={self._cluster_id}")
         elif header.destination.node != self._node:
             report("peer_wrong_destination", f"destination={header.destination.node!r}")

@@ -20,7 +20,7 @@ from operator import attrgetter
 from threading import get_ident
 
 from actors.actor import NEVER, Actor
-from actors.address import Address, address_of
+from actors.address import ANYBODY, Address, address_of
 from actors.clock import Clock
 from actors.codec import MOST_MESSAGES_IN_FRAME, Codec
 from actors.drop_counters import Counters
@@ -125,6 +125,8 @@ class System:
         self._handed_over: defaultdict[tuple[str, str], deque[object]] = defaultdict(deque)
         self._peers: dict[str, str] = {}  # node to endpoint
         self._unreached: set[str] = set()  # the peers without a connection, as far as actors were told
+        self._called: set[str] = set()  # endpoints with a connection for calls
+        self._muted: frozenset[str] = frozenset()
         self._owner: int | None = None  # the thread that runs the loop
         self._stopping = False
         self._grace_seconds = 0.0
@@ -191,6 +193,29 @@ class System:
             del self.sent_bytes[node], self.received_bytes[node]
             self._transport.disconnect_peer(node)
             self._prefixes.forget(node)
+
+    def mute(self, nodes: Iterable[str]) -> None:
+        """Drop messages for these nodes, and for no others, without counting them as lost."""
+        self._muted = frozenset(nodes)
+
+    def call(self, actor: Actor, endpoint: str, message: object) -> None:
+        """Send to the actor of the same name on whichever node listens at `endpoint`, of whichever cluster.
+
+        The connection is made at the first call, and stays until `hang_up`. Without one, the message is
+        dropped. Raises EndpointUnusable.
+        """
+        link = ANYBODY + endpoint
+        if endpoint not in self._called:
+            self._transport.connect_peer(link, endpoint)
+            self._called.add(endpoint)
+        if self._transport.reaches(link):
+            header = self._prefixes.header(actor.name, Address(ANYBODY, actor.name), True)
+            self._transport.send_peer(link, header, self._encode(message), True)
+
+    def hang_up(self, endpoint: str) -> None:
+        if endpoint in self._called:
+            self._called.remove(endpoint)
+            self._transport.disconnect_peer(ANYBODY + endpoint)
 
     def storage_of(self, node: str) -> int:
         """Returns the storage id of a connected peer, 0 if it is not known."""
@@ -337,6 +362,8 @@ class System:
                 cell.is_stirred = True
                 continue
             assert to.node != self.node, f"actor {actor.name} sends to {to.actor}, which does not exist"
+            if to.node in self._muted:
+                continue
             if len(messages) == 1:
                 is_express = type(messages[0]) in self._codec.express
                 header, frame = self._prefixes.header(actor.name, to, is_express), encode(messages[0])
@@ -435,17 +462,18 @@ class System:
             cell.is_stirred = True
 
     def _pass_on_refused(self, frame: bytes) -> None:
-        """Give a frame that was refused for its storage id to `receive_refused`, if the actor has one."""
+        """Give a call to `receive_calls`, and a frame with another storage id to `receive_refused`."""
         header, self._filter.turned_away = self._filter.turned_away, None
         assert header is not None
         cell = self._by_name.get(header.destination.actor)
-        if cell is None or type(cell.actor).receive_refused is Actor.receive_refused:
+        method = "receive_calls" if header.destination.node == ANYBODY else "receive_refused"
+        if cell is None or getattr(type(cell.actor), method) is getattr(Actor, method):
             return
         try:
             messages = self._codec.decode_remote(frame)
         except MalformedFrame:
             return
-        cell.actor.receive_refused([(header.source, message) for message in messages])
+        getattr(cell.actor, method)([(header.source, message) for message in messages])
         self.flush(cell.actor)
 
     def _receive_posted(self) -> None:
@@ -461,7 +489,8 @@ class System:
         changes: dict[str, bool] = {}
         while self._transport.peer_changes:  # one by one, because another thread may add some meanwhile
             node, is_there = self._transport.peer_changes.popitem()
-            changes[node] = is_there
+            if not node.startswith(ANYBODY):
+                changes[node] = is_there
         for node, is_there in changes.items():
             (self._unreached.discard if is_there else self._unreached.add)(node)
         in_order = sorted((is_there, node) for node, is_there in changes.items())

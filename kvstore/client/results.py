@@ -213,6 +213,12 @@ class NodeStatus(NamedTuple):
     # How far the clocks of the other members are ahead of this node's, as far as it has compared them lately.
     clock_offsets_ms: Mapping[str, int] = MappingProxyType({})
     doubtful_since_ms: int = 0  # since then, the cluster's clock is behind the history's time. 0: it is not
+    has_seeds: bool = False
+    waits_for: str = ""  # why a node with seeds serves no cluster yet, as a sentence
+    voters_wanted: int = 0  # 0: the cluster has never mended itself
+    rebuilding: tuple[str, ...] = ()  # members that have begun again without data, and have not caught up
+    retired: tuple[str, ...] = ()  # learners that stayed silent. They are not among `members`
+    aside: tuple[str, ...] = ()  # folders on its machine with data that it has moved aside
     watch_id: int = 0  # differs for each node and start. 0: it relays nothing, as versions before 0.4
     relayed: int = 0  # channels of its clients to other nodes
     archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
@@ -435,8 +441,9 @@ def decode_status(result: list[Any]) -> NodeStatus:
         known[name] = _strings(fields.get(name))
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))
-    low = fields.get("space_low")
-    known["space_low"] = tuple(str(name) for name in low) if isinstance(low, list) else ()
+    known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
+    for name in ("space_low", "rebuilding", "retired", "aside"):
+        known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
     processes = fields.get("gateway_processes")
     known["gateway_processes"] = (
         tuple(_map(each) for each in processes) if isinstance(processes, list) else ()

@@ -36,6 +36,8 @@ ALARMS: Final = {
     "clock_wrong": 30.0,  # a machine that has just started sets its clock sooner
     "time_doubtful": 30.0,
     "certificate_expires": 0.0,
+    "node_waits": 10.0,
+    "other_cluster": 30.0,  # a name server may still have an address that another cluster has taken over
     "users_unconfirmed": 0.0,
 }
 DAY_SECONDS: Final = 86_400
@@ -71,6 +73,8 @@ class View(NamedTuple):
     clock_offsets_ms: Mapping[str, int] = {}  # how far the clocks of other members are ahead of this one
     is_time_doubtful: bool = False  # the cluster's clock is behind the history's time
     certificate_seconds: Mapping[str, float] = {}  # until the certificates in use expire, by file
+    waiting: Mapping[str, str] = {}  # nodes that get no place without an operator, and why
+    strangers: Mapping[str, int] = {}  # nodes among the seeds that have data of another cluster, with its id
     has_unconfirmed_users: bool = False
 
 
@@ -83,6 +87,9 @@ def causes(view: View) -> dict[Key, str]:
     found = {("member_silent", each): f"nothing is heard from {each}" for each in missed}
     found |= {("divergence", each): f"the state of {each} differs" for each in view.differing}
     found |= {("space_low", each): f"the disk of {each} is nearly full" for each in view.low_on_space}
+    found |= {("node_waits", each): text for each, text in view.waiting.items()}
+    for each, cluster_id in view.strangers.items():
+        found["other_cluster", each] = f"{each} has data of another cluster, {cluster_id:016x}"
     if view.leader_id is None and now.members:
         found["no_leader", node] = f"{node} knows no leader, so it can serve no writes"
     if missed and (lone := _cannot_be_missed(now, view.silent)):

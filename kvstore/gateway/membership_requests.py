@@ -30,6 +30,7 @@ from kvstore.protocol.admin import (
     ReplaceMember,
     SetMembers,
     UpdateMember,
+    WantVoters,
     cluster_id_of,
     encode_change_refused,
     encode_change_unfinished,
@@ -40,6 +41,7 @@ from kvstore.protocol.admin import (
     split_address,
     split_storage,
 )
+from kvstore.protocol.member_notes import is_auto, retired_among, wanted_voters
 from raft import Configuration
 from raft.actor_messages import (
     ChangeConfiguration,
@@ -90,6 +92,21 @@ _REMEDIES: Final = {
 }
 
 
+_NO_NOTES_YET: Final = "the cluster does not count its voters before all members run a version with --seeds"
+_NOT_MENDING: Final = (
+    "the leader has no --seeds, or has --no-repair, so it moves no vote by itself: use `assent member "
+    "promote` and `assent member demote`"
+)
+
+
+@dataclass(slots=True)
+class ChangeVoters:
+    """gateway to replication: write this number of wanted voters into the members' notes."""
+
+    ticket: int
+    voters: int
+
+
 @dataclass(slots=True)
 class _OpenRequest:
     """A request that is not answered yet. Owned by MembershipRequests."""
@@ -121,9 +138,11 @@ class MembershipRequests:
         self._client_endpoint = client_endpoint
         self._open_requests: dict[int, _OpenRequest] = {}  # by ticket
         self.configuration = Configuration()  # in force
-        self._is_known = False  # until replication has reported the configuration once
+        self.is_known = False  # until replication has reported the configuration once
         self.is_committed = False
         self.is_removed = False
+        self.retired: frozenset[str] = frozenset()  # learners that count for nothing until they return
+        self.mends = False  # this node has seeds, and changes the members by itself while it leads
         self._told_role = ""  # this node's role at the last check; a change may be logged
 
     # -- the membership ------------------------------------------------------------------------------------
@@ -133,7 +152,7 @@ class MembershipRequests:
         now = self.configuration
         if node == self._node and self.is_removed:
             return "removed"  # another node said so; this node's log may lack that entry
-        if node == self._node and not self._is_known:
+        if node == self._node and not self.is_known:
             return "voter"  # it has just started: clients would leave a node that waits
         if node in now.voters:
             return "voter"
@@ -157,10 +176,17 @@ class MembershipRequests:
         return self.configuration.is_joint and self.role_of(self._node) != "removed"
 
     def members(self) -> dict[str, str]:
-        return {node: self.role_of(node) for node in sorted(self.configuration.members)}
+        return {node: self.role_of(node) for node in sorted(self.configuration.members - self.retired)}
+
+    @property
+    def wanted_voters(self) -> int:
+        """0 in a cluster that has never mended itself."""
+        now = self.configuration
+        return wanted_voters(now.addresses, now.voters | now.incoming)
 
     def peer_endpoints(self) -> dict[str, str]:
-        return {node: split_address(address)[0] for node, address in self.configuration.addresses.items()}
+        addresses = self.configuration.addresses.items()
+        return {node: split_address(address)[0] for node, address in addresses if node not in self.retired}
 
     def membership(self) -> Membership:
         addresses = self.configuration.addresses
@@ -176,6 +202,8 @@ class MembershipRequests:
         """Takes a request. Its result goes to `answer` shortly before `expires_at` at the latest."""
         if isinstance(request, Initialise):
             self._initialise(ticket, request)
+        elif isinstance(request, WantVoters) and not self.mends:
+            self._refuse(ticket, _NOT_MENDING, Because.BAD_REQUEST)
         elif len(self._open_requests) >= MAX_OPEN:
             self._refuse(ticket, "too many changes wait already: ask again later", "overloaded")
         else:
@@ -226,7 +254,7 @@ class MembershipRequests:
                 self._answer_unfinished(ticket, open_request)
             elif open_request.ask_at is not None and now >= open_request.ask_at:
                 open_request.ask_at = None
-                self._ask(ticket, open_request)
+                self._ask(ticket, open_request, now)
 
     def _wrong_address(self, request: AdminRequest) -> str:
         """Returns what is wrong with the members' addresses in a request; empty if they are right.
@@ -288,6 +316,10 @@ class MembershipRequests:
         if not self.is_committed or now.is_joint:
             return False
         match request:
+            case AddMember(name, _, True) | DemoteMember(name, _) if self._may_get_vote(name):
+                return False
+            case WantVoters(voters):
+                return self.wanted_voters == voters and len(now.voters) <= voters
             case AddMember(name, address, stays_learner):
                 return name in (now.members if stays_learner else now.voters) and not self._new_addresses(
                     [(name, address)]
@@ -312,13 +344,26 @@ class MembershipRequests:
                 return target == self._node
         return False
 
-    def _ask(self, ticket: int, open_request: _OpenRequest) -> None:
+    def _may_get_vote(self, name: str) -> bool:
+        """Whether the cluster would promote this learner by itself."""
+        return name in self.configuration.learners and is_auto(self.configuration.addresses.get(name, ""))
+
+    def _ask(self, ticket: int, open_request: _OpenRequest, now_seconds: float) -> None:
         request, now = open_request.request, self.configuration
         if isinstance(request, MoveLeader):
             self._send(TransferLeadership(ticket, request.target or None))
             return
+        if isinstance(request, WantVoters) and self.wanted_voters:
+            self._send(ChangeVoters(ticket, request.voters))
+            return
+        if isinstance(request, WantVoters):  # the leader is about to write the first notes
+            open_request.refusal, open_request.reason = _NO_NOTES_YET, Because.IN_FLIGHT
+            open_request.ask_at = now_seconds + RETRY_SECONDS
+            return
         verb, nodes, addresses, is_forced = Verb.SET, [""], dict[str, str](), False
         match request:
+            case AddMember(name, _, True) if self._may_get_vote(name):
+                verb, nodes = Verb.DEMOTE, [name]
             case AddMember(name, address, stays_learner):
                 verb, nodes = (Verb.ADD_LEARNER if stays_learner else Verb.ADD_VOTER), [name]
                 addresses = self._new_addresses([(name, address)])
@@ -381,13 +426,15 @@ class MembershipRequests:
 
     def follow(self, configuration: Configuration, *, is_committed: bool, is_removed: bool) -> None:
         self.configuration = configuration
-        self._is_known = True
+        self.retired = retired_among(configuration.addresses) - {self._node}
+        self.is_known = True
         self.is_committed = is_committed
         self.is_removed = is_removed
         role = self.role_of(self._node)
         # A voter forgets all members when it learns that its disk was lost. Replication logs the remedy.
         has_lost_disk = self._told_role == "voter" and not configuration.members
-        if role != self._told_role and role in _WITHOUT_CLUSTER and not has_lost_disk:
+        is_admitted = self.mends and role == "waiting"  # only its log does not say so yet
+        if role != self._told_role and role in _WITHOUT_CLUSTER and not (has_lost_disk or is_admitted):
             log.warning("event=%s remedy=%r", role, _WITHOUT_CLUSTER[role].format(node=self._node))
         self._told_role = role
 

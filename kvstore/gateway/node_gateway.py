@@ -20,7 +20,10 @@ from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
 from kvstore.gateway.session_names import SessionNames
 from kvstore.protocol.history import version_bodies
+from kvstore.protocol.member_notes import is_auto, note_of
 from kvstore.protocol_codes import CLUSTER_VERSION
+from kvstore.seeds.hello import Hello, State, in_order
+from kvstore.seeds.member import Facts, Held, Member, Seeding
 from raft.actor_messages import (
     ChangeRefused,
     LeadershipTransferred,
@@ -33,6 +36,7 @@ from raft.actor_messages import (
     TransferLeadership,
 )
 
+NOTES_VERSION = 4  # the cluster version from which all members know the notes in their addresses
 FRESH_SECONDS = 0.2  # older alarms are recomputed, so that a client that was just refused sees the reason
 
 
@@ -47,6 +51,7 @@ class NodeGateway(GatewayActor):
         unix_time: Callable[[], float] = lambda: 0.0,
         clocks: Clocks | None = None,
         hosts: Mapping[str, str] = MappingProxyType({}),
+        seeding: Seeding | None = None,
         **others: Any,
     ) -> None:
         """With `is_open`, other machines reach the node without a key. `unix_time` is for alarms. Without
@@ -56,6 +61,9 @@ class NodeGateway(GatewayActor):
         """
         super().__init__(**others)
         self._hosts = hosts
+        self._seeding = seeding
+        self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
+        self._handlers[Held] = self._on_held
         self._is_open = is_open
         self._spare_after_seconds = spare_after_seconds
         self._unix_time = unix_time
@@ -72,7 +80,11 @@ class NodeGateway(GatewayActor):
 
     def on_start(self) -> None:
         self._peers.visit(self._hosts, self.now())
+        own = self._peers.own
+        hello = Hello(self.node, own.peer_endpoint, State.WELL, own.cluster_id, self._storage_id)
+        self._member = Member(self, hello, self._seeding)
         super().on_start()
+        self.membership.mends = self._member.mends
 
     # -- announcements and alarms ----------------------------------------------------------------------
 
@@ -81,6 +93,7 @@ class NodeGateway(GatewayActor):
         for peer in self._peers.audience():
             self.send(Address(peer, self.name), self._peers.own)
         self._announce_space()
+        self._call_seeds(now)
         self._look_for_alarms(now)
         if self._is_leader:
             self.membership.note_storages(self._known_storage)
@@ -110,13 +123,17 @@ class NodeGateway(GatewayActor):
         self._differing = message.nodes
 
     def _look_for_alarms(self, now: float) -> None:
+        extra = self._extra_learners()
         view = View(
             self.node,
             self.membership.role_of(self.node),
             self.membership.configuration,
             self._leader_id,
-            silent=self._peers.silent(now),
-            spares=[name for name, role in self.membership.members().items() if role == "spare"],
+            silent={name: seconds for name, seconds in self._peers.silent(now).items() if name not in extra},
+            spares=[name for name, role in self.membership.members().items() if role == "spare"]
+            + [name for name in extra if name not in self._peers.silent(now)],
+            waiting=self._member.waiting(),
+            strangers=self._member.strangers(),
             spare_after_seconds=self._spare_after_seconds,
             differing=self._differing,
             refused_by=self._peers.refused_by,
@@ -140,18 +157,67 @@ class NodeGateway(GatewayActor):
     def _own_figures(self) -> dict[str, object]:
         if self.now() - self._looked_at >= FRESH_SECONDS:
             self._look_for_alarms(self.now())
+        notes = {name: note_of(address) for name, address in self.membership.configuration.addresses.items()}
         return {
             **super()._own_figures(),
             "alarms": self._alarms.listed(),
+            "has_seeds": self._seeding is not None,
+            "voters_wanted": self.membership.wanted_voters,
+            "retired": in_order(self.membership.retired),
+            "rebuilding": [name for name, note in notes.items() if note.rebuilding],
             "newest_cluster_version": CLUSTER_VERSION,
             "clock_offsets_ms": self._clock_offsets_ms(),
         }
+
+    # -- the seeds -------------------------------------------------------------------------------------
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        for _, message in batch:
+            if type(message) is not Hello or not self._member.neighbours.hear(message, self.now()):
+                self.counters["malformed_hello"] += 1
+
+    def _call_seeds(self, now: float) -> None:
+        configuration = self.membership.configuration
+        if not self.membership.is_known:
+            return  # it has just started, and would pass for empty
+        facts = Facts(
+            configuration,
+            self._committed.index,
+            self._committed.configuration,
+            self._leader_id,
+            is_fenced=self._fence is not None,
+            is_complete=not self._peers.silent(now),
+            knows_notes=self._version.applied >= NOTES_VERSION,
+            differing=self._differing,
+            unix_seconds=int(self._unix_time()),
+        )
+        if (heard := self._member.tend(facts, now)) is None:
+            return
+        self.hand_over("replication", heard)
+        members = self._member.members_heard(configuration)
+        self._peers.find({each.name: each.endpoint for each in members if each.has_seeds and each.is_reached})
+        for each in members:
+            self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
+
+    def _on_held(self, message: Held) -> None:
+        self._member.holds = message.holds
+
+    def _extra_learners(self) -> list[str]:
+        """The learners that the cluster promotes or retires by itself. Nobody is woken if they go."""
+        now = self.membership.configuration
+        found = (name for name in sorted(now.learners - self.membership.retired) if self._member.mends)
+        return [
+            name
+            for name in found
+            if is_auto(now.addresses.get(name, "")) and len(now.voters) >= self.membership.wanted_voters
+        ]
 
     # -- news of the members ---------------------------------------------------------------------------
 
     def _on_membership_changed(self, message: MembershipChanged) -> None:
         super()._on_membership_changed(message)
         self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
+        self._committed = self._member_news or self._committed
         self._tell(self._peers.audience(), self._member_news)
         if self._clocks is not None:
             now = self.membership.configuration
@@ -165,7 +231,7 @@ class NodeGateway(GatewayActor):
         self._version.note_connection(node)
 
     def _other_members(self) -> frozenset[str]:
-        return self.membership.configuration.members - {self.node}
+        return self.membership.configuration.members - {self.node} - self.membership.retired
 
     def _hear(self, node: str, message: object) -> None:
         if type(message) is KnownVersion:

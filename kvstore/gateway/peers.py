@@ -16,8 +16,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from actors import Actor, Address, EndpointUnusable
-from kvstore.protocol.admin import split_address
+from kvstore.protocol.admin import join_address, split_address
 from kvstore.protocol.endpoints import parse_endpoint
+from kvstore.protocol.member_notes import retired_among
 from raft import Configuration
 from raft.core.membership import CorruptConfiguration
 from raft.core.messages import Removed
@@ -81,6 +82,8 @@ class Peers:
         self._index = 0  # of the configuration in force
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
+        self._addresses: Mapping[str, str] = {}  # of the configuration in force
+        self._found: dict[str, str] = {}  # where members have answered a call. That counts above any address
         self._frequent_until = 0.0
         self._guests: dict[str, float] = {}  # connected nodes that are no members; when each was heard last
         self._unconnected: dict[str, str] = {}  # the addresses of members whose connection could not be made
@@ -90,7 +93,12 @@ class Peers:
         self._index = index
         self._frequent_until = now + FREQUENT_FOR_SECONDS
         self.refused_by.clear()  # the change may have let this node in; otherwise it is refused again
-        members = configuration.members - {self._host.node}
+        retired = retired_among(configuration.addresses)
+        self._host.mute(retired)
+        members = configuration.members - {self._host.node} - retired
+        before, self._addresses = self._addresses, configuration.addresses
+        unchanged = {node for node in members if _place(before, node) == _place(self._addresses, node)}
+        self._found = {node: endpoint for node, endpoint in self._found.items() if node in unchanged}
         for node in self._members - members:
             self._guests[node] = now  # it may still have to learn of its removal
         self._members = members
@@ -119,14 +127,27 @@ class Peers:
                 self._news = news.index, Configuration.decode(news.configuration)
                 self._connect_members({})
 
+    def find(self, endpoints: Mapping[str, str]) -> None:
+        """Connects to members where they have answered a call, which needs no leader."""
+        moved = {
+            node: at
+            for node, at in endpoints.items()
+            if node in self._members and self._found.get(node) != at
+        }
+        if moved:
+            self._found |= moved
+            self._connect_members(self._addresses)
+
     def _connect_members(self, addresses: Mapping[str, str]) -> None:
         index, news = self._news
         if index > self._index:
             addresses = {**addresses, **news.addresses}
         for node in sorted(self._members & addresses.keys()):
             self._unconnected.pop(node, None)
-            if not self._connect(node, *split_address(addresses[node])):
-                self._unconnected[node] = addresses[node]
+            endpoint, storage_id = split_address(addresses[node])
+            endpoint = self._found.get(node, endpoint)
+            if not self._connect(node, endpoint, storage_id):
+                self._unconnected[node] = join_address(endpoint, storage_id)
 
     def _connect_again(self) -> None:
         """The node may have descriptors again. A failure was logged the first time."""
@@ -247,3 +268,7 @@ class Peers:
             reason,
             f"start {name} on the directory that it had last; if it is lost: `assent member replace {name}`",
         )
+
+
+def _place(addresses: Mapping[str, str], node: str) -> tuple[str, int]:
+    return split_address(addresses.get(node, ""))

@@ -50,7 +50,7 @@ def _data(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
             )
             yield Finding("refused", node, sentence=sentence, by=tuple(sorted(status.refused_by)))
         elif status.member == "waiting":
-            yield Finding("waiting", node)
+            yield Finding("waiting", node, status.waits_for)
 
 
 def _differences(statuses: Collection[NodeStatus]) -> Iterator[Finding]:

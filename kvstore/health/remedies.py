@@ -71,6 +71,19 @@ REMEDIES: Final = {
         "Start it again. If its disk is lost, start it on an empty data directory, and then:",
         "assent member replace {subject}",
     ),
+    "node_waits": Remedy(
+        "warning",
+        "{subject} waits for a place in the cluster",
+        "It founds a cluster or gets its place by itself, once the reason is gone. This shows the reasons of "
+        "all nodes:",
+        "assent status",
+    ),
+    "other_cluster": Remedy(
+        "warning",
+        "{subject} has data of another cluster",
+        "Find out which of the two clusters is the right one. Stop the nodes of the other one, move their "
+        "data directories away, and start them again. They then join by themselves.",
+    ),
     "unreachable": Remedy(
         "warning",
         "{subject} does not answer clients",

@@ -115,7 +115,7 @@ def _seen(
         yield "no_answer", "", "", max((node.answered_at for node in nodes), default=0.0)
         return
     waiting = [name for name, status in heard.items() if status.member == "waiting"]
-    if len(waiting) == len(heard):
+    if len(waiting) == len(heard) and not any(status.has_seeds for status in heard.values()):
         yield "no_cluster", "", "", 0.0
         return
     hears = {
@@ -126,7 +126,9 @@ def _seen(
     for finding in findings(heard.values(), hears):
         # Some end by themselves within seconds after an election or a replacement: their alarms come later.
         is_early = finding.name == "refused" and finding.subject not in waiting
-        if not is_early and finding.name not in ("divergence", "other_leader"):
+        if finding.name == "waiting" and heard[finding.subject].has_seeds:
+            yield "node_waits", finding.subject, finding.cause, 0.0
+        elif not is_early and finding.name not in ("divergence", "other_leader"):
             yield (
                 finding.name,
                 finding.subject,

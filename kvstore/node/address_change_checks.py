@@ -13,6 +13,8 @@ from kvstore.protocol.admin import (
     split_storage,
     unmarked,
 )
+from kvstore.protocol.member_notes import note_of, wanted_voters, with_note
+from raft import Configuration
 from raft.actor_messages import ChangeConfiguration
 from raft.changes import Verb
 from raft.core import Core, Role
@@ -43,6 +45,31 @@ def complete(core: Core, message: ChangeConfiguration, newcomer: int, *, is_conn
         known = core.configuration.addresses
         spares = [name for name in message.nodes if is_spare(known.get(name, ""))]
         message.addresses.update({name: unmarked(known[name]) for name in spares})
+
+
+def keep_notes(now: Configuration, message: ChangeConfiguration) -> None:
+    """Makes the notes agree with an operator's change, so that a cluster that mends itself does not undo
+    it."""
+    wanted = wanted_voters(now.addresses, now.voters | now.incoming)
+    if not wanted:
+        return
+    if message.verb == Verb.SET:
+        wanted = len(message.nodes)
+    elif message.verb in (Verb.ADD_VOTER, Verb.PROMOTE):
+        wanted = max(wanted, len(now.voters | now.incoming | {*message.nodes}))
+    for name in () if message.verb == Verb.REMOVE else message.nodes:
+        note = note_of(now.addresses.get(name, ""))._replace(voters=wanted, retired=0)
+        if address := message.addresses.get(name) or now.addresses.get(name):
+            message.addresses[name] = with_note(
+                address, note._replace(auto=0) if message.verb == Verb.DEMOTE else note
+            )
+
+
+def with_voters(now: Configuration, voters: int) -> dict[str, str]:
+    """Returns the members' addresses with another number of wanted voters."""
+    return {
+        name: with_note(each, note_of(each)._replace(voters=voters)) for name, each in now.addresses.items()
+    }
 
 
 def _move(core: Core, message: ChangeConfiguration) -> None:

@@ -62,6 +62,13 @@ class NodeGuard(DetailedGuard):
         self._keys_of_owner = {number: numbers for numbers in by_owner.values() for number in numbers}
         self.judge_again()
 
+    def forget_users(self) -> None:
+        """The node begins again, maybe with other data. Nothing here may keep the earlier store alive."""
+        self._users, self._keys_of_owner = {}, {}
+        self._current_at, self._asked_at = -math.inf, None
+        self.may, self.extent_of = lambda number, right: False, lambda number: frozenset()
+        self.ask_gateway = self.judge_again = self.judge_waiting = lambda: None
+
     def note_current(self) -> None:
         """The gateway has passed on every key that was added before it was asked."""
         if self._asked_at is not None:

@@ -23,6 +23,7 @@ from kvstore.node.node_without_cluster import wait_to_be_added
 from kvstore.node.settings import MOST_ELECTION_MS, NodeSettings
 from kvstore.node.systemd import ServiceManager
 from kvstore.protocol.admin import endpoints_of, split_address
+from kvstore.seeds.member import Seeding
 from raft import Configuration
 from raft.disk.data_directory import IDENTITY_NAME, DataDirectory, Founding, read_founding
 from raft.disk.file_system import failure_of
@@ -56,6 +57,7 @@ class Origin:
     forget_members: Callable[[], None] = lambda: None
     # Members of the cluster that this node waits to be added to, with their peer endpoints.
     hosts: Mapping[str, str] = field(default_factory=dict)
+    seeding: Seeding | None = None  # None: the node has no seeds
 
 
 def open_directory(
@@ -75,7 +77,7 @@ def open_directory(
     except OSError as error:
         raise failure_of(error, "list_directory", settings.data_dir) from error
     if found is not None:
-        _check_ids(settings, found)
+        check_ids(settings, found)
         if settings.cluster and found.members in (None, settings.cluster):
             # Only another cluster token gives another id, which DataDirectory refuses.
             return _open(settings, f"{settings.cluster_id:016x}", None)
@@ -100,7 +102,7 @@ def origin_of(founding: Founding, settings: NodeSettings) -> Origin:
     return Origin(int(founding.cluster_id, 16), storage_id, members)
 
 
-def _check_ids(settings: NodeSettings, found: Founding) -> None:
+def check_ids(settings: NodeSettings, found: Founding) -> None:
     """Refuses the directory of another program that embeds Raft: its ids may be any text."""
     for name, value in (("cluster_id", found.cluster_id), ("storage_id", found.storage_id or "0")):
         if not _ID.fullmatch(value):
@@ -113,7 +115,7 @@ def compare_endpoint(settings: NodeSettings, configuration: Configuration) -> No
     The log may be old, and the known endpoint may lead here through another machine. So this is no error.
     """
     known, _ = split_address(configuration.addresses.get(settings.name, ""))
-    if known not in ("", settings.advertised_peer):
+    if known not in ("", settings.advertised_peer) and not settings.seeds:
         log.warning(
             "event=other_peer_endpoint peer=%s known_as=%s reason=%r remedy=%r",
             settings.advertised_peer,

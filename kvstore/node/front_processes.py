@@ -46,6 +46,7 @@ class SideProcess:
         value."""
         self._name = command
         self._key_of = key_of
+        self._guard = guard
         # Open until the node ends, because the thread that writes there outlives this object.
         self._key_file = None if guard is None else _nameless_file()
         flags = {
@@ -81,6 +82,8 @@ class SideProcess:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._is_ending.set()
+        if self._guard is not None:
+            self._guard.followers.remove(self._write_key)
         os.close(self._held_open)
         if self._process is not None:
             self._process.terminate()  # it may still be starting, and so not look at the pipe yet

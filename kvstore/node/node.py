@@ -21,8 +21,7 @@ from dataclasses import replace
 from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 from math import ceil
-
-import psutil
+from typing import NamedTuple
 
 from actors import (
     Clock,
@@ -42,6 +41,7 @@ from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
+from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
@@ -60,10 +60,13 @@ from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
 from kvstore.node.raise_after_restore import RaiseAfterRestore
+from kvstore.node.seeded_lives import Lives
+from kvstore.node.seeded_process import run_lives
 from kvstore.node.settings import NodeSettings
 from kvstore.node.store_replication import StoreReplication
 from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
+from kvstore.node.vitals import process_vitals
 from kvstore.process import logs
 from kvstore.process.memory import (
     freeze,
@@ -74,6 +77,7 @@ from kvstore.process.memory import (
 )
 from kvstore.process.signals import stopping_signals
 from kvstore.protocol.admin import split_address
+from kvstore.seeds.hello import Hello
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
@@ -95,10 +99,8 @@ log = logging.getLogger("assent.node")
 
 # The protocol limits the frames of clients and the topics of the watch plane.
 LIMITS = TransportLimits(client_frame_bytes=protocol.MAX_FRAME_BYTES, topic_bytes=protocol.MAX_TOPIC_BYTES)
-VITALS_SECONDS = 1.0  # the figures of a process are looked up again after this time
 _FIRST_LOCAL_TAG = 192  # these messages never leave the node, so their tags may change at any time
 
-Vitals = Callable[[], dict[str, object]]
 MakeTransport = Callable[[TransportLimits, NodeGuard | None], Transport]
 
 
@@ -121,55 +123,90 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     stopping = _Stopping(settings.election_timeout_ms / 1000, manager)
     with ExitStack() as stack:
         stack.enter_context(http_process(settings, guard))  # which tells that a node is alive while it starts
-        directory, hosts = None, dict[str, str]()
-        if await_own_names(settings, lambda: stopping.is_asked):
-            directory = open_directory(settings, lambda: stopping.is_asked, guard, manager, hosts)
-        if directory is not None:
+        process = _Process(limits, guard, stopping, manager, make_transport)
+        hosts: dict[str, str] = {}
+        goes_on = await_own_names(settings, lambda: stopping.is_asked)
+        if goes_on and settings.seeds:
+            run_lives(settings, process.live, lambda: stopping.is_asked)
+        elif goes_on and (
+            directory := open_directory(settings, lambda: stopping.is_asked, guard, manager, hosts)
+        ):
             stack.enter_context(closing(directory))
-            _serve(settings, directory, hosts, limits, guard, stopping, manager, make_transport)
+            process.serve(settings, directory, hosts)
     log.info("stopped")
 
 
-def _serve(
-    settings: NodeSettings,
-    directory: DataDirectory,
-    hosts: dict[str, str],
-    limits: TransportLimits,
-    guard: NodeGuard | None,
-    stopping: _Stopping,
-    manager: ServiceManager,
-    make_transport: MakeTransport,
-) -> None:
-    """Reads the node's data, opens its ports and serves until it is told to stop."""
-    stop_collecting()
-    keep_freed_memory()
-    manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
-    system = build_system(
-        settings,
-        directory.open_log(),
-        fence=directory.fence(),
-        transport=make_transport(limits, guard),
-        clock=SystemClock(),
-        unix_time=time.time,
-        rng=random.Random(secrets.randbits(64)),
-        origin=replace(
-            origin_of(directory.founding, settings), forget_members=directory.forget_members, hosts=hosts
-        ),
-        guard=guard,
-    )
-    stopping.watch_over(system)
-    freeze()
-    use_large_pages()
-    log.info(
-        "started pid=%d client=%s watch=%s peer=%s",
-        os.getpid(),
-        *map(system.endpoint, ("client", "watch", "peer")),
-    )
-    if settings.insecure and guard is None:
-        log.warning("insecure=true everyone who reaches these addresses can read and write all data")
-    manager.tell_ready(system, f"serves clients at {settings.advertised_client}")
-    with etcd_process(settings, guard):
-        system.run()
+class _Process(NamedTuple):
+    """What stays when a node with seeds begins another life."""
+
+    limits: TransportLimits
+    guard: NodeGuard | None
+    stopping: _Stopping
+    manager: ServiceManager
+    make_transport: MakeTransport
+
+    def live(self, settings: NodeSettings, lives: Lives, directory: DataDirectory | None) -> None:
+        if self.guard is not None:
+            self.guard.forget_users()
+        if directory is not None:
+            self.serve(settings, directory, {}, lives)
+            return
+        about: dict[str, object] = {"version": package_version(), "libzmq": library_version()}
+        with closing(self.make_transport(self.limits, self.guard)) as transport:
+            system = lives.build_waiting(settings, transport, SystemClock(), _make_codec(), about)
+            join_guard(self.guard, system, transport, settings)
+            self.stopping.watch_over(system)
+            log.info("waiting name=%s peer=%s", settings.name, settings.advertised_peer)
+            self.manager.tell_ready(system, "waits for its cluster")
+            system.run()
+
+    def serve(
+        self,
+        settings: NodeSettings,
+        directory: DataDirectory,
+        hosts: dict[str, str],
+        lives: Lives | None = None,
+    ) -> None:
+        """Reads the node's data, opens its ports and serves until it is told to stop."""
+        stop_collecting()
+        keep_freed_memory()
+        self.manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
+        origin = replace(
+            origin_of(directory.founding, settings),
+            forget_members=directory.forget_members,
+            hosts=hosts,
+            seeding=None if lives is None else lives.seeding(),
+        )
+        with ExitStack() as undo:  # the process may go on after damage was found
+            storage = directory.open_log()
+            undo.callback(storage.abandon)
+            system = build_system(
+                settings,
+                storage,
+                fence=directory.fence(),
+                transport=undo.enter_context(closing(self.make_transport(self.limits, self.guard))),
+                clock=SystemClock(),
+                unix_time=time.time,
+                rng=random.Random(secrets.randbits(64)),
+                origin=origin,
+                guard=self.guard,
+            )
+            undo.pop_all()
+        if lives is not None:
+            lives.stop = system.stop
+        self.stopping.watch_over(system)
+        freeze()
+        use_large_pages()
+        log.info(
+            "started pid=%d client=%s watch=%s peer=%s",
+            os.getpid(),
+            *map(system.endpoint, ("client", "watch", "peer")),
+        )
+        if settings.insecure and self.guard is None:
+            log.warning("insecure=true everyone who reaches these addresses can read and write all data")
+        self.manager.tell_ready(system, f"serves clients at {settings.advertised_client}")
+        with etcd_process(settings, self.guard):
+            system.run()
 
 
 class _Stopping:
@@ -292,9 +329,11 @@ def _make_codec() -> Codec:
     codec.register(FIRST_FREE_TAG + 7, ClockReading, remote=True)  # 6 had another meaning in version 0.3
     for tag, relayed in enumerate((Forwarded, Returned, OpenChannels), FIRST_FREE_TAG + 20):
         codec.register(tag, relayed, remote=True)
+    codec.register(FIRST_FREE_TAG + 8, Hello, remote=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)
+    codec.register(_FIRST_LOCAL_TAG + 3, ChangeVoters)
     return codec
 
 
@@ -308,7 +347,7 @@ def _make_gateway(
     unix_time: Callable[[], float],
     clocks: Clocks | None,
 ) -> RelayingGateway:
-    process = process_vitals(clock)
+    process = process_vitals(clock, settings.data_dir)
 
     def vitals() -> dict[str, object]:
         return {**process(), "watchers": system.connections(WATCH_PORT), "gateway_processes": []}
@@ -317,6 +356,7 @@ def _make_gateway(
         incarnation=system.incarnation,
         vitals=vitals,
         hosts=origin.hosts,
+        seeding=origin.seeding,
         is_open=settings.is_open,
         spare_after_seconds=settings.spare_after_seconds,
         unix_time=unix_time,
@@ -442,48 +482,6 @@ def _make_election(settings: NodeSettings, rng: random.Random) -> ElectionActor:
         rng=rng,
         priority=settings.priority,
     )
-
-
-def process_vitals(clock: Clock) -> Vitals:
-    """Returns a function that gives this process's figures for the status: memory, CPU time and open files.
-
-    A figure that the system does not give is missing. All are looked up once a second at most, because that
-    takes half a millisecond with 700 open files and four with 4000. A client that looks for a leader asks for
-    the status dozens of times a second.
-    """
-    seen: dict[str, object] = {}
-    seen_at = float("-inf")
-
-    def vitals() -> dict[str, object]:
-        nonlocal seen, seen_at
-        now = clock.now()
-        if now - seen_at >= VITALS_SECONDS:
-            seen, seen_at = _look_up_vitals(os.getpid()), now
-        return seen
-
-    return vitals
-
-
-def _look_up_vitals(pid: int) -> dict[str, object]:
-    found: dict[str, object] = {"pid": pid}
-    # The process may have no descriptor left to read them with, or see only a part of /proc.
-    with suppress(psutil.Error, OSError):
-        process = psutil.Process(pid)
-        for name, look_up in _FIGURES.items():
-            with suppress(psutil.Error, OSError):
-                found[name] = look_up(process)
-    return found
-
-
-_FIGURES: dict[str, Callable[[psutil.Process], object]] = {
-    "memory_bytes": lambda process: process.memory_info().rss,
-    "cpu_seconds": lambda process: sum(process.cpu_times()[:2]),
-    "open_files": lambda process: process.num_fds(),
-    "started_at": lambda process: process.create_time(),
-    "virtual_memory_bytes": lambda process: process.memory_info().vms,
-}
-if sys.platform == "linux":
-    _FIGURES["most_open_files"] = lambda process: process.rlimit(psutil.RLIMIT_NOFILE)[0]
 
 
 def package_version() -> str:

@@ -56,20 +56,16 @@ class WaitingActor(Actor):
 
     name = "gateway"
 
-    def __init__(
-        self, settings: NodeSettings, make_directory: MakeDirectory, about: dict[str, object]
-    ) -> None:
+    def __init__(self, settings: NodeSettings, about: dict[str, object]) -> None:
         super().__init__()
         self._settings = settings
-        self._make_directory = make_directory
         self._about = about
-        self.directory: DataDirectory | None = None  # not None: the waiting is over
 
-    def receive(self, batch: list[tuple[Address, object]]) -> None:
-        for sender, message in batch:
-            if type(message) is Announce and message.cluster_id and self.directory is None:
-                log.info("added_by=%s cluster=%016x", sender.node, message.cluster_id)
-                self.directory = self._make_directory(message.cluster_id, {})
+    def _initialise(self, request: Initialise) -> bytes:
+        raise NotImplementedError
+
+    def _refusal(self) -> str:
+        return f"{self._settings.name} waits to be added to a cluster"
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
         for connection, payload in frames:
@@ -88,8 +84,7 @@ class WaitingActor(Actor):
             elif request.kind == protocol.ADMIN:
                 reply = protocol.encode_results(first, 1, self._administer(request.bodies[0]))
             else:
-                text = f"{self._settings.name} waits to be added to a cluster"
-                reply = protocol.encode_refused(first, count, protocol.NOT_MEMBER, text)
+                reply = protocol.encode_refused(first, count, protocol.NOT_MEMBER, self._refusal())
             self.send_frame(port, connection, reply)
 
     def _administer(self, body: bytes) -> bytes:
@@ -98,24 +93,13 @@ class WaitingActor(Actor):
         except protocol.MalformedFrame as error:
             packed: bytes = msgpack.packb((protocol.BAD_REQUEST, error.reason))
             return packed
-        name, peer = self._settings.name, self._settings.advertised_peer
+        name = self._settings.name
         if not isinstance(request, Initialise):
             text = (
                 f"{name} is of no cluster yet: `assent cluster init` makes one, `assent member add` joins one"
             )
             return encode_change_refused(text, NOT_INITIALISED)
-        cluster_id = cluster_id_of(request.nonce)
-        if self._settings.priority == 0:
-            # The only member of a cluster must lead: otherwise nobody could add a second one.
-            text = f"{name} has priority 0 and never leads: begin with another, or start it with --priority 1"
-            return encode_change_refused(text, TransferReason.NEVER_LEADS)
-        if self.directory is None:
-            log.info("initialised cluster=%016x", cluster_id)
-            self.directory = self._make_directory(cluster_id, {name: peer})
-        elif int(self.directory.identity.cluster_id, 16) != cluster_id:
-            return encode_change_refused(f"{name} has joined a cluster at this moment", "already_initialised")
-        member = Member(name, "voter", peer, self._settings.advertised_client)
-        return encode_membership(Membership(f"{cluster_id:016x}", "", False, [member]))
+        return self._initialise(request)
 
     def _status(self) -> dict[str, object]:
         settings = self._settings
@@ -146,14 +130,46 @@ class WaitingActor(Actor):
         }
 
 
+class WaitingForOperator(WaitingActor):
+    """A node without seeds waits for `cluster init`, or for a cluster that has added it."""
+
+    def __init__(
+        self, settings: NodeSettings, make_directory: MakeDirectory, about: dict[str, object]
+    ) -> None:
+        super().__init__(settings, about)
+        self._make_directory = make_directory
+        self.directory: DataDirectory | None = None  # not None: the waiting is over
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        for sender, message in batch:
+            if type(message) is Announce and message.cluster_id and self.directory is None:
+                log.info("added_by=%s cluster=%016x", sender.node, message.cluster_id)
+                self.directory = self._make_directory(message.cluster_id, {})
+
+    def _initialise(self, request: Initialise) -> bytes:
+        name, peer = self._settings.name, self._settings.advertised_peer
+        cluster_id = cluster_id_of(request.nonce)
+        if self._settings.priority == 0:
+            # The only member of a cluster must lead: otherwise nobody could add a second one.
+            text = f"{name} has priority 0 and never leads: begin with another, or start it with --priority 1"
+            return encode_change_refused(text, TransferReason.NEVER_LEADS)
+        if self.directory is None:
+            log.info("initialised cluster=%016x", cluster_id)
+            self.directory = self._make_directory(cluster_id, {name: peer})
+        elif int(self.directory.identity.cluster_id, 16) != cluster_id:
+            return encode_change_refused(f"{name} has joined a cluster at this moment", "already_initialised")
+        member = Member(name, "voter", peer, self._settings.advertised_client)
+        return encode_membership(Membership(f"{cluster_id:016x}", "", False, [member]))
+
+
 def build_waiting_system(
     settings: NodeSettings, make_directory: MakeDirectory, *, transport: Transport, about: dict[str, object]
-) -> tuple[System, WaitingActor]:
+) -> tuple[System, WaitingForOperator]:
     codec = Codec()
     codec.register(FIRST_FREE_TAG, Announce, remote=True)
     codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)  # ignored
     system = System(settings.name, transport, SystemClock(), codec, cluster_id=None, welcomes_strangers=True)
-    actor = WaitingActor(settings, make_directory, about)
+    actor = WaitingForOperator(settings, make_directory, about)
     system.add(actor)
     system.open_peer_port(settings.peer)
     system.open_client_port(actor, CLIENT_PORT, settings.client)

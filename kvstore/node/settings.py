@@ -116,8 +116,6 @@ class NodeSettings:
     log_format: str = "text"
     log_level: str = "info"
     insecure: bool = False
-    restore_from: str = ""  # the archive or backup with which a cluster begins, if one is founded
-    allow_empty_source: bool = False
     encryption_key: Path | None = None  # of `restore_from`
 
     @property
@@ -229,6 +227,10 @@ def _file(value: object) -> Path:
     if not path.is_file():
         raise ValueError(f"there is no file {str(path)!r}")
     return path
+
+
+def _optional_file(value: object) -> Path | None:
+    return None if value == "" else _file(value)
 
 
 def _key_file(value: object) -> Path:
@@ -381,6 +383,7 @@ _SETTINGS = (
     _Setting("no_repair", _flag, "true or false", False, False),
     _Setting("restore_from", _text, "the address of an archive or of a backup file", "", False),
     _Setting("allow_empty_source", _flag, "true or false", False, False),
+    _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
     _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),
     _Setting("advertise_client", _reachable, endpoints.EXPECTED, "", False),
     _Setting("advertise_watch", _reachable, endpoints.EXPECTED, "", False),
@@ -436,7 +439,7 @@ _FOR_A_SINGLE_NODE = frozenset(
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
         *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),
-        *("log_format", "log_level", "insecure", "advertise_client", "advertise_watch"),
+        *("log_format", "log_level", "insecure", "encryption_key", "advertise_client", "advertise_watch"),
     }
 )
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from kvstore.protocol.admin import is_spare, unmarked
+from kvstore.protocol.member_notes import note_of, with_note
 from raft import Configuration
 from raft.core import Core
 from raft.core.errors import ConfigurationRefused
@@ -37,8 +38,9 @@ def begin_takeover(core: Core, silent_timeouts: Mapping[str, int], most_timeouts
         if not (is_spare(address) and core.progress[spare].is_live):
             continue
         voters, learners = now.voters - {silent} | {spare}, now.learners - {spare}
+        addresses = {spare: with_note(unmarked(address), note_of(address))}
         try:
-            core.propose_configuration(Configuration(voters, learners, addresses={spare: unmarked(address)}))
+            core.propose_configuration(Configuration(voters, learners, addresses=addresses))
         except ConfigurationRefused:
             continue
         return Takeover(spare, silent)

@@ -13,7 +13,8 @@ acknowledged writes. So, while a node is blank:
    until then, no member answers it.
 4. A member of another cluster never answers. So no second cluster begins beside a restored one.
 
-A node that waits to be added never votes while it is blank.
+A node that waits to be added never votes while it is blank. None of this applies to a node that finds its own
+storage id in a configuration: its disk is the one that the members know.
 
 The question is a pre-vote for term 0. Its answer changes nothing, every version answers it, and only nodes
 that are let in get one. Knows the core, its messages and the clock.
@@ -25,19 +26,27 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from math import ceil, inf
 from typing import Any, Final
 
 from actors import Address
 from kvstore.gateway.clocks import Clocks
 from kvstore.gateway.lease_renewals import is_renewal
+from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.peers import StorageRefused
-from kvstore.node.address_change_checks import complete
+from kvstore.node.address_change_checks import complete, keep_notes, with_voters
+from kvstore.node.mending import scene_of, take_step
 from kvstore.node.spares import begin_takeover
-from kvstore.protocol.admin import split_address
+from kvstore.protocol.admin import join_address, split_address, split_storage
 from kvstore.protocol.history import is_step, time_body
+from kvstore.protocol.member_notes import retired_among
+from kvstore.seeds.hello import storage_in
+from kvstore.seeds.member import Heard, Held
+from kvstore.seeds.steward import applicant_for, holds
 from raft import Configuration
 from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused, Propose
-from raft.core import Core
+from raft.changes import Verb
+from raft.core import Core, Role
 from raft.core.errors import ConfigurationRefused
 from raft.core.messages import AppendEntries, PreVoteResponse, Removed, RequestPreVote, RequestVote
 from raft.replication.replication_actor import ReplicationActor
@@ -52,6 +61,8 @@ WARN_AGAIN_SECONDS: Final = 30.0
 # Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
 PAUSE_SECONDS: Final = 0.01
 OLD_TIME_SECONDS: Final = 0.1
+QUIET_SECONDS: Final = 3.0  # without an answer; then a node of the same name may take a member's place
+HEARD_SECONDS: Final = 2.0  # for which the gateway's news of other nodes counts
 QUESTION: Final = RequestPreVote(0, 0, 0)
 _ANSWERS: Final = (PreVoteResponse, Removed)
 _ELECTION: Final = (RequestPreVote, PreVoteResponse, RequestVote, Campaign)
@@ -81,6 +92,10 @@ class StoreReplication(ReplicationActor):
         super().__init__(core, storage, **others)
         core.is_same_member = self._is_same_member
         self._local[ChangeConfiguration] = self._change_members
+        self._local[ChangeVoters] = self._change_voters
+        self._local[Heard] = self._note_heard
+        self._news: tuple[Heard | None, float] = None, -inf
+        self._quiet_timeouts = ceil(QUIET_SECONDS / connect_seconds)
         self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
         self._storage_id = storage_id
@@ -94,7 +109,11 @@ class StoreReplication(ReplicationActor):
         self._unheard: set[str] = set()
         self._waits = not core.is_withdrawn and not core.configuration.members  # blank, waits to be added
         self._is_refused = False  # a member knows this node with another data directory
-        if not core.is_withdrawn and core.node_id in core.configuration.voters:
+        if (
+            not core.is_withdrawn
+            and core.node_id in core.configuration.voters
+            and not self._is_in(core.configuration)
+        ):
             self._unheard |= core.configuration.members - self._heard
         # Messages of elections that came while the node may not vote: the last of each kind and sender.
         self._kept: dict[tuple[str, type], tuple[Address, object]] = {}
@@ -104,7 +123,7 @@ class StoreReplication(ReplicationActor):
     def addresses(self) -> dict[str, str]:
         """The other members and their addresses in the configuration."""
         now = self._core.configuration
-        others = sorted(now.members - {self._core.node_id})
+        others = sorted(now.members - {self._core.node_id} - retired_among(now.addresses))
         return {node: now.addresses[node] for node in others if node in now.addresses}
 
     def on_start(self) -> None:
@@ -156,12 +175,45 @@ class StoreReplication(ReplicationActor):
 
     def _change_members(self, message: ChangeConfiguration) -> None:
         name = message.nodes[0] if message.nodes else ""
+        if message.verb == Verb.RENEW and not message.addresses:
+            self._name_applicant(message, name)
         try:
             complete(self._core, message, self.refused_storage_of(name), is_connected=self.reaches(name))
         except ConfigurationRefused as refusal:
             self.send_local("gateway", ChangeRefused(message.ticket, refusal.reason, refusal.detail))
         else:
+            keep_notes(self._core.configuration, message)
             self._admin_requests.change(message)
+
+    def _name_applicant(self, message: ChangeConfiguration, name: str) -> None:
+        """A node with seeds sends no frames as a member before it has its place. It offers a storage id."""
+        heard, now, peer = self._fresh_news(), self._core.configuration, self._core.progress.get(name)
+        hello = heard and applicant_for(now, heard.hellos[0].cluster_id, heard.hellos, name)
+        if hello and peer and (not peer.is_live or hello.storage_id == storage_in(now, name)):
+            place = split_storage(now.addresses[name])[0].replace(
+                split_address(now.addresses[name])[0], hello.endpoint
+            )
+            message.addresses[name] = join_address(place, hello.offered_id)
+
+    def _change_voters(self, message: ChangeVoters) -> None:
+        addresses = with_voters(self._core.configuration, message.voters)
+        self._admin_requests.change(
+            ChangeConfiguration(message.ticket, Verb.MOVE, sorted(addresses), addresses, False)
+        )
+
+    def _note_heard(self, heard: Heard) -> None:
+        self._news = heard, self.now()
+        ours = (hello for hello in heard.hellos if hello.cluster_id == heard.hellos[0].cluster_id)
+        if self._is_blank() and any(self._is_in(hello.configuration) for hello in ours):
+            self._unheard.clear()
+            self._waits = False
+
+    def _fresh_news(self) -> Heard | None:
+        heard, at = self._news
+        return heard if self.now() - at <= HEARD_SECONDS else None
+
+    def _is_in(self, configuration: Configuration) -> bool:
+        return storage_in(configuration, self._core.node_id) == self._storage_id != 0
 
     def _check_health(self) -> None:
         super()._check_health()
@@ -172,6 +224,11 @@ class StoreReplication(ReplicationActor):
                 *found,
                 f"add another spare. The name {found.silent} cannot be used again",
             )
+        if self._core.role is Role.LEADER and (heard := self._fresh_news()) is not None:
+            limits = self._quiet_timeouts, self._spare_after_timeouts
+            scene = scene_of(self._core, heard, self._health.silent_timeouts, *limits)
+            self.hand_over("gateway", Held(holds(scene)))
+            take_step(self._core, scene)
 
     # -- while it is blank -----------------------------------------------------------------------------
 

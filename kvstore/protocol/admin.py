@@ -20,6 +20,7 @@ from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame, unpack_gua
 from kvstore.protocol_codes import NONCE_BYTES
 
 MAX_MEMBERS: Final = 64
+MAX_WANTED_VOTERS: Final = 9
 _MAX_ENDPOINT_CHARACTERS: Final = 300  # a host name has at most 253
 
 # Error messages quote what was typed, but at most this much.
@@ -115,6 +116,12 @@ class UpdateMember(NamedTuple):
     is_forced: bool
 
 
+class WantVoters(NamedTuple):
+    """A cluster that mends itself keeps this number of voters from now on, as far as it has the nodes."""
+
+    voters: int
+
+
 AdminRequest = (
     ListMembers
     | AddMember
@@ -127,6 +134,7 @@ AdminRequest = (
     | DemoteMember
     | UpdateMember
     | AddSpare
+    | WantVoters
 )
 
 _VERBS: Final[dict[int, type[AdminRequest]]] = {
@@ -141,6 +149,7 @@ _VERBS: Final[dict[int, type[AdminRequest]]] = {
     9: DemoteMember,
     10: UpdateMember,
     11: AddSpare,
+    12: WantVoters,
 }
 _NUMBERS: Final = {kind: number for number, kind in _VERBS.items()}
 
@@ -208,6 +217,12 @@ def _check_members(members: object) -> tuple[tuple[str, str], ...]:
     return pairs
 
 
+def _check_voters(voters: object) -> int:
+    if type(voters) is not int or not 1 <= voters <= MAX_WANTED_VOTERS:
+        raise MalformedFrame(f"the number of voters is 1 to {MAX_WANTED_VOTERS}")
+    return voters
+
+
 def _check_nonce(nonce: object) -> bytes:
     if type(nonce) is not bytes or len(nonce) != NONCE_BYTES:
         raise MalformedFrame(f"a nonce is {NONCE_BYTES} bytes")
@@ -225,6 +240,7 @@ _CHECKS: Final[dict[str, Callable[[object], Any]]] = {
     "is_forced": _check_flag,
     "members": _check_members,
     "nonce": _check_nonce,
+    "voters": _check_voters,
 }
 
 
@@ -292,6 +308,7 @@ def decode_membership(result: list[Any]) -> Membership:
 # storage id, once that is known. Between the two, the address of a spare has this mark. Nodes of earlier
 # versions keep it, but cannot connect to the spare until it has replaced a voter.
 _SPARE_MARK: Final = "#spare"
+NOTE_MARK: Final = "#note:"  # before the storage id, in a cluster that mends itself: see member_notes.py
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -305,8 +322,8 @@ def split_storage(address: str) -> tuple[str, int]:
     """Like split_address(), but the endpoint keeps the mark of a spare."""
     place, mark, storage = address.rpartition("#")
     if mark and len(storage) == 16 and not set(storage) - set("0123456789abcdef"):
-        return place, int(storage, 16)
-    return address, 0
+        return place.partition(NOTE_MARK)[0], int(storage, 16)
+    return address.partition(NOTE_MARK)[0], 0
 
 
 def join_address(place: str, storage_id: int) -> str:

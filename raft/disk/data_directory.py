@@ -37,8 +37,10 @@ DRAFT_NAME = "identity.tmp"
 LOG_NAME = "wal"
 RESTORING_NAME = "restoring"  # without an identity: a restore of a snapshot is unfinished
 RECOVERING_NAME = "recovering"  # the old state is being exchanged for that of a new cluster
-# Files that an interrupted start may leave, and one that file systems make.
-OWN_NAMES = frozenset({LOCK_NAME, DRAFT_NAME, LOG_NAME, "lost+found"})
+TICKET_NAME = "ticket"  # of a node that waits for its identity, and has claimed the directory
+ASIDE_NAME = "aside"  # a folder with data that a node has given up
+NO_DATA_NAMES = frozenset({LOCK_NAME, TICKET_NAME, f"{TICKET_NAME}.tmp", ASIDE_NAME, "lost+found"})
+OWN_NAMES = NO_DATA_NAMES | {DRAFT_NAME, LOG_NAME}  # with those that an interrupted start may leave
 LONGEST_PID_DIGITS = 10
 _FIELDS = ("format", "cluster_id", "node_id", "storage_id", "members")  # the last two are optional
 _STORAGE_ID = re.compile("[0-9a-f]{1,32}")
@@ -161,11 +163,9 @@ class DataDirectory:
         if IDENTITY_NAME in names:
             self._compare()
             return
-        strangers = sorted(name for name in names if name not in OWN_NAMES and not name.startswith("."))
-        if not {RESTORING_NAME, FENCE_NAME, FENCE_DRAFT_NAME}.isdisjoint(strangers):
+        if not {RESTORING_NAME, FENCE_NAME, FENCE_DRAFT_NAME}.isdisjoint(names):
             raise _why_without_identity(self.path, names)
-        if strangers:
-            raise WrongDirectory(self.path, "content", expected="an empty directory", found=strangers[0])
+        refuse_strangers(self.path, names)
 
     def _claim(self, names: Collection[str]) -> None:
         """Make a new directory this node's."""
@@ -196,6 +196,13 @@ class DataDirectory:
         if self.founding.members is not None:
             content["members"] = dict(self.founding.members)
         write_fields(disk, self.path, IDENTITY_NAME, content)
+
+
+def refuse_strangers(path: Path, names: Collection[str]) -> None:
+    """Raises WrongDirectory if a directory without an identity has files that may be another program's."""
+    strangers = sorted(name for name in names if name not in OWN_NAMES and not name.startswith("."))
+    if strangers and TICKET_NAME not in names:
+        raise WrongDirectory(path, "content", expected="an empty directory", found=strangers[0])
 
 
 def _refuse_half_recovered(path: Path, names: Collection[str]) -> None:

@@ -15,9 +15,10 @@ from raft.core.entries import HardState, SnapshotMeta
 from raft.disk.data_directory import (
     DRAFT_NAME,
     IDENTITY_NAME,
-    LOCK_NAME,
     LOG_NAME,
+    NO_DATA_NAMES,
     RESTORING_NAME,
+    TICKET_NAME,
     DataDirectory,
 )
 from raft.disk.file_system import Files
@@ -53,7 +54,9 @@ def check_free(path: Path) -> None:
 
 def _check_names(path: Path, names: Collection[str]) -> None:
     leftovers = {LOG_NAME, DRAFT_NAME, RESTORING_NAME} if _is_unfinished(names) else set()
-    strangers = sorted(set(names) - leftovers - {LOCK_NAME, "lost+found"})
+    if TICKET_NAME in names and IDENTITY_NAME not in names and not _has_log(path):
+        leftovers.add(LOG_NAME)  # a node has moved its data aside, and left the folder
+    strangers = sorted(set(names) - leftovers - NO_DATA_NAMES)
     if strangers:
         raise WrongDirectory(
             path, "content", expected="an empty directory", found=strangers[0], remedy=NAME_ANOTHER
@@ -123,6 +126,10 @@ class _NewDirectory(DataDirectory):
             raise
         # Any other error ends the process, and nothing more is written.
         log.close()
+
+
+def _has_log(path: Path) -> bool:
+    return any((path / LOG_NAME).glob("*"))
 
 
 def _is_unfinished(names: Collection[str]) -> bool:

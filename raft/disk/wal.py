@@ -346,6 +346,11 @@ class WriteAheadLog(BaseStorage):
             self._snapshots.close()
             self._deletion.close()
 
+    def abandon(self) -> None:
+        """Close the files without another write, as after a start that was refused."""
+        self._writer = None
+        self.close()
+
     def _has_room_for_a_last_record(self, writer: SegmentWriter) -> bool:
         """A clean shutdown does not need the last record, so it must not fail on a full disk."""
         disk, payload = self._disk, encode_hard_state(self._state)

@@ -106,8 +106,18 @@ TABLE = {
     ),
     # It writes times as dates, and reads no clock.
     "kvstore/state_machine/doubtful_times.py": Room((*SERVICE, "kvstore.state_machine"), PURE | {"datetime"}),
+    "kvstore/seeds": Room((*SERVICE, "kvstore.seeds", "actors", "raft", "raft.core"), ACTOR),
     "kvstore/gateway": Room(
-        (*SERVICE, "kvstore.gateway", "actors", "raft", "raft.core", "raft.changes", *RAFT_MESSAGES),
+        (
+            *SERVICE,
+            "kvstore.seeds",
+            "kvstore.gateway",
+            "actors",
+            "raft",
+            "raft.core",
+            "raft.changes",
+            *RAFT_MESSAGES,
+        ),
         ACTOR | {"msgpack"},
     ),
     # It converts snapshots, and holds no part of the node's own state.
@@ -257,6 +267,7 @@ TABLE = {
             "kvstore.key_files",
             "kvstore.node",
             "kvstore.process",
+            "kvstore.seeds",
         ),
         ANYTHING | {"msgpack", "psutil"},
     ),

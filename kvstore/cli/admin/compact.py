@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvstore.cli import exit_codes, output
+from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
@@ -96,9 +96,10 @@ def compact_logs(
     invocation: Invocation, client: Client, names: tuple[str, ...], *, purge: bool
 ) -> tuple[list[dict[str, object]], int]:
     """The result of each node, and the exit code. A failure on one node does not stop the others."""
-    from kvstore.cli.admin.status import status_rows
+    from kvstore.cli.admin.status import look
+    from kvstore.health.mending import beyond_a_purge
 
-    rows = status_rows(client, invocation.timeout_seconds)
+    rows, statuses = look(client, invocation.timeout_seconds)
     known = {row["node"] for row in rows}
     if missing := sorted(set(names) - known):
         raise click.BadParameter(f"no node has the name {', '.join(missing)}", param_hint="--node")
@@ -112,6 +113,8 @@ def compact_logs(
         except AssentError as error:
             click.echo(f"assent: {row['node'] or row['endpoint']}: {exit_codes.message_of(error)}", err=True)
             code = code or exit_codes.code_of(error) or exit_codes.GENERAL
+    for sentence in beyond_a_purge(statuses) if purge else ():
+        output.say(f"assent: {escapes.in_one_line(sentence)}")
     return done, code
 
 

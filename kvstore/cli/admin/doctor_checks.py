@@ -13,6 +13,7 @@ from kvstore.cli.admin import doctor_time
 from kvstore.cli.admin.alarms import ToldAlarm, merged
 from kvstore.cli.admin.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
 from kvstore.health.findings import Finding, findings
+from kvstore.health.mending import remarks
 from kvstore.health.remedies import REMEDIES, remedy_name
 from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
@@ -56,6 +57,8 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     absent = _absent_members(cluster)
     for name, absence in sorted(absent.items()):
         yield CheckResult(WARNING, "members", f"{name} takes no part: {absence.why}", absence.remedy)
+    for found, remedy in remarks(cluster.statuses):
+        yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
     yield from _quorum(cluster, absent)
     yield from _lag(cluster)
     yield from _round_trips(cluster)
@@ -149,6 +152,9 @@ def _absence(finding: Finding, status: NodeStatus) -> Absence | None:
         f"{node} in `assent member list` leads to its peer endpoint, {status.peer_endpoint}."
     )
     match finding.name:
+        case "fenced" | "refused" | "waiting" if status.has_seeds:
+            why = status.waits_for or ("it is fenced" if status.fenced else "it lacks the data of a member")
+            return Absence(why, "The leader rebuilds it within seconds. If not, an alarm says why.")
         case "fenced":
             return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
         case "refused":
@@ -178,7 +184,9 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         )
         if len(heard) <= len(voters) // 2:
             remedy += _IF_LOST
-        if not voters:
+        if not voters and newest.has_seeds:
+            remedy = "See above what the nodes wait for."
+        elif not voters:
             remedy = "Begin a cluster with `assent cluster init`, or add the node: `assent member add`."
         yield CheckResult(ERROR, "quorum", f"no majority answers: {cluster.read_error}", remedy)
         return

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,14 @@ from kvstore.cli import Group, output
 from kvstore.cli.admin.recover import recover
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.errors import AssentError, BadRequest, ChangeRefused, OutcomeUnknown, Unreachable
+from kvstore.errors import (
+    AssentError,
+    BadRequest,
+    ChangeRefused,
+    ChangeUnfinished,
+    OutcomeUnknown,
+    Unreachable,
+)
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Member, Membership, NodeStatus
@@ -28,6 +36,7 @@ _FORCE = (
     "or for good. So remove or replace dead nodes first."
 )
 INITIALISE_AGAIN_SECONDS = 0.1
+FOUNDING_SECONDS = 30.0  # at least; nodes with seeds listen for an existing cluster before they found one
 # A question that only serves a note on standard error may take this share of --timeout.
 NOTE_TIMEOUT_SHARE = 0.2
 
@@ -43,7 +52,7 @@ class InitRefused(AssentError):
 
 @click.group("cluster", cls=Group)
 def cluster() -> None:
-    """Form a new cluster, from waiting nodes or from a survivor."""
+    """Form a new cluster, from waiting nodes or from a survivor, and set its number of voters."""
 
 
 cluster.add_command(recover)
@@ -151,15 +160,7 @@ def update(ctx: click.Context, name: str, endpoint: str, force: bool) -> None:
     already, or be started later with this --peer.
     """
     with ctx.obj.client() as client, Progress("changing members"):
-        try:
-            changed = client.cluster.update_member(name, endpoint, force=force)
-        except BadRequest as refusal:
-            if str(refusal) != "unknown verb":
-                raise
-            text = (
-                "the leader has an older version, which cannot do this: first run `assent move-leader NAME` "
-            )
-            raise ChangeRefused(text + "with a node of this version", "unknown_verb") from None
+        changed = _unless_old(lambda: client.cluster.update_member(name, endpoint, force=force))
     _show(ctx.obj, changed)
 
 
@@ -262,6 +263,41 @@ def move_leader(ctx: click.Context, target: str) -> None:
 # ---------------------------------------------------------------- cluster
 
 
+@cluster.command("voters")
+@click.argument("count", type=click.IntRange(1, 9), required=False)
+@click.pass_obj
+def voters(invocation: Invocation, count: int | None) -> None:
+    """Show or set how many nodes have a vote, in a cluster with --seeds.
+
+    Votes go to the founders, and then in the order of names. Further nodes are learners. Before you stop
+    nodes for good, set the smaller number: the command ends when the cluster has no more voters than that.
+    """
+    with invocation.client() as client:
+        if count is not None:
+            with Progress("moving votes"):
+                changed = _unless_old(lambda: client.cluster.want_voters(count))
+            _show(invocation, changed)
+            return
+        membership = client.cluster.members()
+        leader = next(one for one in membership.members if one.name == membership.leader)
+        present = sum(one.role == "voter" for one in membership.members)
+        wanted = client.status(leader.client_endpoint).voters_wanted or present
+    if invocation.write_out == "json":
+        output.write_json({"voters": present, "wanted": wanted})
+    else:
+        output.write_line(f"voters {present}, wanted {wanted}".encode())
+
+
+def _unless_old(change: Callable[[], Membership]) -> Membership:
+    try:
+        return change()
+    except BadRequest as refusal:
+        if str(refusal) != "unknown verb":
+            raise
+        text = "the leader has an older version, which cannot do this: first run `assent move-leader NAME` "
+        raise ChangeRefused(text + "with a node of this version", "unknown_verb") from None
+
+
 @cluster.command("init")
 @click.option(
     "--cluster",
@@ -276,10 +312,20 @@ def init(ctx: click.Context, members: str | None) -> None:
     Such nodes were started without --cluster. The members are the nodes at --endpoints, or those of
     --cluster. If one of them already belongs to a cluster, the command is refused. It is safe to run it
     twice, even at the same time.
+
+    With --seeds, one endpoint is enough. The founders are the nodes that wait then, up to --voters or five.
     """
     invocation: Invocation = ctx.obj
     with invocation.client() as client:
         waiting = _find_waiting(client, invocation.timeout_seconds)
+        if seeded := sorted(name for name, status in waiting.items() if status.has_seeds):
+            if members is not None:
+                raise click.UsageError(
+                    f"{seeded[0]} has --seeds, and finds the others itself: leave out --cluster"
+                )
+            _initialise(client, waiting[seeded[0]].client_endpoint, invocation.timeout_seconds)
+            _show(invocation, _await_founding(invocation))
+            return
         wanted = _wanted(members, waiting, invocation)
         founder = min(wanted)
         if founder not in waiting:
@@ -301,6 +347,18 @@ def init(ctx: click.Context, members: str | None) -> None:
         if failures:
             raise failures[0]
     _show(invocation, membership)
+
+
+def _await_founding(invocation: Invocation) -> Membership:
+    give_up_at = time.monotonic() + max(invocation.timeout_seconds, FOUNDING_SECONDS)
+    with Progress("founding the cluster"):
+        while time.monotonic() < give_up_at:
+            with invocation.client() as client, suppress(AssentError):  # the cluster's id is about to change
+                return client.cluster.members(timeout_seconds=1.0)
+            time.sleep(INITIALISE_AGAIN_SECONDS)
+    raise ChangeUnfinished(
+        "the founding has begun, and is not done yet: `assent status` says what it waits for"
+    )
 
 
 def _initialise(client: Client, endpoint: str, seconds: float) -> None:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvstore.cli import output
+from kvstore.cli import escapes, output
 from kvstore.cli.admin.alarms import trouble_lines
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
@@ -38,6 +38,7 @@ _SPACE = (
     "quota_exceeded",
 )
 _NOT_SHOWN = ("asked_at", "lists_clients")  # for other commands
+_SEEDS = ("waits_for", "voters_wanted", "rebuilding", "retired", "aside")
 _WATCH = ("watchers", "memory_bytes", "gateway_processes")
 
 
@@ -53,7 +54,7 @@ def status(ctx: click.Context) -> None:
     """
     invocation: Invocation = ctx.obj
     with invocation.client() as client, Progress("waiting for nodes"):
-        rows, statuses = _look(client, invocation.timeout_seconds)
+        rows, statuses = look(client, invocation.timeout_seconds)
     if invocation.write_out == "json":
         output.write_json({"nodes": [_as_json(row) for row in rows]})
     elif invocation.write_out == "simple":
@@ -63,7 +64,10 @@ def status(ctx: click.Context) -> None:
         output.write_table(
             STATUS_HEADER, [[_cell(row[name.lower()]) for name in STATUS_HEADER] for row in rows]
         )
-    for line in (*_strangers(rows), *trouble_lines(statuses)):
+    from kvstore.health.mending import remarks
+
+    mending = [f"assent: {escapes.in_one_line(each.found)}" for each in remarks(statuses)]
+    for line in (*_strangers(rows), *mending, *trouble_lines(statuses)):
         output.say(line)
     if all(row["role"] == "unreachable" for row in rows):
         output.flush()
@@ -81,10 +85,10 @@ def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
 
 def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
     """The nodes at the given endpoints, and the other nodes that they know."""
-    return _look(client, seconds)[0]
+    return look(client, seconds)[0]
 
 
-def _look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[NodeStatus]]:
+def look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[NodeStatus]]:
     """Returns a row for each node, and the answers of those that gave one."""
     from kvstore.client import ClusterMismatch
 
@@ -131,7 +135,7 @@ def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> d
         [
             *(name.lower() for name in STATUS_HEADER),
             *("leader", "watch_endpoint", "refused_by", "fenced", "divergence", "alarms"),
-            *(*_MORE, *_SPACE, *_WATCH),
+            *(*_MORE, *_SPACE, *_WATCH, *_SEEDS),
         ]
     )
     if answer is None:
@@ -157,7 +161,7 @@ def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> d
         "fenced": answer.fenced,
         "divergence": answer.divergence,
         "alarms": answer.alarms,
-        **{name: getattr(answer, name) for name in (*_MORE, *_SPACE, *_WATCH)},
+        **{name: getattr(answer, name) for name in (*_MORE, *_SPACE, *_WATCH, *_SEEDS)},
     }
 
 

@@ -24,6 +24,7 @@ _FLAGS = (
     ("--founders", "NAMES", "The nodes that found the cluster, all together.  [default: a list of --seeds]"),
     ("--voters", "N", "How many nodes have a vote. Others are learners.  [default: as many as now]"),
     ("--restore-from", "ARCHIVE", "If a cluster is founded, begin with the newest state of this archive."),
+    ("--encryption-key", "FILE", "The key of that archive, if it is encrypted."),
     ("--cluster", "n1=ENDPOINT,…", "All members of a new cluster and their peer endpoints."),
     ("--join", "ENDPOINTS", "For a node to be added: client endpoints of the existing cluster."),
     ("--peer", _ENDPOINT, "Where other nodes connect.  [default: as in --cluster]"),

@@ -131,6 +131,17 @@ class Cluster(Generic[Answer]):
         pairs = tuple((_name(name), address and _address(address)) for name, address in members.items())
         return self._ask(admin.SetMembers(pairs, force), timeout_seconds)
 
+    def want_voters(self, voters: int, *, timeout_seconds: float | None = None) -> Answer:
+        """Sets the number of voters that a cluster with seeds keeps. Returns once it has no more than that.
+
+        If it has fewer, learners get the missing votes as soon as they have caught up.
+        """
+        if type(voters) is not int:
+            raise TypeError(wrong("voters", voters, "a whole number"))
+        if not 1 <= voters <= admin.MAX_WANTED_VOTERS:
+            raise ValueError(wrong("voters", voters, f"1 to {admin.MAX_WANTED_VOTERS}"))
+        return self._ask(admin.WantVoters(voters), timeout_seconds)
+
     def move_leader(self, target: str = "", *, timeout_seconds: float | None = None) -> Answer:
         """Transfers the leadership to `target`, or to the most suitable voter."""
         return self._ask(admin.MoveLeader(target and _name(target)), timeout_seconds)

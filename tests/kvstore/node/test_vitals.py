@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from actors import ManualClock
-from kvstore.node.node import VITALS_SECONDS, process_vitals
+from kvstore.node.vitals import VITALS_SECONDS, process_vitals
 
 
 def test_many_who_ask_for_the_status_do_not_have_the_open_files_counted_each_time(

@@ -1,0 +1,45 @@
+"""What a cluster with seeds has done by itself or waits for, in sentences for `status`, `doctor` and a
+purge."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from kvstore.client import NodeStatus
+from kvstore.health.findings import newest_of
+
+
+class Remark(NamedTuple):
+    found: str
+    remedy: str = ""  # empty: nobody has to do anything
+
+
+def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
+    if not statuses:
+        return
+    newest = newest_of(statuses)
+    for status in statuses:
+        if status.waits_for:
+            yield Remark(status.waits_for, "Its log has each step.")
+    yield from (Remark(f"{name} is being rebuilt from the others") for name in newest.rebuilding)
+    voters = sum(role == "voter" for role in newest.members.values())
+    if voters < newest.voters_wanted and not newest.rebuilding:
+        remedy = f"Start more nodes, or want fewer voters: `assent cluster voters {voters}`"
+        yield Remark(f"the cluster has {voters} of the {newest.voters_wanted} voters that it wants", remedy)
+    for name in newest.retired:
+        yield Remark(f"{name} is retired, because it stayed silent. It is a member again when it is started")
+    for status in statuses:
+        for folder in status.aside:
+            remedy = "Find out why the node was rebuilt, and then delete that folder."
+            yield Remark(f"{status.node} has moved its former data to {folder}", remedy)
+
+
+def beyond_a_purge(statuses: Collection[NodeStatus]) -> Iterator[str]:
+    """Names the copies of the cluster's data that no node can clean."""
+    for status in statuses:
+        for folder in status.aside:
+            yield f"{status.node} keeps former data in {folder}, which may have the values: delete that "
+            "folder"
+    for name in newest_of(statuses).retired if statuses else ():
+        yield f"the disk of {name}, which is retired, may have the values: erase it, or start {name}"

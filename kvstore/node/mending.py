@@ -1,0 +1,56 @@
+"""Carries out the steward's steps in the core of a leader. Knows the core, and no actor or clock."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+
+from kvstore.seeds.hello import State, storage_in
+from kvstore.seeds.member import Heard
+from kvstore.seeds.steward import Scene, steps
+from raft.core import Core
+from raft.core.errors import ConfigurationRefused
+
+log = logging.getLogger("assent.seeds")
+
+
+def scene_of(
+    core: Core, heard: Heard, silent: Mapping[str, int], quiet_after: int, overdue_after: int
+) -> Scene:
+    """`silent` has, for each member, the election timeouts since it last answered this leader."""
+    # A new leader has heard nobody yet, and takes a new member for active before its first answer.
+    live = {name: peer for name, peer in core.progress.items() if peer.is_live and peer.match_index}
+    now = core.configuration
+    fenced = (hello for hello in heard.hellos if hello.state is State.FENCED)
+    unwell = {hello.name for hello in fenced if hello.storage_id == storage_in(now, hello.name)}
+    return Scene(
+        now,
+        heard.hellos[0].cluster_id,
+        heard.hellos,
+        healthy=({core.node_id} | live.keys()) - heard.doubtful - unwell,
+        caught_up={name for name in live.keys() & now.learners if _has_caught_up(core, name)},
+        quiet={name for name, count in silent.items() if count >= quiet_after},
+        overdue={name for name, count in silent.items() if count >= overdue_after},
+        unix_seconds=heard.unix_seconds,
+        hold=heard.hold,
+        founders=heard.founders,
+    )
+
+
+def take_step(core: Core, scene: Scene) -> None:
+    if core.configuration.is_joint or core.committed_configuration is not core.configuration:
+        return
+    for step in steps(scene):
+        with suppress(ConfigurationRefused):
+            core.propose_configuration(step.target, renewed=step.renewed)
+            if step.event:
+                level = logging.WARNING if step.renewed else logging.INFO
+                log.log(level, "event=%s %s", step.event, step.detail)
+            return
+
+
+def _has_caught_up(core: Core, name: str) -> bool:
+    """Whether it has the configuration, and applies what it has. The core checks the rest at a promotion."""
+    peer = core.progress[name]
+    return peer.match_index >= core.configurations.last_index and not peer.is_late

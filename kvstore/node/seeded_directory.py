@@ -1,0 +1,249 @@
+"""The data directory of a node with seeds, while it has no identity or must get a new one.
+
+The file `ticket` has the storage id that the next identity will have, and the founder's promise. It also says
+how far a new beginning has got, so that one which was interrupted is finished. It is deleted before the node
+uses the new identity: so a ticket proves that nothing was ever acknowledged under its id.
+
+Old data is moved to `aside/first`, which is never overwritten. Later copies replace each other in
+`aside/last`.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from typing import Any, Final, NamedTuple
+
+from kvstore.seeds.hello import Plan
+from raft.disk import segment
+from raft.disk.checksummed_json import decode_fields, write_fields
+from raft.disk.data_directory import (
+    ASIDE_NAME,
+    DRAFT_NAME,
+    IDENTITY_NAME,
+    LOCK_NAME,
+    LOG_NAME,
+    RESTORING_NAME,
+    TICKET_NAME,
+    DataDirectory,
+    read_founding,
+    read_identity,
+    read_owner,
+    refuse_strangers,
+)
+from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME
+from raft.disk.file_system import Descriptor, FailStop, Files, names_in
+from raft.storage import DamagedIdentity, DirectoryInUse, UnknownFormat
+
+log = logging.getLogger("assent.seeds")
+
+FORMAT_VERSION: Final = 1
+FIRST, LAST, MAKING = "first", "last", "making"  # the stages: two places to move data to, and a new identity
+_DATA_FILES: Final = (FENCE_NAME, FENCE_DRAFT_NAME, RESTORING_NAME, DRAFT_NAME, IDENTITY_NAME)
+
+
+class Ticket(NamedTuple):
+    storage_id: int
+    promise: Plan | None = None
+    stage: str = ""
+
+
+class SeededDirectory:
+    """Owned by the node's process. It holds the directory's lock, except while a DataDirectory does."""
+
+    def __init__(self, path: Path, name: str, files: Files, rng: Random) -> None:
+        self.path = path
+        self._name = name
+        self._files = files
+        self._disk = FailStop(files)
+        self._rng = rng
+        self._lock: Descriptor | None = None
+        self._ticket: Ticket | None = None
+
+    def prepare(self) -> bool:
+        """Takes the lock, and finishes what was interrupted. Returns whether the directory has data."""
+        disk, path = self._disk, self.path
+        disk.call(path, self._files.make_directory, path)
+        disk.call(path.parent, self._files.fsync_directory, path.parent)
+        if not self._has_data():
+            refuse_strangers(path, self._names())  # before a file is made in another program's directory
+        self.lock()
+        disk.call(path, self._files.fsync_directory, path)  # an earlier process may have left that undone
+        self._ticket = ticket = self._read_ticket()
+        if ticket is not None and ticket.stage in (FIRST, LAST):
+            self._move_to(ticket)
+        elif ticket is not None and ticket.stage == MAKING:
+            if IDENTITY_NAME in self._names():
+                self.use_identity()
+            else:
+                self.discard()
+        return self._has_data()
+
+    def lock(self) -> None:
+        path = self.path / LOCK_NAME
+
+        def lock() -> Descriptor | None:
+            with suppress(BlockingIOError):
+                return self._files.lock(path)
+            return None
+
+        if self._lock is None:
+            self._lock = self._disk.call(path, lock)
+        if self._lock is None:
+            raise DirectoryInUse(self.path, read_owner(path, self._files))
+
+    def unlock(self) -> None:
+        descriptor, self._lock = self._lock, None
+        if descriptor is not None:
+            self._disk.close(descriptor)
+
+    def open(self) -> DataDirectory:
+        """Raises what DataDirectory raises."""
+        read_founding(self.path, self._files)  # it refuses a recovery that was interrupted
+        cluster_id = read_identity(self.path, self._files).cluster_id
+        self.unlock()
+        return DataDirectory(self.path, cluster_id, self._name, self._files)
+
+    def owner(self) -> tuple[int, int] | None:
+        """Returns the cluster id and the storage id of damaged data; the second is 0 if it cannot be read.
+
+        Returns None unless everything that can be read is this node's, of one cluster, and of a known format.
+        """
+        owners, storage_id = set(), "0"
+        with suppress(DamagedIdentity):
+            if (founding := read_founding(self.path, self._files)) is not None:
+                owners.add(read_identity(self.path, self._files))
+                storage_id = founding.storage_id or "0"
+        for name in filter(segment.sequence_of, names_in(self._disk, self.path / LOG_NAME)):
+            header = segment.decode_segment_header(self._head(self.path / LOG_NAME / name))
+            if not isinstance(header, str):
+                if header.version != segment.FORMAT_VERSION:
+                    return None
+                owners.add(header.identity)
+        with suppress(ValueError):  # none or several, or the ids of another program
+            [(cluster_id, name)] = owners
+            return (int(cluster_id, 16), int(storage_id, 16)) if name == self._name else None
+        return None
+
+    # -- the ticket ------------------------------------------------------------------------------------
+
+    @property
+    def ticket(self) -> Ticket:
+        """It is written at its first use."""
+        if self._ticket is None:
+            self.redraw()
+        assert self._ticket is not None
+        return self._ticket
+
+    def redraw(self) -> None:
+        self._write(Ticket(self._rng.getrandbits(63) or 1))
+
+    def promise(self, plan: Plan) -> None:
+        self._write(self.ticket._replace(promise=plan))
+
+    def _write(self, ticket: Ticket) -> None:
+        self._delete(self.path, [f"{TICKET_NAME}.tmp"])
+        write_fields(self._disk, self.path, TICKET_NAME, {"format": FORMAT_VERSION, **ticket._asdict()})
+        self._ticket = ticket
+
+    def _read_ticket(self) -> Ticket | None:
+        """A damaged one counts as none. That is safe: with another storage id, the node is another
+        founder."""
+        path = self.path / TICKET_NAME
+        if TICKET_NAME not in self._names():
+            return None
+        fields: dict[str, Any] = decode_fields(self._disk.call(path, self._files.read, path)) or {}
+        if type(fields.get("format")) is int and fields["format"] > FORMAT_VERSION:
+            raise UnknownFormat(path, fields["format"], FORMAT_VERSION)
+        with suppress(KeyError, TypeError, ValueError):
+            plan = fields["promise"]
+            promise = plan and Plan(int(plan[0]), int(plan[1]), tuple(plan[2]), tuple(plan[3]))
+            return Ticket(int(fields["storage_id"]), promise, str(fields["stage"]))
+        return None
+
+    # -- a new beginning -------------------------------------------------------------------------------
+
+    def begin_again(self, cluster_id: int, members: dict[str, str]) -> None:
+        """Moves any data aside, and gives the directory an identity with the ticket's storage id."""
+        storage_id = f"{self.make_way():016x}"
+        ids = f"{cluster_id:016x}", self._name
+        DataDirectory(self.path, *ids, self._files, storage_id=storage_id, members=members).close()
+        self.use_identity()
+
+    def make_way(self) -> int:
+        """Leaves the directory without data and unlocked, for whoever fills it. Returns the storage id."""
+        self.lock()
+        if self._has_data():
+            aside = self.path / ASIDE_NAME
+            stage = LAST if self._files_in(aside / FIRST) else FIRST
+            self._clear(aside / stage)
+            self._write(self.ticket._replace(stage=stage))
+            self._move_to(self.ticket)
+        self._write(self.ticket._replace(stage=MAKING))
+        self.unlock()
+        return self.ticket.storage_id
+
+    def use_identity(self) -> None:
+        self._delete(self.path, [TICKET_NAME])
+        self._ticket = None
+
+    def discard(self) -> None:
+        """Deletes an identity and its log, under which no entry was ever acknowledged."""
+        self.lock()
+        self._write(self.ticket._replace(stage=MAKING))
+        self._clear(self.path)
+        self._write(self.ticket._replace(stage=""))
+
+    def _move_to(self, ticket: Ticket) -> None:
+        disk, files, target = self._disk, self._files, self.path / ASIDE_NAME / ticket.stage
+        for folder in (target.parent, target, target / LOG_NAME):
+            disk.call(folder, files.make_directory, folder)
+            disk.call(folder.parent, files.fsync_directory, folder.parent)
+        for each in self._files_in(self.path):
+            disk.call(self.path / each, files.rename, self.path / each, target / each)
+        disk.call(self.path, files.make_directory, self.path / LOG_NAME)
+        for folder in (target / LOG_NAME, target, self.path / LOG_NAME, self.path):
+            disk.call(folder, files.fsync_directory, folder)
+        self._write(ticket._replace(stage=""))
+        log.warning("event=data_moved_aside to=%s remedy='delete it once you no longer need it'", target)
+
+    def _clear(self, folder: Path) -> None:
+        self._delete(folder, [IDENTITY_NAME])  # first: with an identity, the rest would count as damaged
+        self._delete(folder / LOG_NAME, names_in(self._disk, folder / LOG_NAME))
+        self._delete(folder, list(_DATA_FILES))
+
+    def _delete(self, folder: Path, names: list[str]) -> None:
+        found = sorted({*names} & {*names_in(self._disk, folder)})
+        for name in found:
+            self._disk.call(folder / name, self._files.unlink, folder / name)
+        if found:
+            self._disk.call(folder, self._files.fsync_directory, folder)
+
+    def _files_in(self, folder: Path) -> list[Path]:
+        """The files that make up a node's data, with the identity last."""
+        names = names_in(self._disk, folder)
+        logged = [Path(LOG_NAME, name) for name in sorted(names_in(self._disk, folder / LOG_NAME))]
+        return logged + [Path(name) for name in _DATA_FILES if name in names]
+
+    def _has_data(self) -> bool:
+        return bool(self._files_in(self.path))
+
+    def _names(self) -> list[str]:
+        return names_in(self._disk, self.path)
+
+    def _head(self, path: Path) -> bytes:
+        descriptor = self._disk.call(path, self._files.open, path)
+        try:
+            return self._disk.call(path, self._files.pread, descriptor, segment.SEGMENT_HEADER_BYTES, 0)
+        finally:
+            self._disk.close(descriptor)
+
+
+def copies_aside(path: Path) -> list[str]:
+    """Returns the folders with data that was moved aside, and that nobody has deleted."""
+    with suppress(OSError):
+        folders = (path / ASIDE_NAME / name for name in (FIRST, LAST))
+        return [str(each.absolute()) for each in folders if any(map(Path.is_file, each.rglob("*")))]
+    return []

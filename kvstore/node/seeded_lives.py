@@ -1,0 +1,118 @@
+"""The lives of a node with seeds: it waits for a cluster, serves it, and after damage waits again.
+
+Each life is a system of actors. The process and the simulator both go round the same way: `open`, run a
+system that waits or serves, and `end`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from actors import Actor, Address, Clock, Codec, System, Transport
+from kvstore.node.find_own_cluster import check_ids
+from kvstore.node.node_without_cluster import CLIENT_PORT
+from kvstore.node.seeded_directory import SeededDirectory
+from kvstore.node.seeded_waiting import SeededWaiting, Surroundings
+from kvstore.node.settings import NodeSettings
+from kvstore.seeds.founding import Join
+from kvstore.seeds.member import Seeding
+from raft.disk.data_directory import DataDirectory
+from raft.disk.file_system import Files
+from raft.storage import CorruptLog, CorruptSnapshot, StorageError, WrongDirectory
+
+log = logging.getLogger("assent.seeds")
+
+
+class _Deaf(Actor):
+    """Members write to the actors of a node that has lost its data. That is no fault to be logged."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self.name = name
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        pass
+
+
+class Lives:
+    """One per process."""
+
+    def __init__(self, settings: NodeSettings, files: Files, world: Surroundings) -> None:
+        self.stop: Callable[[], None] = lambda: None  # ends the present life
+        self._settings = settings
+        self._world = world
+        self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
+        self._damaged: tuple[int, int] | None = None
+        self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
+
+    def open(self) -> DataDirectory | None:
+        """Returns None if the node has to wait. Errors of the disk side go to `end`."""
+        if not self._home.prepare() or self._damaged:
+            return None
+        directory = self._home.open()
+        try:
+            check_ids(self._settings, directory.founding)
+        except StorageError:
+            directory.close()
+            raise
+        return directory
+
+    def build_waiting(
+        self,
+        settings: NodeSettings,
+        transport: Transport,
+        clock: Clock,
+        codec: Codec,
+        about: dict[str, object],
+    ) -> System:
+        """Returns the system of a life without data. `settings` have the node's present address."""
+        system = System(settings.name, transport, clock, codec, cluster_id=None, welcomes_strangers=True)
+        actor = SeededWaiting(settings, self._home, self._world, self._damaged, about)
+        actor.stop = self.stop = system.stop
+        self._damaged = None  # this life ends with new data, or else the next one finds the damage again
+        for each in (actor, _Deaf("replication"), _Deaf("applier")):
+            system.add(each)
+        system.open_peer_port(settings.peer)
+        system.open_client_port(actor, CLIENT_PORT, settings.client)
+        return system
+
+    def seeding(self) -> Seeding:
+        settings, home = self._settings, self._home
+        return Seeding(
+            self._world.look_up,
+            lambda: home.ticket.storage_id,
+            home.redraw,
+            self._leave,
+            settings.founders,
+            settings.voters,
+            settings.no_repair,
+        )
+
+    def _leave(self, join: Join | None) -> None:
+        self._leaves_for = [join]
+        self.stop()
+
+    def end(self, error: StorageError | None = None) -> None:
+        """To be called when a life has closed its files. Raises `error` again, unless a rebuild mends it."""
+        self.stop = lambda: None
+        if error is not None:
+            self._damaged = self._home.owner() if _is_damage(error) and not self._settings.no_repair else None
+            if self._damaged is None:
+                raise error
+            what = str(error).removesuffix(getattr(error, "remedy", "")).strip()
+            log.error("event=data_damaged reason=%r remedy='the node asks its leader for a rebuild'", what)
+        elif self._leaves_for and self._leaves_for[0] is None:
+            self._home.discard()
+        elif self._leaves_for and (join := self._leaves_for[0]):
+            self._home.begin_again(*join)
+            log.info("event=joined cluster=%016x", join.cluster_id)
+        self._leaves_for = []
+
+    def close(self) -> None:
+        self._home.unlock()
+
+
+def _is_damage(error: StorageError) -> bool:
+    has_no_identity = isinstance(error, WrongDirectory) and error.field == "identity"
+    return has_no_identity or isinstance(error, CorruptLog | CorruptSnapshot)

@@ -1,0 +1,88 @@
+"""Runs the lives of a node with seeds on this machine: with its disk, its name server and its clock."""
+
+from __future__ import annotations
+
+import gc
+import logging
+import random
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from contextlib import closing
+
+from kvstore.node.seed_addresses import SeedAddresses
+from kvstore.node.seeded_lives import Lives
+from kvstore.node.seeded_waiting import Surroundings
+from kvstore.node.settings import NodeSettings
+from raft.disk.data_directory import DataDirectory
+from raft.disk.file_system import OsFiles
+from raft.storage import StorageError
+
+log = logging.getLogger("assent.seeds")
+
+Live = Callable[[NodeSettings, Lives, DataDirectory | None], None]
+"""Runs one life until it is stopped: it serves with the directory, and waits without one."""
+
+
+def run_lives(settings: NodeSettings, live: Live, is_stopping: Callable[[], bool]) -> None:
+    """Returns when the process is told to stop. Raises what `live` raises, unless a rebuild mends it."""
+    restorer = _Restorer(settings)
+    with closing(SeedAddresses(settings)) as addresses:
+
+        def look_up(is_searching: bool) -> Mapping[str, tuple[str, ...]]:
+            found = addresses.look_up(is_searching)
+            if not restorer.is_busy and addresses.has_moved():
+                log.warning("event=own_address_changed reason='the node opens its ports again'")
+                lives.stop()
+            return found
+
+        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time)
+        with closing(Lives(settings, OsFiles(), world)) as lives:
+            while not is_stopping():
+                _run_life(addresses.with_own_address(), lives, live)
+                gc.unfreeze()  # the store of the last life has cycles
+                gc.enable()
+
+
+def _run_life(settings: NodeSettings, lives: Lives, live: Live) -> None:
+    try:
+        directory = lives.open()
+        try:
+            live(settings, lives, directory)
+        finally:
+            if directory is not None:
+                directory.close()
+    except StorageError as error:
+        lives.end(error)
+    else:
+        lives.end()
+
+
+class _Restorer:
+    """Restores in a thread, so that the node goes on answering. The thread does not keep the process
+    alive."""
+
+    def __init__(self, settings: NodeSettings) -> None:
+        self._settings = settings
+        self._last: Future[bool | str] | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self._last is not None and not self._last.done()
+
+    def begin(self, cluster_id: int, storage_id: int, members: dict[str, str]) -> Future[bool | str]:
+        result = self._last = Future[bool | str]()
+
+        def restore() -> None:
+            from kvstore.node.first_state import SourceUnusable, restore_first_state  # slow to load
+
+            try:
+                result.set_result(restore_first_state(self._settings, cluster_id, storage_id, members))
+            except SourceUnusable as error:
+                result.set_result(str(error))
+            except Exception as error:  # it ends the node, in the thread of its loop
+                result.set_exception(error)
+
+        threading.Thread(target=restore, name="restore", daemon=True).start()
+        return result

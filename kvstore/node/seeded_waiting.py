@@ -1,0 +1,243 @@
+"""A node with seeds, while it has no data that it can use: it founds a cluster, or asks one for a place.
+
+Carries out the decisions of kvstore/seeds/founding.py, and says why it waits, in its log and its status.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from concurrent.futures import Future
+from random import Random
+from typing import Final, NamedTuple
+
+from actors import Address
+from kvstore.gateway.alarm_list import Alarms
+from kvstore.gateway.peers import Announce
+from kvstore.node.node_without_cluster import WaitingActor
+from kvstore.node.seeded_directory import SeededDirectory, copies_aside
+from kvstore.node.settings import NodeSettings
+from kvstore.protocol.admin import (
+    ALREADY_INITIALISED,
+    Initialise,
+    Member,
+    Membership,
+    encode_change_refused,
+    encode_membership,
+)
+from kvstore.seeds import founding
+from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
+from kvstore.seeds.hello import Hello, State, in_order
+from kvstore.seeds.neighbours import MOST_NEIGHBOURS, LookUp, Neighbours
+
+log = logging.getLogger("assent.seeds")
+
+TICK_SECONDS: Final = 0.25
+SETTLE_SECONDS: Final = 2.0  # a reason that passes sooner is not logged
+WARN_AGAIN_SECONDS: Final = 60.0
+INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
+INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
+RESTORE_AGAIN_SECONDS: Final = 10.0
+OLD_MEMBER_SECONDS: Final = 10.0  # a member that announces itself this long without a hello has release 0.3
+
+Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
+"""Begins to restore for a cluster id, a storage id and members. The result is True if the directory has the
+state, False if the cluster may begin empty, and otherwise why nothing can be founded."""
+
+
+class Surroundings(NamedTuple):
+    """What the simulator replaces."""
+
+    look_up: LookUp
+    restore: Restore
+    rng: Random
+    unix_time: Callable[[], float]
+
+
+class SeededWaiting(WaitingActor):
+    """Owned by the system that waits, which it stops when the directory has a new identity."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        directory: SeededDirectory,
+        world: Surroundings,
+        damaged: tuple[int, int] | None,
+        about: dict[str, object],
+    ) -> None:
+        """`damaged` has the cluster id and the storage id of data that cannot be read."""
+        super().__init__(settings, about)
+        self.stop: Callable[[], None] = lambda: None
+        self._home = directory
+        self._world = world
+        self._damaged = damaged
+        self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
+        self._alarms = Alarms(world.unix_time)
+        self._witnesses: dict[str, int] = {}
+        self._mute_since: dict[str, float] = {}  # members that announce themselves and say no hello
+        self._asked: tuple[tuple[str, ...], float] = (), 0.0  # the founders of an init, and until when
+        self._restoring: tuple[Found, Future[bool | str]] | None = None
+        self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
+        self._reason, self._tell_at = "", 0.0
+        self._is_done = False
+
+    def on_start(self) -> None:
+        self._started_at = self.now()
+        self.on_deadline()
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        for sender, message in batch:
+            if type(message) is Announce and message.cluster_id:
+                self._witness(sender.node, message.cluster_id)
+                if sender.node in self._witnesses:
+                    self._mute_since.setdefault(sender.node, self.now())
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        for _, hello in batch:
+            if type(hello) is Hello and self._neighbours.hear(hello, self.now()):
+                self._mute_since.pop(hello.name, None)
+                if hello.endpoint != self._settings.advertised_peer:
+                    self._witness(hello.name, hello.cluster_id)
+
+    def _witness(self, name: str, cluster_id: int) -> None:
+        if not cluster_id:
+            self._witnesses.pop(name, None)
+        elif len(self._witnesses) < MOST_NEIGHBOURS:
+            self._witnesses[name] = cluster_id
+
+    def on_deadline(self) -> None:
+        now = self.now()
+        view = self._view(now)
+        decision = founding.decide(view)
+        waits = self._restore(decision, now) if self._restoring else self._carry_out(decision, view, now)
+        if self._is_done:
+            self.stop()
+            return
+        self._say(waits, now)
+        self._neighbours.call(self._view(now).own, now, is_searching=True)
+        self.set_deadline(now + TICK_SECONDS)
+
+    def _view(self, now: float) -> View:
+        settings, ticket, others = self._settings, self._home.ticket, self._neighbours.others(now)
+        asked = self._asked[0] if now < self._asked[1] and not self._witnesses else ()
+        cluster_id, storage_id = self._damaged or (0, 0)
+        own = Hello(
+            settings.name,
+            settings.advertised_peer,
+            State.DAMAGED if self._damaged else State.EMPTY,
+            cluster_id,
+            storage_id,
+            ticket.storage_id,
+            has_seeds=True,
+            may_lead=settings.priority > 0,
+            restores=bool(settings.restore_from),
+            is_init=bool(asked),
+            answers=(settings.advertised_peer,),
+        ).promising(ticket.promise)
+        view = View(
+            own,
+            others,
+            self._neighbours.at_seeds(now),
+            now - self._started_at,
+            self._witnesses,
+            settings.founders,
+            asked,
+            self._neighbours.is_list,
+            self._world.rng.getrandbits(63) or 1,
+        )
+        founders = founding.founders_of(view)
+        asks = 0 if settings.no_repair else founding.cluster_to_ask(own, others)
+        return view._replace(
+            own=own._replace(asks=asks, founders=() if isinstance(founders, Wait) else founders)
+        )
+
+    def _carry_out(self, decision: founding.Decision, view: View, now: float) -> Wait | None:
+        match decision:
+            case Promise(plan):
+                self._home.promise(plan)
+                log.info("event=promised cluster=%016x founders=%s", plan.cluster_id, ",".join(plan.names))
+            case Redraw():
+                self._home.redraw()
+            case Found(cluster_id, members) if self._settings.restore_from:
+                if now < self._unusable[1]:
+                    return Wait(self._unusable[0])
+                self._restoring = decision, self._world.restore(cluster_id, self._home.make_way(), members)
+            case Found(cluster_id, members) | Join(cluster_id, members):
+                self._begin(cluster_id, members, "founded" if isinstance(decision, Found) else "joined")
+            case Wait() if cluster_id := self._old_cluster(view, now):
+                self._begin(cluster_id, {}, "joined")
+            case Wait():
+                return decision
+        return None
+
+    def _old_cluster(self, view: View, now: float) -> int:
+        """A leader of release 0.3 replaces a member when asked to, but only one that has its cluster's id."""
+        clusters = {*self._witnesses.values()}
+        is_old = any(now - since > OLD_MEMBER_SECONDS for since in self._mute_since.values())
+        is_led = any(hello.leads for hello in view.others)
+        return min(clusters) if is_old and len(clusters) == 1 and not (is_led or self._damaged) else 0
+
+    def _restore(self, decision: founding.Decision, now: float) -> Wait | None:
+        """A restore takes time, in which a member of an earlier cluster may call, or a founder may go."""
+        assert self._restoring is not None
+        found, result = self._restoring
+        if not result.done():
+            return Wait(
+                self._unusable[0] or f"it restores {self._settings.restore_from}", bool(self._unusable[0])
+            )
+        self._restoring = None
+        outcome = result.result()
+        self._unusable = (outcome, now + RESTORE_AGAIN_SECONDS) if isinstance(outcome, str) else ("", 0.0)
+        if outcome is True and not self._witnesses:
+            self._home.use_identity()
+            log.info("event=founded cluster=%016x restored=true", found.cluster_id)
+            self._is_done = True
+            return None
+        self._home.discard()
+        if outcome is False and decision == found:
+            self._begin(found.cluster_id, found.members, "founded")
+        return Wait(outcome) if isinstance(outcome, str) else None
+
+    def _begin(self, cluster_id: int, members: dict[str, str], event: str) -> None:
+        self._home.begin_again(cluster_id, members)
+        log.info("event=%s cluster=%016x", event, cluster_id)
+        self._is_done = True
+
+    def _say(self, waits: Wait | None, now: float) -> None:
+        if waits is None:
+            return
+        if waits.reason != self._reason:
+            self._reason, self._tell_at = waits.reason, now + SETTLE_SECONDS
+        if now >= self._tell_at:
+            self._tell_at = now + WARN_AGAIN_SECONDS
+            level = logging.WARNING if waits.needs_operator else logging.INFO
+            log.log(level, "event=waiting reason=%r", waits.reason)
+        self._alarms.judge({("node_waits", self.node): waits.reason} if waits.needs_operator else {}, now)
+
+    def _initialise(self, request: Initialise) -> bytes:
+        """The founders are this node and the empty ones that it hears. They found as if a setting named
+        them."""
+        now, settings = self.now(), self._settings
+        view = self._view(now)
+        if self._witnesses or self._damaged:
+            text = f"{settings.name} knows a node with data, so it founds no cluster: {self._reason}"
+            return encode_change_refused(text, ALREADY_INITIALISED)
+        if settings.founders or view.is_list:
+            text = f"the settings of {settings.name} name the founders, which need no command: {self._reason}"
+            return encode_change_refused(text, ALREADY_INITIALISED)
+        heard = {hello.name: hello.endpoint for hello in (*view.others, view.own)}
+        founders = view.own.founders or tuple(sorted(in_order(heard)[: settings.voters or INIT_VOTERS]))
+        self._asked = founders, now + INIT_SECONDS
+        members = [Member(name, "voter", heard.get(name, ""), "") for name in founders]
+        return encode_membership(Membership(f"{0:016x}", "", False, members))
+
+    def _status(self) -> dict[str, object]:
+        return super()._status() | {
+            "has_seeds": True,
+            "waits_for": self._reason,
+            "aside": copies_aside(self._home.path),
+            "alarms": self._alarms.listed(),
+        }
+
+    def _refusal(self) -> str:
+        return f"{self._settings.name} serves no cluster yet: {self._reason}"

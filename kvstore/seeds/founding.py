@@ -1,0 +1,242 @@
+"""What a node without usable data does next: wait, promise, found a cluster, or join one. Pure.
+
+A cluster is founded in three steps:
+1. The first founder syncs a plan: a random cluster id, and the storage id of each founder.
+2. Every other founder that sees no reason against it syncs the same plan. That is its promise.
+3. With all promises, the first founder makes its data directory. The others make theirs when they hear of it.
+
+Each step needs all founders to be empty, and no known node to have data. docs/decisions has the assumptions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from kvstore.protocol.admin import join_address
+from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
+
+# Members call every second, and connect again within two. So the founders hear those that reach them.
+LISTEN_SECONDS: Final = 4.0
+SILENT_SEED_SECONDS: Final = 15.0  # for seeds that are no founders: they may never start
+
+
+class View(NamedTuple):
+    """All that the node knows."""
+
+    own: Hello
+    others: Sequence[Hello] = ()  # what was said lately
+    at_seeds: Mapping[str, Sequence[str]] = {}  # see Neighbours.at_seeds()
+    listened_seconds: float = 0.0
+    witnesses: Mapping[str, int] = {}  # nodes that had data when they were last heard, and of which cluster
+    named: tuple[str, ...] = ()  # the founders in the settings
+    asked: tuple[str, ...] = ()  # the founders of a `cluster init` at this node
+    is_list: bool = False  # each seed is known to stand for one host
+    new_id: int = 0  # random, for a plan
+
+
+class Wait(NamedTuple):
+    reason: str
+    needs_operator: bool = True
+
+
+class Promise(NamedTuple):
+    plan: Plan
+
+
+class Found(NamedTuple):
+    cluster_id: int
+    members: dict[str, str]  # their addresses
+
+
+class Join(NamedTuple):
+    """Data that the node has is moved aside first."""
+
+    cluster_id: int
+    members: dict[str, str]  # empty unless the cluster begins with an empty log
+
+
+class Redraw(NamedTuple):
+    """The offered storage id has been used, as when the ticket is from a copy of a volume. It needs a new
+    one."""
+
+
+Decision = Wait | Promise | Found | Join | Redraw
+
+
+def cluster_to_ask(own: Hello, others: Sequence[Hello]) -> int:
+    """The cluster in which this node may get a place: the one of its data, or else the only one that is
+    led."""
+    led = {hello.cluster_id for hello in others if hello.leads}
+    if own.cluster_id:
+        return own.cluster_id if own.cluster_id in led else 0
+    return min(led) if len(led) == 1 else 0
+
+
+def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | None:
+    """Returns what follows from the words of the leader; None if there is none to ask."""
+    cluster_id = cluster_to_ask(own, others)
+    leaders = [hello for hello in others if hello.leads and hello.cluster_id == cluster_id]
+    if not leaders:
+        return None
+    leader = max(leaders, key=lambda hello: hello.committed_index)
+    now = leader.configuration
+    known = storage_in(now, own.name)
+    if own.name in now.learners - now.electorate and (
+        known == own.offered_id or not (known or own.cluster_id)
+    ):
+        return Join(cluster_id, {})
+    if known == own.offered_id:
+        return Redraw()
+    if (hold := leader.hold_of(own.name)) is not None:
+        return Wait(hold_text(own.name, hold), hold is not Hold.BUSY)
+    return Wait(f"{own.name} has asked {leader.name}, the leader of cluster {cluster_id:016x}, for a place")
+
+
+def decide(view: View) -> Decision:
+    own = view.own
+    clusters = {hello.cluster_id for hello in view.others if hello.cluster_id} | {*view.witnesses.values()}
+    if own.promise is not None and (joined := _founded(view, own.promise, clusters)) is not None:
+        return joined
+    if (admitted := admission(own, view.others)) is not None:
+        return admitted
+    if own.state is not State.EMPTY:
+        return Wait(f"{own.name} cannot read its data, and no leader of its cluster is there to rebuild it")
+    if clusters:
+        return Wait(_beside_data(view, clusters))
+    founders = founders_of(view)
+    if isinstance(founders, Wait):
+        return founders
+    if own.name not in founders:
+        return Wait(f"{own.name} is no founder, and waits for the cluster of {_listed(founders)}")
+    heard = _all_founders(view, founders)
+    return heard if isinstance(heard, Wait) else _agree(view, heard)
+
+
+def founders_of(view: View) -> tuple[str, ...] | Wait:
+    """Returns the founders' names, sorted."""
+    if view.named:
+        return view.named
+    asked = [hello.founders for hello in view.others if hello.is_init] + ([view.asked] if view.asked else [])
+    if asked:
+        return min(asked)
+    if view.is_list:
+        return _hosts_of_seeds(view)
+    if view.own.promise is not None:
+        return tuple(sorted(view.own.promised_names))
+    return Wait(
+        f"{view.own.name} waits for a cluster. A seed may stand for many hosts, so nobody founds one "
+        f"unasked: if this is the first start, run `assent cluster init`, or give all nodes --founders"
+    )
+
+
+def _hosts_of_seeds(view: View) -> tuple[str, ...] | Wait:
+    if silent := [seed for seed, names in view.at_seeds.items() if not (names and all(names))]:
+        places = ", ".join(seed.removeprefix("tcp://") for seed in silent)
+        return Wait(f"{view.own.name} waits for {places}: a cluster is founded only when all seeds answer")
+    names = [name for found in view.at_seeds.values() for name in found]
+    if twice := {name for name in names if names.count(name) > 1}:
+        return Wait(
+            f"two seeds lead to a node named {_listed(twice)}: each needs a node with a name of its own"
+        )
+    return tuple(sorted(names))
+
+
+def _founded(view: View, plan: Plan, clusters: set[int]) -> Join | None:
+    """A founder takes its place as a voter once the first one has made the cluster."""
+    own = view.own
+    made = [hello for hello in view.others if hello.cluster_id == plan.cluster_id and hello.committed]
+    if not made or (clusters != {plan.cluster_id} and not any(hello.leads for hello in made)):
+        return None
+    newest = max(made, key=lambda hello: hello.committed_index)
+    if storage_in(newest.configuration, own.name) != own.offered_id:
+        return None
+    return Join(plan.cluster_id, {} if newest.committed_index else dict(newest.configuration.addresses))
+
+
+def _beside_data(view: View, clusters: set[int]) -> str:
+    name = view.own.name
+    running = {hello.name for hello in view.others if hello.cluster_id}
+    if len(clusters) > 1 and running:
+        ids = " and ".join(f"{each:016x}" for each in sorted(clusters))
+        return f"{name} has heard of the clusters {ids}: stop the nodes that do not belong here"
+    if running:
+        return (
+            f"{name} is empty, and {_listed(running)} has data of cluster {min(clusters):016x}, which has no "
+            "leader. Start its other members. If a majority has lost its data, only an operator can decide "
+            "how to go on: see `assent cluster recover --help`"
+        )
+    return (
+        f"{name} founds no cluster, because {_listed(view.witnesses)} had data of cluster "
+        f"{min(clusters):016x} when it was last heard. Start it again; if its data is gone for good, restart "
+        f"{name}"
+    )
+
+
+def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
+    """Returns what all founders have said, with the one that proposes first."""
+    name = view.own.name
+    heard = [hello for hello in (view.own, *view.others) if hello.name in founders]
+    names = [hello.name for hello in heard]
+    if missing := set(founders) - set(names):
+        return Wait(
+            f"{name} waits for {_listed(missing)}: a cluster is founded only when all founders answer"
+        )
+    if len(names) > len(founders):
+        return Wait(f"two nodes are named {_listed({each for each in names if names.count(each) > 1})}")
+    for hello in heard:
+        if hello.founders != founders:
+            theirs = (
+                f"has the founders {_listed(hello.founders)}" if hello.founders else "does not know them yet"
+            )
+            return Wait(f"{name} has the founders {_listed(founders)}, and {hello.name} {theirs}")
+        if hello.restores != view.own.restores:
+            return Wait(f"only one of {name} and {hello.name} has --restore-from: give it to all founders")
+        if not hello.is_reached:
+            return Wait(f"{name} does not reach {hello.name} at {hello.endpoint}: see --advertise-peer")
+    if not any(hello.may_lead for hello in heard):
+        return Wait("all founders have --priority 0, so their cluster would never have a leader")
+    is_any_silent = not all(names and all(names) for names in view.at_seeds.values())
+    if view.listened_seconds < (SILENT_SEED_SECONDS if is_any_silent else LISTEN_SECONDS):
+        return Wait(f"{name} listens for members of an existing cluster before it founds one", False)
+    return sorted(heard, key=lambda hello: (not hello.may_lead, hello.name))
+
+
+def _agree(view: View, heard: list[Hello]) -> Decision:
+    own, first = view.own, heard[0]
+    names, storage_ids = tuple(each.name for each in heard), tuple(each.offered_id for each in heard)
+    plan = first.promise
+    is_current = plan is not None and (plan.names, plan.storage_ids) == (names, storage_ids)
+    if first is own and not (plan and is_current and all((each.promise or plan) <= plan for each in heard)):
+        plan = Plan(max(each.promised_round for each in heard) + 1, view.new_id, names, storage_ids)
+    elif plan is None or not is_current:
+        return Wait(f"{own.name} waits for {first.name} to propose a cluster", False)
+    if plan != own.promise:
+        return _promise(own, plan)
+    if late := [each.name for each in heard if each.promise != plan]:
+        return Wait(f"{own.name} waits for the promise of {_listed(late)}")
+    if first is not own:
+        return Wait(f"{own.name} waits for {first.name} to make the cluster's first state")
+    return Found(plan.cluster_id, {each.name: join_address(each.endpoint, each.offered_id) for each in heard})
+
+
+def _promise(own: Hello, plan: Plan) -> Promise | Wait:
+    """An earlier plan may have been carried out unheard. It is given up only if it cannot have had a
+    leader."""
+    before = own.promise
+    if before is None:
+        return Promise(plan)
+    if plan < before:
+        return Wait(f"{own.name} waits for {plan.names[0]} to propose a later plan", False)
+    gone = set(before.storage_ids) - set(plan.storage_ids)
+    if before.storage_ids[0] in gone and 2 * len(gone) > len(before.storage_ids):
+        return Wait(
+            f"{own.name} has promised to found cluster {before.cluster_id:016x}, and most of its founders "
+            f"have other disks now. Give them their disks back; if those are lost, empty the directory of "
+            f"{own.name}"
+        )
+    return Promise(plan)
+
+
+def _listed(names: Sequence[str] | set[str] | Mapping[str, int]) -> str:
+    return ", ".join(in_order(names))

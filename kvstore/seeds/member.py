@@ -1,0 +1,198 @@
+"""What a node that runs on its data says to the others, and what follows from their words.
+
+It tells the gateway where members have moved, and replication what the leader decides on. If the node's own
+data is fenced, or the cluster has replaced it, the node asks for a new place, and stops once it has one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from actors import Actor
+from kvstore.protocol.admin import endpoints_of
+from kvstore.protocol.member_notes import retired_among
+from kvstore.seeds.founding import Join, Redraw, View, Wait, admission, cluster_to_ask, founders_of
+from kvstore.seeds.hello import Hello, Hold, State, hold_text, storage_in
+from kvstore.seeds.neighbours import LookUp, Neighbours
+from raft import Configuration
+
+log = logging.getLogger("assent.seeds")
+
+VOID_SECONDS: Final = 5.0  # for which all founders must have been without data, before a node leaves them
+
+
+class Seeding(NamedTuple):
+    """What a node with seeds has beyond one without."""
+
+    look_up: LookUp
+    offer: Callable[[], int]  # returns the storage id for its next data directory, durably
+    redraw: Callable[[], None]  # makes it another one
+    leave: Callable[[Join | None], None]  # stops the node, which begins again as that member, or as none
+    founders: tuple[str, ...] = ()
+    voters: int = 0
+    no_repair: bool = False
+
+
+class Facts(NamedTuple):
+    """What the gateway knows."""
+
+    configuration: Configuration  # in force
+    committed_index: int
+    committed: bytes
+    leader: str | None
+    is_fenced: bool
+    is_complete: bool  # all members are heard
+    knows_notes: bool  # the cluster's version has the members' notes
+    differing: Collection[str]
+    unix_seconds: int
+
+
+@dataclass(slots=True)
+class Heard:
+    """gateway to replication, about once a second while other nodes call."""
+
+    hellos: list[Hello]  # this node's own is the first
+    hold: Hold | None  # why this node would mend nothing as a leader
+    founders: tuple[str, ...]
+    doubtful: frozenset[str]  # members whose state differs from this node's
+    unix_seconds: int
+
+
+@dataclass(slots=True)
+class Held:
+    """replication to gateway: the nodes to which this leader gives no place now."""
+
+    holds: dict[str, Hold]
+
+
+class Member:
+    """Owned by the gateway."""
+
+    def __init__(self, host: Actor, own: Hello, seeding: Seeding | None) -> None:
+        self._own = self._base = own._replace(has_seeds=seeding is not None, answers=(own.endpoint,))
+        self._seeding = seeding
+        self.neighbours = Neighbours(host, own.endpoint, seeding and seeding.look_up)
+        self.holds: dict[str, Hold] = {}  # of this node, while it leads
+        self._others: list[Hello] = []
+        self._void_since: float | None = None
+        self._told = ""
+
+    @property
+    def mends(self) -> bool:
+        return self._seeding is not None and not self._seeding.no_repair
+
+    def tend(self, facts: Facts, now: float) -> Heard | None:
+        """Calls the others. Returns None if there are none, and this node has no seeds."""
+        self._others = others = self.neighbours.others(now)
+        self._own = own = self._hello(facts)
+        addresses = facts.configuration.addresses
+        gone = retired_among(addresses)
+        members = [
+            at for name, at in endpoints_of(addresses).items() if name not in gone and name != own.name
+        ]
+        is_searching = facts.leader is None or not facts.is_complete
+        self.neighbours.call(own, now, is_searching=is_searching, members=members)
+        if self._seeding is not None and own.state is State.EMPTY:
+            self._leave_if_void(self._seeding, now)
+        elif self._seeding is not None and own.offered_id:
+            self._follow_leader(self._seeding)
+        if self._seeding is None and not others:
+            return None
+        founders = () if self._seeding is None else self._seeding.founders
+        return Heard(
+            [own, *others], self._hold(facts), founders, frozenset(facts.differing), facts.unix_seconds
+        )
+
+    def members_heard(self, configuration: Configuration) -> list[Hello]:
+        """What other members have said, as far as their storage ids prove that they are members."""
+        return [
+            hello
+            for hello in self._others
+            if hello.cluster_id == self._own.cluster_id
+            and hello.name in configuration.members - {self._own.name}
+            and storage_in(configuration, hello.name) in (0, hello.storage_id)
+        ]
+
+    def waiting(self) -> dict[str, str]:
+        """The nodes that wait for an operator, and why."""
+        leaders = [each for each in (self._own, *self._others) if each.leads]
+        held = [zip(each.held, each.holds) for each in leaders if each.cluster_id == self._own.cluster_id]
+        return {
+            name: hold_text(name, hold) for pairs in held for name, hold in pairs if hold is not Hold.BUSY
+        }
+
+    def strangers(self) -> dict[str, int]:
+        """The nodes that have data of another cluster, with its id."""
+        ours = 0, self._own.cluster_id
+        return {hello.name: hello.cluster_id for hello in self._others if hello.cluster_id not in ours}
+
+    def _hello(self, facts: Facts) -> Hello:
+        leads = facts.leader == self._base.name
+        holds = self.holds if leads else {}
+        own = self._base._replace(
+            leads=leads,
+            committed_index=facts.committed_index,
+            committed=facts.committed if facts.configuration.members else b"",
+            held=tuple(holds),
+            holds=tuple(holds.values()),
+        )
+        if self._seeding is None:
+            return own._replace(state=State.FENCED) if facts.is_fenced else own
+        asks = 0 if self._seeding.no_repair else cluster_to_ask(own, self._others)
+        own = own._replace(voters=self._seeding.voters)
+        if facts.is_fenced or (facts.configuration.members and self._is_replaced(own)):
+            state = State.FENCED if facts.is_fenced else State.REPLACED
+            return own._replace(state=state, offered_id=self._seeding.offer(), asks=asks)
+        if not facts.configuration.members:  # nothing has reached its log, so it can be any member as it is
+            return own._replace(state=State.EMPTY, offered_id=own.storage_id, asks=asks)
+        return own
+
+    def _is_replaced(self, own: Hello) -> bool:
+        return any(
+            hello.leads
+            and hello.cluster_id == own.cluster_id
+            and hello.committed_index >= own.committed_index
+            and storage_in(hello.configuration, own.name) not in (0, own.storage_id)
+            for hello in self._others
+        )
+
+    def _hold(self, facts: Facts) -> Hold | None:
+        if not self.mends:
+            return Hold.OFF
+        # The version is not raised while a member lacks its disk. Whoever says hello knows the notes.
+        speaking = {hello.name for hello in (self._own, *self._others)}
+        return None if facts.knows_notes or facts.configuration.members <= speaking else Hold.OLD_MEMBERS
+
+    def _follow_leader(self, seeding: Seeding) -> None:
+        decision = admission(self._own, self._others)
+        if isinstance(decision, Join):
+            seeding.leave(decision)
+        elif isinstance(decision, Redraw):
+            seeding.redraw()
+        elif isinstance(decision, Wait) and decision.reason != self._told:
+            self._told = decision.reason
+            log.warning("event=waiting state=%s reason=%r", self._own.state, decision.reason)
+
+    def _leave_if_void(self, seeding: Seeding, now: float) -> None:
+        """A cluster is void if its only data was lost before any other founder had it. It is founded
+        again."""
+        at_seeds = self.neighbours.at_seeds(now)
+        view = View(
+            self._own, self._others, at_seeds, named=seeding.founders, is_list=self.neighbours.is_list
+        )
+        founders = founders_of(view)
+        if (
+            isinstance(founders, Wait)
+            or not {hello.name for hello in (self._own, *self._others)}.issuperset(founders)
+            or any(hello.state is not State.EMPTY for hello in self._others)
+            or all(hello.cluster_id for hello in self._others)
+        ):
+            self._void_since = None
+        elif self._void_since is None:
+            self._void_since = now
+        elif now - self._void_since >= VOID_SECONDS:
+            log.warning("event=cluster_void reason='no founder has any of its data, so it is founded again'")
+            seeding.leave(None)

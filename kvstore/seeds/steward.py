@@ -1,0 +1,248 @@
+"""What the leader of a cluster that mends itself changes next. Pure.
+
+Each step is one ordinary change of the members, which the core may still refuse. All that a later leader has
+to know is in the members' notes, so a step never depends on an earlier leader's memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+from typing import Final, NamedTuple
+
+from kvstore.protocol.admin import MAX_MEMBERS, is_spare, join_address, mark_spare, split_address
+from kvstore.protocol.member_notes import Note, is_auto, note_of, wanted_voters, with_note
+from kvstore.seeds.hello import Hello, Hold, State, in_order, name_order, storage_in
+from raft import Configuration
+
+DAY_SECONDS: Final = 86_400
+
+
+class Scene(NamedTuple):
+    """All that the leader knows."""
+
+    now: Configuration  # committed, and not joint
+    cluster_id: int
+    hellos: Sequence[Hello]  # what was said lately, with the leader's own words
+    healthy: Set[str]  # members that answer the leader, and whose state is not in doubt
+    caught_up: Set[str]  # learners that have all committed entries
+    quiet: Set[str]  # members that have not answered for some seconds
+    overdue: Set[str]  # members that have not answered for --spare-after-seconds
+    unix_seconds: int
+    hold: Hold | None = None  # why this leader mends nothing; None: it does
+    founders: tuple[str, ...] = ()  # in its settings
+
+
+class Step(NamedTuple):
+    event: str  # for the log; empty if only notes change
+    detail: str
+    target: Configuration
+    renewed: tuple[str, ...] = ()  # members whose acknowledgements count no more
+
+
+def steps(scene: Scene) -> Iterator[Step]:
+    """Yields the changes that are due, the most urgent first. Only the first that the core accepts is
+    made."""
+    notes = _notes(scene)
+    if scene.now.retiring or not notes:
+        return
+    yield from _returns(scene, notes)
+    if scene.hold is not None:
+        return
+    if (step := _change(scene.now, notes)) != scene.now:
+        before, wanted = _wanted(scene.now), _wanted(step)
+        yield Step("voters_wanted" if wanted != before else "", f"voters={wanted}", step)
+    for hello, hold in _applicants(scene):
+        if hold is None:
+            yield _give_place(scene, notes, hello)
+    yield from _progress(scene, notes)
+    yield from _votes(scene, notes)
+    yield from _retirements(scene, notes)
+
+
+def holds(scene: Scene) -> dict[str, Hold]:
+    """Why the nodes that want a place do not get it now, by name."""
+    return {hello.name: hold for hello, hold in _applicants(scene) if hold is not None}
+
+
+def applicant_for(now: Configuration, cluster_id: int, hellos: Sequence[Hello], name: str) -> Hello | None:
+    """The node that offers to begin again as this member. Its own damaged data goes before a namesake."""
+    offers = [hello for hello in hellos if hello.name == name and _wants_place(now, cluster_id, hello)]
+    return min(offers, key=lambda hello: hello.storage_id != storage_in(now, name), default=None)
+
+
+def _wants_place(now: Configuration, cluster_id: int, hello: Hello) -> bool:
+    known = storage_in(now, hello.name)
+    if hello.cluster_id not in (0, cluster_id) or hello.offered_id in (0, known):
+        return False
+    # A node may take itself for replaced because a deposed leader has told it an old configuration.
+    return hello.state is not State.REPLACED or hello.storage_id != known
+
+
+def _applicants(scene: Scene) -> Iterator[tuple[Hello, Hold | None]]:
+    for name in in_order({hello.name for hello in scene.hellos}):
+        hello = applicant_for(scene.now, scene.cluster_id, scene.hellos, name)
+        if hello is not None:
+            yield hello, _hold(scene, hello)
+
+
+def _hold(scene: Scene, hello: Hello) -> Hold | None:
+    now, name = scene.now, hello.name
+    known = storage_in(now, name)
+    if name in now.removed:
+        return Hold.REMOVED
+    others = [each for each in _members_heard(scene).values() if each.name == name and each is not hello]
+    if others:  # the last words of a node that has just ended are remembered for a moment
+        return Hold.NAME_IN_USE if name in scene.healthy else Hold.BUSY
+    if scene.hold is not None or hello.asks != scene.cluster_id:
+        return scene.hold or Hold.OFF
+    if not hello.is_reached:
+        return Hold.UNREACHED
+    if name not in now.members:
+        return Hold.FULL if len(now.members) >= MAX_MEMBERS else Hold.BUSY if now.retiring else None
+    note = note_of(now.addresses.get(name, ""))
+    if (
+        _is_counted(note, hello)
+        and note.rebuilt_at
+        and abs(scene.unix_seconds - note.rebuilt_at) < DAY_SECONDS
+    ):
+        return Hold.TOO_OFTEN
+    if not now.has_quorum(scene.healthy - {name}):
+        return Hold.NO_MAJORITY
+    is_in_progress = any(
+        note_of(now.addresses[each]).rebuilding for each in scene.healthy & now.addresses.keys()
+    )
+    may_still_run = name not in scene.quiet and (hello.storage_id != known or not known)
+    return Hold.BUSY if is_in_progress or may_still_run or now.retiring else None
+
+
+def _is_counted(note: Note, hello: Hello) -> bool:
+    """A retired name that returns without data was scaled down, which says nothing against its disk."""
+    return not (note.retired and hello.state is State.EMPTY)
+
+
+def _members_heard(scene: Scene) -> dict[str, Hello]:
+    """What the members have said. Of two copies of one directory, the one at the known endpoint counts."""
+    found: dict[str, Hello] = {}
+    for hello in scene.hellos:
+        endpoint, storage_id = split_address(scene.now.addresses.get(hello.name, ""))
+        is_member = hello.cluster_id == scene.cluster_id and hello.storage_id == storage_id != 0
+        if is_member and (hello.name not in found or hello.endpoint == endpoint):
+            found[hello.name] = hello
+    return found
+
+
+def _wanted(configuration: Configuration) -> int:
+    return wanted_voters(configuration.addresses, configuration.voters | configuration.incoming)
+
+
+def _notes(scene: Scene) -> dict[str, Note]:
+    """The notes as they should be. A --voters counts when it changes, so that a restart undoes no command."""
+    now = scene.now
+    notes = {name: note_of(address) for name, address in now.addresses.items()}
+    wanted = _wanted(now)
+    if scene.hold is not None:
+        return notes if wanted else {}
+    if not wanted:
+        wanted = len(now.voters | now.incoming)
+        founders = scene.founders or now.voters
+        notes = {name: note._replace(founder=name in founders) for name, note in notes.items()}
+    setting = before = max((note.setting for note in notes.values()), default=0)
+    for name, hello in sorted(_members_heard(scene).items()):
+        if hello.voters not in (0, before, notes[name].own_setting):
+            wanted = setting = hello.voters
+        notes[name] = notes[name]._replace(own_setting=hello.voters)
+    return {name: note._replace(voters=wanted, setting=setting) for name, note in notes.items()}
+
+
+def _change(
+    now: Configuration,
+    notes: Mapping[str, Note],
+    *,
+    voters: Set[str] | None = None,
+    places: Mapping[str, str] = {},
+) -> Configuration:
+    """A configuration with these notes, voters and addresses. A new name becomes a learner."""
+    voters = now.voters if voters is None else voters
+    addresses = {name: with_note(places.get(name) or now.addresses[name], notes[name]) for name in notes}
+    learners = (now.members | addresses.keys()) - voters
+    return Configuration(
+        voters, learners, addresses=addresses, removed=now.removed, incoming=now.incoming - voters
+    )
+
+
+def _address(now: Configuration, hello: Hello, storage_id: int) -> str:
+    is_marked = is_spare(now.addresses.get(hello.name, ""))
+    return join_address(mark_spare(hello.endpoint) if is_marked else hello.endpoint, storage_id)
+
+
+def _returns(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+    """Members that have come back, or have moved. Any leader notes that, so that it can reach them."""
+    now = scene.now
+    for name, hello in sorted(_members_heard(scene).items()):
+        note = notes[name]
+        has_moved = (
+            hello.has_seeds and hello.is_reached and hello.endpoint != split_address(now.addresses[name])[0]
+        )
+        if note.retired or has_moved:
+            places = {name: _address(now, hello, hello.storage_id)} if has_moved else {}
+            target = _change(now, {**notes, name: note._replace(retired=0)}, places=places)
+            event = "member_returned" if note.retired else "member_moved"
+            yield Step(event, f"member={name} peer={hello.endpoint}", target)
+
+
+def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:
+    """The node becomes a learner with a new storage id. From then on, its old data counts for nothing."""
+    now, name = scene.now, hello.name
+    places = {name: _address(now, hello, hello.offered_id)}
+    if name not in notes:
+        any_note = notes[min(notes)]
+        note = Note(any_note.voters, any_note.setting, founder=name in scene.founders, auto=1)
+        target = _change(now, {**notes, name: note}, places=places)
+        return Step("member_admitted", f"member={name} peer={hello.endpoint}", target)
+    note = notes[name]
+    note = note._replace(
+        auto=note.auto or name in now.voters,
+        retired=0,
+        rebuilding=1,
+        rebuilt_at=scene.unix_seconds if _is_counted(note, hello) else 0,
+    )
+    target = _change(now, {**notes, name: note}, voters=now.voters - {name}, places=places)
+    return Step("rebuild_begun", f"member={name} state={hello.state} peer={hello.endpoint}", target, (name,))
+
+
+def _progress(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+    for name in in_order(scene.healthy & (scene.caught_up | scene.now.voters) & notes.keys()):
+        if notes[name].rebuilding:
+            target = _change(scene.now, {**notes, name: notes[name]._replace(rebuilding=0)})
+            yield Step("rebuild_done", f"member={name}", target)
+
+
+def _votes(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+    """Votes go to the founders, and then in the order of names, so the nodes that scale down first have
+    none."""
+    now, heard = scene.now, _members_heard(scene)
+    wanted = notes[min(notes)].voters
+    ready = {name for name in scene.caught_up & scene.healthy & heard.keys() if is_auto(now.addresses[name])}
+    # A voter keeps its vote through a restart, unless there are too many anyway.
+    unfit = now.voters - scene.healthy if len(now.voters) > wanted else scene.overdue
+    unfit = unfit | {name for name, hello in heard.items() if hello.state is not State.WELL}
+
+    def rank(name: str) -> tuple[object, ...]:
+        return name in unfit, not notes.get(name, Note()).founder, name_order(name)
+
+    voters = frozenset(sorted(now.voters | ready, key=rank)[:wanted])
+    if voters != now.voters:
+        gained, lost = in_order(voters - now.voters), in_order(now.voters - voters)
+        changed = {name: note._replace(auto=1) if name in lost else note for name, note in notes.items()}
+        detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
+        yield Step("votes_moved", detail, _change(now, changed, voters=voters))
+
+
+def _retirements(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+    now, running = scene.now, {hello.name for hello in scene.hellos}
+    if len(now.voters) < notes[min(notes)].voters:
+        return  # the learner is needed, so its silence has to raise an alarm
+    for name in in_order((now.learners - now.incoming - running) & scene.overdue & notes.keys()):
+        if is_auto(now.addresses[name]) and not notes[name].retired:
+            target = _change(now, {**notes, name: notes[name]._replace(retired=1, rebuilding=0)})
+            yield Step("member_retired", f"member={name}", target)
