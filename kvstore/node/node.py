@@ -179,7 +179,8 @@ class _Process(NamedTuple):
         )
         with ExitStack() as undo:  # the process may go on after damage was found
             storage = directory.open_log()
-            undo.callback(storage.abandon)
+            if lives is not None:
+                undo.callback(storage.abandon)
             system = build_system(
                 settings,
                 storage,

@@ -56,6 +56,8 @@ def test_each_alarm_has_a_cause() -> None:
         is_time_doubtful=True,
         has_unconfirmed_users=True,
         certificate_seconds={"etcd.pem": 5.0},
+        waiting={"n6": "two nodes are named n6"},
+        strangers={"n7": 9},
     )
     assert {name for name, _ in causes(everything)} == ALARMS.keys()
     assert causes(everything._replace(role="removed")) == {}
