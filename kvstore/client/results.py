@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from kvstore import protocol
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.archives import ExpectedArchive
+from kvstore.protocol.channels import node_endpoint
 from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import FIRST_CLUSTER_VERSION, MAX_INTEGER
 
@@ -221,6 +222,25 @@ class NodeStatus(NamedTuple):
     aside: tuple[str, ...] = ()  # folders on its machine with data that it has moved aside
     watch_id: int = 0  # differs for each node and start. 0: it relays nothing, as versions before 0.4
     relayed: int = 0  # channels of its clients to other nodes
+
+    def way_to(self, name: str, endpoint: str) -> str:
+        """Returns what to give a client as `endpoint`, to ask a member: its name, if this node can relay."""
+        return node_endpoint(name) if self.watch_id else endpoint
+
+    def ways(self, asked_at: str = "") -> dict[str, str]:
+        """Returns by name what to give a client as `endpoint`, to ask this node and each of its peers.
+
+        That is the member's client endpoint, unless it does not tell the members apart: several advertise a
+        load balancer, or this node has answered at `asked_at`, which another one advertises. Then it is
+        `node://` and the name.
+        """
+        known = {**self.peers, self.node: self.client_endpoint}
+        taken = [*known.values(), *([asked_at] if asked_at != self.client_endpoint else [])]
+        return {
+            name: self.way_to(name, endpoint) if taken.count(endpoint) > 1 else endpoint
+            for name, endpoint in known.items()
+        }
+
     archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
     replaced: tuple[tuple[str, int], ...] = ()  # id and origin of the clusters before its restores
 

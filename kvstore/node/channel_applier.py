@@ -26,6 +26,7 @@ from kvstore.protocol.watch import NO_EPOCH, encode_stream_header, encode_users_
 from kvstore.protocol_codes import NAME_TOPIC_PREFIX, USERS_TOPIC
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.rights import is_id_topic, may_subscribe
+from raft.actor_messages import QueryStatus
 from raft.applier.applier_actor import WATCH_PORT
 from raft.state_machine import Frame
 
@@ -100,6 +101,11 @@ class ChannelApplier(StoreApplier):
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         return {**super()._all_handlers(), WatchFrames: self._on_watch_frames}
+
+    def _report(self, message: QueryStatus) -> None:
+        at_port: Any = message.fields.get("watchers", 0)
+        message.fields["watchers"] = at_port + len(self._channels)
+        super()._report(message)
 
     # -- subscriptions ---------------------------------------------------------------------------------
 

@@ -123,7 +123,7 @@ def _compact_log(
 ) -> dict[str, object]:
     if row["role"] == "unreachable":
         raise Unreachable((row["endpoint"],))
-    take = partial(client.cluster.take_snapshot, row["endpoint"], timeout_seconds=invocation.timeout_seconds)
+    take = partial(client.cluster.take_snapshot, row["asked_at"], timeout_seconds=invocation.timeout_seconds)
     with Progress(f"{row['node']} takes a snapshot"):
         taken = _purge(take, row["node"]) if purge else take()
     if invocation.write_out != "json":

@@ -145,7 +145,7 @@ def _check_members(client: Client) -> None:
     endpoints = {status.node: status.client_endpoint, **status.peers}
     for name in status.members:
         try:
-            member = client.status(endpoints[name])
+            member = client.status(status.way_to(name, endpoints[name]))
         except (AssentError, KeyError):
             raise ChangeRefused(f"member {name} does not answer: start or remove it", "unhealthy") from None
         if member.watched_members is None:

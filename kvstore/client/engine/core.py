@@ -172,6 +172,8 @@ class ClientCore:
         self._has_pinned = True
         if link.state is LinkState.CLOSED:
             self.links.open(link, now)
+        if link.state is LinkState.OPENING:
+            self._check_at = self._check_at or now + CHECK_SECONDS
 
     def _need_leader(self, now: float) -> None:
         """Connects to the leader, now that a call needs it."""
@@ -392,7 +394,11 @@ class ClientCore:
             if revision > self.revision:
                 self.revision = revision
         elif call.kind == protocol.ADMIN:
-            self.links.set_members({member.name: member.client_endpoint for member in value.members})
+            endpoints = {member.name: member.client_endpoint for member in value.members}
+            self.links.set_members(endpoints)
+            self.links.detours.note_members(endpoints, endpoints)
+        elif call.kind == protocol.STATUS and value.cluster_id == self.links.cluster_id and value.members:
+            self.links.detours.note_members(value.members, value.peers)
         self._unlink(call)
         self._finish(call, value)
 
@@ -522,6 +528,9 @@ class ClientCore:
         if link is None:
             return
         self.counters["connections_lost"] += 1
+        if self.links.detours.tries_again(link):
+            self.redial(link, now)
+            return
         is_brief = link.connected_at is None or now - link.connected_at < MAX_PAUSE_SECONDS
         self._drop(link, now)
         if not is_brief:
@@ -553,6 +562,16 @@ class ClientCore:
         for call in link.take_waiting():
             self._finish(call, error=why or self.links.unreachable(link.endpoint))
         self.links.close(link)
+
+    def redial(self, link: Link, now: float) -> None:
+        """Gives a link without pending calls a new connection, for which a load balancer chooses anew."""
+        self.counters["redials"] += 1
+        was_ready = link.state is LinkState.READY
+        self._drop_channels(link, now)
+        self.links.close(link)
+        self.links.open(link, now)
+        if was_ready:
+            self._follow_leader(now)
 
     def _drop_channels(self, link: Link, now: float) -> None:
         for channel in sorted(link.channels):
@@ -628,10 +647,7 @@ class ClientCore:
         if self.links.search_at is not None and now >= self.links.search_at and not self._is_closed:
             self._note_time(now, self.links.search_at)
             for link in self.links.detours.to_redial(now):
-                self.counters["redials"] += 1
-                self._drop_channels(link, now)
-                self.links.close(link)
-                self.links.open(link, now)
+                self.redial(link, now)
             self.links.search_step(now, is_awaited=self._pending_calls.outstanding > 0)
         self.flush(now)
 
@@ -648,6 +664,10 @@ class ClientCore:
             if link.pending or (link.state is LinkState.OPENING and link.connected_at is not None):
                 self._judge(link, now)
                 needs_check = True
+            elif any(not call.done for call in link.waiting):
+                needs_check = True
+                if self.links.detours.gives_up_opening(link, now):
+                    self.redial(link, now)
         self.links.refresh(now)
         self._check_at = now + CHECK_SECONDS if needs_check or self._in_flight else None
         self._follow_leader(now)

@@ -33,6 +33,8 @@ HANDSHAKE_FAILED: Final = HUNG_UP | _UNLIKE | _DENIED
 _OTHER_MECHANISM: Final = int(zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 _UNKNOWN_KEY: Final = 400
 ATTEMPTS: Final = 2  # with each key, before the key counts as wrong
+# If they cost next to no time. A load balancer hangs up, too, whenever it chooses a node that is down.
+QUICK_ATTEMPTS: Final = 8
 
 
 def encrypt(socket: zmq.Socket[Any], keys: ClientKeys, cluster_key: bytes) -> None:
@@ -86,7 +88,9 @@ class KeyRing:
             encrypt(socket, self._keys, self._keys.cluster_keys[self._chosen.get(endpoint, 0)])
         return self._keys
 
-    def next_attempt(self, endpoint: str, event: int, used: ClientKeys | None, attempt: int) -> int:
+    def next_attempt(
+        self, endpoint: str, event: int, used: ClientKeys | None, attempt: int, *, is_quick: bool = False
+    ) -> int:
         """Returns a number above 0 if a new socket should connect at once, and try a key that may be right.
 
         The numbers count the sockets that tried the same keys in a row. The last one `used` these keys, and
@@ -99,7 +103,7 @@ class KeyRing:
         count = len(self._keys.cluster_keys)
         if event == HUNG_UP:
             self._chosen[endpoint] = (self._chosen.get(endpoint, 0) + 1) % count
-            if attempt < ATTEMPTS * count:
+            if attempt < (QUICK_ATTEMPTS if is_quick else ATTEMPTS) * count:
                 return attempt + 1
         return 1 if self._read_again() else 0
 

@@ -11,7 +11,7 @@ May know: links, calls, and time as it is passed in.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kvstore.client.engine import timeouts
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from kvstore.client.results import NodeStatus
 
 MOST_NODES: Final = 64
+MOST_HANG_UPS: Final = 5
 
 
 class Detours:
@@ -40,17 +41,21 @@ class Detours:
 
     def learn(self, link: Link, status: NodeStatus, now: float) -> None:
         """Takes a member's answer to a probe."""
-        kept = {node: endpoint for node, endpoint in self.advertised.items() if node in status.members}
-        known = {**kept, **status.peers, status.node: status.client_endpoint}
-        if len(known) <= MOST_NODES:
-            self.advertised = known
+        self.note_members(status.members, {**status.peers, status.node: status.client_endpoint})
         if status.leader is not None and status.term >= self._links.leader_term:
             self.leader = status.leader
         self.is_confined |= link.is_detour
-        link.watch_id = status.watch_id
+        link.watch_id, link.stalls, link.hang_ups = status.watch_id, 0, 0
         link.is_advertised = (
             link.endpoint == status.client_endpoint and link.endpoint not in status.peers.values()
         )
+
+    def note_members(self, members: Container[str], endpoints: Mapping[str, str]) -> None:
+        """Takes the client endpoints of some members. One that is not known is empty."""
+        known = {node: endpoint for node, endpoint in self.advertised.items() if node in members}
+        known.update((node, endpoint) for node, endpoint in endpoints.items() if endpoint)
+        if len(known) <= MOST_NODES:
+            self.advertised = known
 
     def name_at(self, endpoint: str) -> str:
         """Returns the only member that advertises this endpoint, or nothing."""
@@ -148,20 +153,51 @@ class Detours:
                 self._open(self.leader, now)
         return timeouts.DIRECT_SECONDS if is_direct else timeouts.MAX_SEARCH_SECONDS
 
+    def may_redial(self, link: Link) -> bool:
+        """Tells whether a new connection may reach another node, and the end of this one loses no answer."""
+        carried = (each for each in self._by_node.values() if each.carrier is link)
+        is_used = link.pending or any(each.pending for each in carried)
+        own = self._links.configured
+        # Among several endpoints, one that never answered is probably that of a node, and others are tried.
+        may_be_balancer = (
+            link.endpoint in own and not link.is_advertised and (len(own) == 1 or link.node is not None)
+        )
+        return may_be_balancer and not (link.refused or is_used)
+
     def to_redial(self, now: float) -> Iterator[Link]:
         """Yields the links that may be to a load balancer, and have been of no use to this search."""
         links = self._links
-        if links.search_seconds(now) < timeouts.REDIAL_SECONDS + links.extra_wait.for_all():
-            return
+        is_long = links.search_seconds(now) >= timeouts.REDIAL_SECONDS + links.extra_wait.for_all()
         for link in links.all[: len(links.configured)]:
-            is_unknown = link.node is None and len(links.configured) > 1  # the others are tried instead
-            if link.is_advertised or is_unknown or link.pending or link.refused:
-                continue
-            # A handshake may just be slow, so each further attempt has twice the time.
-            seconds = timeouts.REDIAL_SECONDS * (1 if link.state is LinkState.READY else 2 << link.redials)
-            if link.state is not LinkState.CLOSED and now - link.opened_at >= seconds:
-                link.redials = 0 if link.state is LinkState.READY else min(link.redials + 1, 2)
+            if link.state is LinkState.READY:
+                is_silent = len(link.open_probes) > 2  # for about a second
+                is_old = now - link.opened_at >= timeouts.REDIAL_SECONDS
+                if (is_long or is_silent) and is_old and self.may_redial(link):
+                    yield link
+            elif is_long and self.gives_up_opening(link, now):
                 yield link
+
+    def gives_up_opening(self, link: Link, now: float) -> bool:
+        """Decides that a load balancer may have chosen a node that hangs.
+
+        A handshake may just be slow, so each further attempt has twice the time.
+        """
+        seconds = timeouts.REDIAL_SECONDS * (2 << link.stalls) + self._links.extra_wait.for_all()
+        is_late = (
+            link.state is LinkState.OPENING and link.connected_at is None and now - link.opened_at >= seconds
+        )
+        is_given_up = is_late and self.may_redial(link)
+        link.stalls = min(link.stalls + is_given_up, 2)
+        return is_given_up
+
+    def tries_again(self, link: Link) -> bool:
+        """Decides that a load balancer, which has hung up, may have chosen a node that is down.
+
+        It matters for calls that wait for this link alone: they would fail, though they were never sent.
+        """
+        is_early = link.state is LinkState.OPENING and bool(link.waiting) and self.may_redial(link)
+        link.hang_ups = link.hang_ups + 1 if is_early and link.hang_ups < MOST_HANG_UPS else 0
+        return link.hang_ups > 0
 
     # -- calls for one node ----------------------------------------------------------------------------
 
@@ -185,7 +221,7 @@ class Detours:
         detour = self._by_node.get(node)
         if detour is not None and detour.state is LinkState.OPENING:
             return None
-        if call.detours < len(self._carriers(node)) and node in self.advertised and self._open(node, now):
+        if call.detours < len(self._carriers(node)) and self._open(node, now):
             call.detours += 1
             return None
         return call.pinned or self._why_not(node, direct, now)

@@ -34,6 +34,7 @@ class Link:
         "connection",
         "endpoint",
         "greeting_seconds",
+        "hang_ups",
         "has_served",
         "has_trees",
         "head",
@@ -51,13 +52,13 @@ class Link:
         "pending",
         "probed_at",
         "reclaim_at",
-        "redials",
         "refused",
         "retry_at",
         "served_at",
         "shunned_until",
         "silence_factor",
         "silence_factor_until",
+        "stalls",
         "state",
         "tells_users",
         "waiting",
@@ -99,7 +100,8 @@ class Link:
         self.opened_at = float("-inf")
         self.watch_id = 0  # names its node's watch port. 0: the node knows no channels
         self.is_advertised = False  # its node, and no other, advertises this endpoint: it is no balancer's
-        self.redials = 0  # connections in a row that were given up before their node answered
+        # Connections in a row at which no node answered: those that were given up, and those that ended.
+        self.stalls = self.hang_ups = 0
         self.channels: set[int] = set()  # the connections that are channels inside its own
         self.is_detour = False
         self.carrier: Link | None = None  # of a detour that is not CLOSED

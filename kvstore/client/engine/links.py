@@ -358,6 +358,8 @@ class Links:
             return False
         if link.state is LinkState.OPENING and link.connected_at is not None:
             link.greeting_seconds = min(now - link.connected_at, timeouts.MOST_DELAY_SECONDS)
+            if self.detours.is_confined:
+                self.search_now(now)  # it may carry the detour to the leader
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint

@@ -52,6 +52,7 @@ _MESSAGES_PER_LOOK: Final = 16  # of a watch; see _drain_messages()
 # too many clients, does so after the time that it gives a handshake: two seconds at least. This limit tells
 # them apart if a round trip takes less than 0.35 s.
 AT_ONCE_SECONDS: Final = 1.75
+QUICK_SECONDS: Final = 0.1  # see credentials.QUICK_ATTEMPTS
 GREETING_PAUSE_SECONDS: Final = 0.5  # until an endpoint is asked again for its mechanism
 FIRST_RETRY_SECONDS: Final = 0.02  # after a refused attempt to connect; the pause doubles
 LONGEST_RETRY_SECONDS: Final = 0.25
@@ -414,14 +415,16 @@ class Connections:
         now = time.monotonic()
         if event == HUNG_UP and now - found.opened_at > AT_ONCE_SECONDS:
             return
-        attempt = self._keys.next_attempt(found.endpoint, event, found.keys, found.attempt)
+        may_greet = now >= self._greeted_at.get(found.endpoint, 0.0)
+        is_quick = may_greet and now - found.opened_at < QUICK_SECONDS
+        attempt = self._keys.next_attempt(found.endpoint, event, found.keys, found.attempt, is_quick=is_quick)
         if attempt:
             if not found.is_subscriber:  # its topics would have to be set again, which a watch does by itself
                 self.close(found.number)
                 self._open(found.number, found.endpoint, zmq.DEALER, attempt)
             return
         if event == HUNG_UP:
-            if not found.is_subscriber and now >= self._greeted_at.get(found.endpoint, 0.0):
+            if not found.is_subscriber and may_greet:
                 self._greeted_at[found.endpoint] = now + GREETING_PAUSE_SECONDS
                 self._ask_mechanism(found)
             return

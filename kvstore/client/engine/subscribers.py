@@ -15,7 +15,7 @@ from kvstore.client.engine import timeouts
 from kvstore.client.engine.link import Link, LinkState
 from kvstore.client.engine.links import Links
 from kvstore.client.engine.watch import Subscriber
-from kvstore.protocol import MalformedFrame, channels
+from kvstore.protocol import WATCH_SILENCE_SECONDS, MalformedFrame, channels
 from kvstore.protocol.clients import name_topic
 from kvstore.protocol_codes import ID_TOPIC_BYTES, ID_TOPIC_PREFIX
 
@@ -169,6 +169,16 @@ class Subscribers:
                 self.give_up(subscriber, now)
                 leaving.append(subscriber)
         return leaving
+
+    def silent_links(self, now: float) -> list[Link]:
+        """Returns the links to a load balancer at which not even the heartbeats of a channel come."""
+        return [
+            each.link
+            for each in self._by_connection.values()
+            if each.connection in each.link.channels
+            and now - max(each.link.heard_at, each.opened_at) > WATCH_SILENCE_SECONDS
+            and self._links.detours.may_redial(each.link)
+        ]
 
     def _patience_seconds(self, link: Link) -> float:
         is_likely = link.is_advertised and not self._links.detours.is_confined

@@ -571,6 +571,8 @@ class Watches:
         was_silent = False
         for subscriber in self._subscribers.tend(now):
             self._change_way(subscriber, now)
+        for link in self._subscribers.silent_links(now):
+            self._core.redial(link, now)
         for subscriber in self._subscribers.all():
             for stream in list(subscriber.streams.values()):
                 if now - stream.heard_at > self._silence_seconds(stream):

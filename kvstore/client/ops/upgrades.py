@@ -50,7 +50,7 @@ def _obstacles(version: int) -> Steps[tuple[list[str], list[str]]]:
     endpoints = {**own.peers, own.node: own.client_endpoint}
     begun = {}
     for name in sorted(own.members.keys() & endpoints.keys()):
-        begun[name] = yield Begin(endpoints[name], status_call(), _STATUS_SECONDS)
+        begun[name] = yield Begin(own.way_to(name, endpoints[name]), status_call(), _STATUS_SECONDS)
     outdated, silent = [], []
     for name in sorted(own.members):
         try:

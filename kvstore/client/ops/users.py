@@ -321,7 +321,7 @@ def _check_members() -> Steps[None]:
     outdated: list[tuple[str, str]] = []
     for member in (yield from _members_with_endpoints()):
         call = status_call()
-        call.endpoint = member.client_endpoint
+        call.endpoint = member.client_endpoint and status.way_to(member.name, member.client_endpoint)
         try:
             answer: NodeStatus | None = (yield call) if call.endpoint else None
         except AssentError:

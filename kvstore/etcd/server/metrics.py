@@ -78,7 +78,8 @@ async def text_of(front: Front) -> str:
     try:
         status = await own_status(front, Caller(timeout_seconds=NODE_SECONDS))
         if status.node == front.node or not front.is_beside_node:  # alerts must see that its node is silent
-            measured = await front.client.metrics(status.client_endpoint, timeout_seconds=NODE_SECONDS)
+            endpoint = status.way_to(status.node, status.client_endpoint)
+            measured = await front.client.metrics(endpoint, timeout_seconds=NODE_SECONDS)
             lines += _family("etcd_server_is_learner", "gauge", [("", {}, int(status.member in LEARNERS))])
     except assent.AssentError:
         pass  # a node of version 0.1.0 has no metrics

@@ -73,7 +73,7 @@ async def own_status(front: Front, caller: Caller) -> NodeStatus:
     node = await front.client.status(timeout_seconds=caller.wait_seconds)
     if node.node != front.node and (endpoint := node.peers.get(front.node)):
         with suppress(assent.AssentError):
-            return await front.client.status(endpoint, timeout_seconds=NODE_SECONDS)
+            return await front.client.status(node.way_to(front.node, endpoint), timeout_seconds=NODE_SECONDS)
     return node
 
 
@@ -112,10 +112,11 @@ async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -
     """Makes the node take a snapshot, which takes its log and all compacted values off its disk."""
     node = await own_status(front, caller)
     cluster = front.client_of(caller).cluster
+    endpoint = node.way_to(node.node, node.client_endpoint)
     try:
-        await cluster.take_snapshot(node.client_endpoint, purge=True)
+        await cluster.take_snapshot(endpoint, purge=True)
     except assent.BadRequest:  # a node of version 0.2
-        await cluster.take_snapshot(node.client_endpoint)
+        await cluster.take_snapshot(endpoint)
     return DefragmentResponse()
 
 
