@@ -23,6 +23,7 @@ from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.key_files import ClientKeys, ClusterKeys, client_keys_lines
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.settings import NodeSettings
+from kvstore.protocol.endpoints import parse_endpoint
 
 log = logging.getLogger("assent.processes")
 
@@ -158,7 +159,7 @@ def http_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractCon
         return nullcontext()
     flags = {
         "listen": settings.http,
-        "hosts": ",".join(settings.http_hosts),
+        "hosts": ",".join([*settings.http_hosts, parse_endpoint(settings.advertised_client).host]),
         "tls-cert": settings.http_tls_cert,
         "tls-key": settings.http_tls_key,
         "proxy": ",".join(settings.http_proxy) or None,

@@ -170,15 +170,13 @@ class SimulatedDisk:
 
     def rename(self, source: Path, target: Path) -> None:
         self._step("rename")
-        assert source.parent == target.parent, "only within one directory"
-
         inode = self.names[source]
 
         def change(names: Names) -> None:
             names.pop(source, None)
             names[target] = inode
 
-        self._rename(source.parent, change)
+        self._rename(target.parent, change)  # between two directories, too, it happens whole or not at all
 
     def unlink(self, path: Path) -> None:
         self._step("unlink")
