@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import sys
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from random import Random
 
+from tests.harness.balancer import Balancer
 from tests.lab.etcd_client import EtcdFace
 from tests.lab.faces import AsyncFace, BlockingFace, Face
 from tests.lab.files import read_whole, write_whole
@@ -27,6 +29,7 @@ from tests.lab.workers import Follower, Holder, Lessee, Room, Worker, Writer
 
 POLL_SECONDS = 0.05
 ETCD_CLIENTS = 2  # of each process, behind those of Assent's own protocol
+OPEN_SHARE = 0.02  # of the attempts of clients that reach one address, so that they also go back
 WRITE, SETTLE, LISTEN = "write", "settle", "listen"  # the phases of a round
 WRITTEN, HEARD = "written", "heard"  # what a client process answers
 
@@ -43,6 +46,8 @@ class Plan:
     orders: str
     answer: str
     pause_seconds: float  # between the operations of a worker, on average
+    # Of two further clients, which reach nothing else: one reaches the first of these, and one a balancer.
+    nodes: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +75,15 @@ class ClientProcess:
         self._last_round = 0
         self._pool = ThreadPoolExecutor(max_workers=32)
         self._faces: list[Face] = []
+        self._endpoints = list(plan.endpoints)
+        if plan.nodes:
+            self._endpoints += [plan.nodes[:1], [Balancer(plan.nodes).endpoint]]
+        self._refusing = socket.socket()
+        self._refusing.bind(("127.0.0.1", 0))
+        self._silent = socket.create_server(("127.0.0.1", 0), backlog=0)
 
     async def run(self) -> None:
-        self._faces = [self._new_face(number) for number in range(len(self._plan.endpoints) + ETCD_CLIENTS)]
+        self._faces = [self._new_face(number) for number in range(len(self._endpoints) + ETCD_CLIENTS)]
         while True:
             await self._until(lambda orders: orders.round > self._last_round)
             self._last_round = self._orders.round
@@ -81,10 +92,20 @@ class ClientProcess:
 
     def _new_face(self, number: int) -> Face:
         """Every second one blocks. Of the clients of etcd, every second one requires a leader."""
-        if number >= len(self._plan.endpoints):
+        if number >= len(self._endpoints):
             return EtcdFace(list(self._plan.fronts.values()), requires_leader=number % 2 == 0)
-        endpoints = self._plan.endpoints[number]
-        return AsyncFace(endpoints) if number % 2 else BlockingFace(endpoints, self._pool)
+        endpoints = self._endpoints[number]
+        if number < len(self._plan.endpoints):
+            return AsyncFace(endpoints) if number % 2 else BlockingFace(endpoints, self._pool)
+        if self._random.random() < 0.5:
+            return AsyncFace(endpoints, self._astray)
+        return BlockingFace(endpoints, self._pool, self._astray)
+
+    def _astray(self, endpoint: str) -> str:
+        """An advertised endpoint refuses, is silent, or has no address. Now and then it is open."""
+        ports = [each.getsockname()[1] for each in (self._refusing, self._silent)]
+        closed = [*(f"tcp://127.0.0.1:{port}" for port in ports), "tcp://node.invalid:1"]
+        return endpoint if self._random.random() < OPEN_SHARE else self._random.choice(closed)
 
     async def _renew_one(self) -> None:
         """Most clients go on in the next round, and one begins anew."""

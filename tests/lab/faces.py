@@ -15,8 +15,14 @@ from typing import Any
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.results import WatchBatch
+from tests.harness.balancer import confine
 
 TIMEOUT_SECONDS = 4.0
+Instead = Callable[[str], str] | None  # where a client gets to when it connects to an advertised endpoint
+
+
+def _confined(client: Any, instead: Instead) -> Any:
+    return client if instead is None else confine(client, instead)
 
 
 class Face(ABC):
@@ -38,8 +44,8 @@ class Face(ABC):
 
 
 class BlockingFace(Face):
-    def __init__(self, endpoints: Sequence[str], pool: ThreadPoolExecutor) -> None:
-        self._client = Client(endpoints, timeout_seconds=TIMEOUT_SECONDS)
+    def __init__(self, endpoints: Sequence[str], pool: ThreadPoolExecutor, instead: Instead = None) -> None:
+        self._client = _confined(Client(endpoints, timeout_seconds=TIMEOUT_SECONDS), instead)
         self._pool = pool
 
     async def ask(self, call: Callable[[Any], Any]) -> Any:
@@ -54,8 +60,8 @@ class BlockingFace(Face):
 
 
 class AsyncFace(Face):
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        self._client = AsyncClient(endpoints, timeout_seconds=TIMEOUT_SECONDS)
+    def __init__(self, endpoints: Sequence[str], instead: Instead = None) -> None:
+        self._client = _confined(AsyncClient(endpoints, timeout_seconds=TIMEOUT_SECONDS), instead)
 
     async def ask(self, call: Callable[[Any], Any]) -> Any:
         return await call(self._client)

@@ -90,7 +90,7 @@ class Run:
     # -- processes -------------------------------------------------------------------------------------
 
     def _client(self, host: Host, number: int) -> Supervised:
-        """A process with four clients, each of which finds the nodes in another way, and clients of etcd."""
+        """A process with six clients, each of which finds the nodes in another way, and clients of etcd."""
         hosts = [self._lab.hosts[name] for name in NODES]
         places = [[each.address for each in hosts], [hosts[number].address]]
         if self._lab.is_isolated:
@@ -106,6 +106,7 @@ class Run:
             orders=str(self._orders),
             answer=str(self._answer(host.name)),
             pause_seconds=self._settings.pause_seconds,
+            nodes=[f"tcp://{each.address}:{CLIENT_PORT}" for each in hosts[number:] + hosts[:number]],
         )
         return self._python(host, self._settings.clients, asdict(plan))
 
