@@ -122,4 +122,5 @@ nav:
           - docs/decisions/0022-stamps-in-runs.md
           - docs/decisions/0023-the-archive-is-the-log.md
           - docs/decisions/0024-one-cluster-version.md
+          - docs/decisions/0025-channels-are-connections.md
       - CHANGELOG.md

@@ -27,7 +27,6 @@ from kvstore.etcd.turns import Turns
 from kvstore.etcd.unread import LOOK_SECONDS, MAX_ANSWER_BYTES, Unread
 from kvstore.etcd.watch_counts import WatchCounts
 from kvstore.process.passwords import PasswordThreads
-from kvstore.protocol.channels import node_endpoint
 from kvstore.protocol_codes import MAX_INTEGER, READ
 
 # Programs decide by the version which features to use. From 3.5.13 on, the Kubernetes API server requests
@@ -189,7 +188,7 @@ class Front:
         """Fetches and stores the node's status. While the node is silent, its last status is kept."""
         if client_endpoint:
             with suppress(assent.AssentError):
-                status = await self.client.status(node_endpoint(name), timeout_seconds=NODE_SECONDS)
+                status = await self.client.status(f"node://{name}", timeout_seconds=NODE_SECONDS)
                 if status.node == name:
                     self.statuses[name] = status
 
