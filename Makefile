@@ -1,6 +1,6 @@
 # make run    three nodes on this machine, with their data in ./data/
 # make test   lint, types, documentation and tests
-# Both first make a virtual environment. Only `make fix` changes source files.
+# Both first make a virtual environment. Only `make fix` and `make manifests` change source files.
 
 # Prefers the system's own Python: distributions build it with profile-guided optimisation, which makes nodes a
 # sixth faster than a Python that was compiled without. To choose another one: make PYTHON=…
@@ -23,7 +23,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes chart manifests pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -43,6 +43,9 @@ help:
 	@echo "              fail; then the requests of a thousand idle schedules are counted"
 	@echo "make kubernetes  the API server of Kubernetes before a cluster whose leader is killed, and whose"
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
+	@echo "make chart [STORIES=life]  the Helm chart on Kubernetes' real control plane, and the Compose file;"
+	@echo "              a quarter of an hour; needs root, iproute2 and micromamba"
+	@echo "make manifests  make deploy/kubernetes from the Helm chart; needs micromamba"
 	@echo "make pythons [PYTHONS=3.13]  a short tour with encryption, etcd proxy and web UI on conda-forge's"
 	@echo "              Python 3.12, 3.13 and 3.14; needs micromamba"
 	@echo "make celery  three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;"
@@ -117,6 +120,16 @@ schedules: $(VENV)/.test
 
 kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
 	$(BIN)/python -m tests.kubernetes --programs $(VENV)/kubernetes/bin
+
+chart: $(VENV)/.test $(VENV)/chart/bin/helm
+	$(BIN)/python -m tests.chart --programs $(VENV)/chart/bin $(STORIES)
+
+manifests: $(VENV)/.test $(VENV)/chart/bin/helm
+	$(BIN)/python -m tests.chart.manifests $(VENV)/chart/bin/helm
+
+$(VENV)/chart/bin/helm: | $(VENV)/.test
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
+	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose etcd openssl 'seaweedfs>=4.18'
 
 celery: $(VENV)/.test $(VENV)/redis/.made
 	$(BIN)/python -m tests.celery_beats --redis $(VENV)/redis/bin/redis-server

@@ -87,6 +87,7 @@ nav:
       - docs/clocks.md
       - docs/backup.md
       - docs/deployment.md
+      - docs/containers.md
       - docs/configuration.md
       - docs/operations.md
       - docs/seeds.md

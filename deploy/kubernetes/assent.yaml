@@ -1,7 +1,7 @@
-# Three nodes of Assent, each with a volume of its own: docs/deployment.md says how to install them.
+# Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# A pod that lost its volume takes part in nothing until you give it its place back, from any pod that is ready:
-#   kubectl exec assent-0 -- assent member replace assent-1
+# `make manifests` has made this file from the chart in deploy/helm (f502a5fe35f7).
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,6 +17,17 @@ spec:
   - {name: watch, port: 7201}
   - {name: http, port: 7301}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: assent-client
+  labels: {app: assent-client}
+spec:
+  type: ClusterIP
+  selector: {app: assent}
+  ports:
+  - {name: client, port: 7001}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -26,14 +37,26 @@ spec:
   selector:
     matchLabels: {app: assent}
 ---
+# The founders are not in the pods themselves. Otherwise a change of their number would restart one node while
+# others go, and so lose the majority.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: assent
+  labels: {app: assent}
+data:
+  founders: assent-0,assent-1,assent-2
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: assent
+  annotations:
+    assent/pod-digest: "5c090f9c0141a869"
 spec:
   serviceName: assent
   replicas: 3
-  podManagementPolicy: Parallel  # no node is ready before a second one runs
+  podManagementPolicy: Parallel  # no node is ready before the others run
   minReadySeconds: 10
   selector:
     matchLabels: {app: assent}
@@ -56,20 +79,31 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {app: assent}
+      - maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels: {app: assent}
       containers:
       - name: node
-        image: assent
+        image: "assent"
+        imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
+        envFrom:
+        - secretRef: {name: "assent-archive", optional: true}  # only a restore needs it
         env:
         - name: ASSENT_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-        - name: ASSENT_CLUSTER
-          value: "assent-0=tcp://assent-0.assent.$(NAMESPACE).svc:7101,\
-            assent-1=tcp://assent-1.assent.$(NAMESPACE).svc:7101,\
-            assent-2=tcp://assent-2.assent.$(NAMESPACE).svc:7101"
+        - {name: ASSENT_SEEDS, value: assent.$(NAMESPACE).svc}
+        - name: ASSENT_FOUNDERS
+          valueFrom: {configMapKeyRef: {name: assent, key: founders}}
         - {name: ASSENT_NODE_KEYS, value: /keys/cluster.key}
-        # Kubernetes asks there how the node is, and so can everyone else. All other ports are encrypted.
+        # Kubernetes asks there how the node is, and so can everyone else.
         - {name: ASSENT_HTTP, value: "0.0.0.0:7301"}
         - {name: ASSENT_HTTP_PUBLIC, value: "true"}
         # For `kubectl exec assent-0 -- assent status`.
@@ -94,18 +128,19 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 5
         resources:
-          requests: {cpu: 500m, memory: 512Mi}
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
+          requests:
+            cpu: 500m
+            memory: 512Mi
         volumeMounts:
         - {name: data, mountPath: /data}
         - {name: keys, mountPath: /keys, readOnly: true}
+        - {name: encryption, mountPath: /encryption, readOnly: true}
         - {name: tmp, mountPath: /tmp}
       volumes:
       - name: keys
-        secret: {secretName: assent-keys, defaultMode: 0440}
+        secret: {secretName: "assent-keys", defaultMode: 0440}
+      - name: encryption
+        secret: {secretName: "assent-encryption", defaultMode: 0440, optional: true}
       - name: tmp
         emptyDir: {}
   volumeClaimTemplates:
@@ -115,3 +150,126 @@ spec:
       accessModes: [ReadWriteOnce]
       resources:
         requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: assent-jobs
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: assent-jobs
+rules:
+- {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [assent]}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["assent-keys"]}
+- {apiGroups: [""], resources: [secrets], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: assent-jobs
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: assent-jobs}
+subjects:
+- {kind: ServiceAccount, name: assent-jobs}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: assent-finish
+spec:
+  backoffLimit: 1
+  ttlSecondsAfterFinished: 600
+  template:
+    metadata:
+      labels: {app: assent-finish}
+    spec:
+      restartPolicy: Never
+      serviceAccountName: assent-jobs
+      enableServiceLinks: false  # they would look like settings
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+      - name: finish
+        image: "assent"
+        imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
+        args:
+        - kubernetes
+        - finish
+        - assent
+        - --voters=3
+        - --secret=assent-keys
+        env:
+        - name: NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: ASSENT_ENDPOINTS
+          value: tcp://assent-0.assent.$(NAMESPACE).svc:7001,tcp://assent-1.assent.$(NAMESPACE).svc:7001,tcp://assent-2.assent.$(NAMESPACE).svc:7001
+        resources:
+          requests: {cpu: 10m, memory: 64Mi}
+          limits: {cpu: "1", memory: 256Mi}
+        volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+      volumes:
+      - name: tmp
+        emptyDir: {medium: Memory}  # the keys pass through files there
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: assent-prepare
+spec:
+  backoffLimit: 1
+  ttlSecondsAfterFinished: 600
+  template:
+    metadata:
+      labels: {app: assent-prepare}
+    spec:
+      restartPolicy: Never
+      serviceAccountName: assent-jobs
+      enableServiceLinks: false  # they would look like settings
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+      - name: prepare
+        image: "assent"
+        imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
+        args:
+        - kubernetes
+        - prepare
+        - assent
+        - --voters=3
+        - --secret=assent-keys
+        - --pod-digest=5c090f9c0141a869
+        - --make-secret
+        env:
+        - name: NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: ASSENT_ENDPOINTS
+          value: tcp://assent-0.assent.$(NAMESPACE).svc:7001,tcp://assent-1.assent.$(NAMESPACE).svc:7001,tcp://assent-2.assent.$(NAMESPACE).svc:7001
+        resources:
+          requests: {cpu: 10m, memory: 64Mi}
+          limits: {cpu: "1", memory: 256Mi}
+        volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+      volumes:
+      - name: tmp
+        emptyDir: {medium: Memory}  # the keys pass through files there

@@ -1,4 +1,7 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
+#
+# `make manifests` has made this file from the chart in deploy/helm (f502a5fe35f7).
+---
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -24,26 +27,34 @@ spec:
       labels: {app: assent-backup}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
+      enableServiceLinks: false  # they would look like settings
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
       - name: backup
-        image: assent
-        args: [snapshot, schedule, /backup, --every, 1h]
-        env:
-        - {name: ASSENT_KEYS, value: /keys/root.key}
-        - {name: TMPDIR, value: /backup}  # there each backup is restored on trial
-        resources:
-          requests: {cpu: 10m, memory: 512Mi}
+        image: "assent"
+        imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
           capabilities: {drop: [ALL]}
+        args: [snapshot, schedule, /backup, --every, "1h"]
+        env:
+        - name: NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: ASSENT_ENDPOINTS
+          value: tcp://assent-0.assent.$(NAMESPACE).svc:7001,tcp://assent-1.assent.$(NAMESPACE).svc:7001,tcp://assent-2.assent.$(NAMESPACE).svc:7001
+        - {name: ASSENT_KEYS, value: /keys/root.key}
+        - {name: TMPDIR, value: /backup}  # there each backup is restored on trial
+        resources:
+          requests:
+            cpu: 10m
+            memory: 512Mi
         volumeMounts:
         - {name: backup, mountPath: /backup}
         - {name: keys, mountPath: /keys, readOnly: true}
@@ -51,4 +62,4 @@ spec:
       - name: backup
         persistentVolumeClaim: {claimName: assent-backup}
       - name: keys
-        secret: {secretName: assent-keys, defaultMode: 0440}
+        secret: {secretName: "assent-keys", defaultMode: 0440}

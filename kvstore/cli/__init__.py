@@ -70,6 +70,7 @@ COMMANDS = {
     "node": ("kvstore.cli.serve.node", "node", "Run one node of a cluster."),
     "etcd": ("kvstore.cli.serve.etcd", "etcd", "Serve clients of etcd."),
     "http": ("kvstore.cli.serve.http", "http", "Serve metrics, health and the web UI."),
+    "kubernetes": ("kvstore.cli.admin.kubernetes", "kubernetes", "Do the work of the Helm chart's Jobs."),
     "status": ("kvstore.cli.admin.status", "status", "Show the state of every node."),
     "health": ("kvstore.cli.admin.health", "health", "Say whether the cluster serves."),
     "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),

@@ -51,11 +51,17 @@ def test_the_service_of_systemd(key: Path, tmp_path: Path) -> None:
     saves_a_backup(words, {"TMPDIR": str(tmp_path)}, tmp_path)
 
 
+def variables_of(container, places):
+    """The key file has the endpoints of this test."""
+    own = [each for each in container["env"] if each["name"] not in ("NAMESPACE", "ASSENT_ENDPOINTS")]
+    return {each["name"]: places[each["value"]] for each in own}
+
+
 def test_the_pod_of_kubernetes(key: Path, tmp_path: Path) -> None:
     _, deployment = yaml.safe_load_all(MANIFEST)
     [container] = deployment["spec"]["template"]["spec"]["containers"]
     places = {"/keys/root.key": str(key), "/backup": str(tmp_path)}
-    environment = {each["name"]: places[each["value"]] for each in container["env"]}
+    environment = variables_of(container, places)
     saves_a_backup([places.get(word, word) for word in container["args"]], environment, tmp_path)
 
 
@@ -79,5 +85,5 @@ def test_the_archiver_of_kubernetes(key, tmp_path):
     deployment = yaml.safe_load((ROOT / "deploy/kubernetes/archive.yaml").read_text(encoding="utf-8"))
     [container] = deployment["spec"]["template"]["spec"]["containers"]
     places = {"/keys/root.key": str(key), "/scratch": str(tmp_path), "$(ARCHIVE)": str(tmp_path)}
-    environment = {each["name"]: places[each["value"]] for each in container["env"]}
+    environment = variables_of(container, places)
     saves_an_archive([places.get(word, word) for word in container["args"]], environment, tmp_path)

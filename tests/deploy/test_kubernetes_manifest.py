@@ -1,60 +1,105 @@
-"""The manifests for Kubernetes. `make kubernetes` also has an API server check them."""
+"""The chart, the manifests and the Compose file, as far as no Helm is needed. `make chart` runs them."""
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 from typing import Any
 
+import click
+import pytest
 import yaml
 
-from kvstore.client import Client
+from kvstore.cli import cli
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.settings import VARIABLES, NodeSettings, load_settings
+from tests.chart import manifests
 from tests.deploy.test_container import ENVIRONMENT
-from tests.harness.process_cluster import ProcessCluster
 from tests.project.tree import ROOT
 
-TEXT = (ROOT / "deploy/kubernetes/assent.yaml").read_text(encoding="utf-8")
-OBJECTS = list(yaml.safe_load_all(TEXT))
-SERVICE, SET = ({each["kind"]: each for each in OBJECTS}[kind] for kind in ("Service", "StatefulSet"))
-POD = SET["spec"]["template"]["spec"]
-[NODE] = POD["containers"]
-WAIT_SECONDS = 30.0
+OBJECTS = list(yaml.safe_load_all((manifests.PLAIN / "assent.yaml").read_text(encoding="utf-8")))
+NAMED = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
+SERVICE, SET = NAMED["Service", "assent"], NAMED["StatefulSet", "assent"]
+[NODE] = SET["spec"]["template"]["spec"]["containers"]
+COMPOSE = yaml.safe_load((ROOT / "deploy/compose.yaml").read_text(encoding="utf-8"))["services"]
 
 
 def environment_of(container: dict[str, Any], pod: str) -> dict[str, str]:
     """What Kubernetes puts there: a value may refer to those before it."""
     found: dict[str, str] = {}
-    fields = {"metadata.name": pod, "metadata.namespace": "shop"}
     for each in container["env"]:
-        source = each.get("valueFrom")
-        value = fields[source["fieldRef"]["fieldPath"]] if source else each["value"]
+        match each.get("valueFrom"):
+            case {"fieldRef": {"fieldPath": path}}:
+                value = {"metadata.name": pod, "metadata.namespace": "shop"}[path]
+            case {"configMapKeyRef": {"name": name, "key": key}}:
+                value = NAMED["ConfigMap", name]["data"][key]
+            case _:
+                value = each["value"]
         found[each["name"]] = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], value)
     return found
 
 
 def settings_of(pod: str, directory: Path) -> NodeSettings:
-    environment = ENVIRONMENT | environment_of(NODE, pod)
-    assert {name for name in environment if name.startswith("ASSENT_")} - {"ASSENT_KEYS"} <= VARIABLES
-    environment["ASSENT_NODE_KEYS"] = str(directory / "cluster.key")
-    return load_settings({}, environment)
+    write_cluster_keys(directory / "cluster.key", ClusterKeys(new_pair()), overwrite=True)
+    keys = {"ASSENT_NODE_KEYS": str(directory / "cluster.key")}
+    return load_settings({}, ENVIRONMENT | environment_of(NODE, pod) | keys)
 
 
-def test_the_pods_are_one_cluster_that_other_namespaces_find(tmp_path: Path) -> None:
-    write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
-    pods = [f"{SET['metadata']['name']}-{number}" for number in range(SET["spec"]["replicas"])]
-    nodes = [settings_of(pod, tmp_path) for pod in pods]
-    assert [node.name for node in nodes] == pods
-    assert len({node.cluster_id for node in nodes}) == 1 and list(nodes[0].cluster) == pods
-    domain = f"{SET['spec']['serviceName']}.shop.svc"
-    assert [node.advertised_client for node in nodes] == [f"tcp://{pod}.{domain}:7001" for pod in pods]
+def parse(words: list[str]) -> dict[str, Any]:
+    command: Any = cli
+    while isinstance(command, click.Group):
+        command, words = command.get_command(click.Context(cli), words[0]), words[1:]
+    return command.make_context("assent", words).params
+
+
+@pytest.mark.parametrize("name", manifests.FILES)
+def test_a_manifest_is_made_from_the_present_chart(name: str) -> None:
+    lines = (manifests.PLAIN / name).read_text(encoding="utf-8").splitlines()
+    assert manifests.origin() in lines, "run `make manifests`"
+
+
+def test_the_chart_has_the_present_alert_rules() -> None:
+    copy = manifests.CHART / "files/alerts.yml"
+    assert copy.read_bytes() == manifests.RULES.read_bytes(), f"copy {manifests.RULES} to {copy}"
+
+
+def test_the_chart_has_the_version_of_the_program() -> None:
+    chart = yaml.safe_load((manifests.CHART / "Chart.yaml").read_text(encoding="utf-8"))
+    assert f"\nversion = {chart['appVersion']}\n" in (ROOT / "setup.cfg").read_text(encoding="utf-8")
+    assert chart["appVersion"].startswith(chart["version"].partition("-")[0])
+
+
+def test_the_schema_knows_each_value_and_no_other() -> None:
+    def compare(values: dict[str, Any], schema: dict[str, Any]) -> None:
+        assert schema["additionalProperties"] is False
+        assert values.keys() == schema["properties"].keys() - ({"global", "enabled"} - values.keys())
+        for name, inner in schema["properties"].items():
+            if "properties" in inner:
+                compare(values[name], inner)
+
+    compare(
+        yaml.safe_load((manifests.CHART / "values.yaml").read_text(encoding="utf-8")),
+        json.loads((manifests.CHART / "values.schema.json").read_text(encoding="utf-8")),
+    )
+
+
+def test_each_variable_of_a_node_in_the_chart_is_a_setting() -> None:
+    text = (manifests.CHART / "templates/_node.tpl").read_text(encoding="utf-8")
+    assert set(re.findall(r"ASSENT_\w+", text)) - VARIABLES == {"ASSENT_KEYS"}
+
+
+def test_all_pods_are_the_founders_and_find_each_other_by_their_service(tmp_path: Path) -> None:
+    pods = tuple(f"assent-{number}" for number in range(SET["spec"]["replicas"]))
+    for pod in pods:
+        node = settings_of(pod, tmp_path)
+        assert (node.name, node.founders) == (pod, pods)
+        assert node.seeds == (f"tcp://{SET['spec']['serviceName']}.shop.svc:7101",)
 
 
 def test_each_port_has_one_number_everywhere(tmp_path: Path) -> None:
     ports = {each["name"]: each["containerPort"] for each in NODE["ports"]}
     assert ports == {each["name"]: each["port"] for each in SERVICE["spec"]["ports"]}
-    write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
     node = settings_of("assent-0", tmp_path)
     for plane in ("peer", "client", "watch", "http"):
         assert str(getattr(node, plane)).endswith(f":{ports[plane]}")
@@ -68,23 +113,24 @@ def test_pods_find_each_other_before_they_are_ready() -> None:
     assert SET["spec"]["podManagementPolicy"] == "Parallel"
 
 
-def test_nothing_in_a_pod_gives_it_its_place_back_unasked() -> None:
-    """The image runs the node and nothing else. The manifest says what a pod without its volume needs."""
-    assert not POD.get("initContainers") and not {"command", "args", "lifecycle"} & NODE.keys()
-    assert re.search(r"^#   kubectl exec assent-0 -- assent member replace assent-1$", TEXT, re.MULTILINE)
+def test_what_kubernetes_cannot_change_is_as_in_the_manifest_of_0_3() -> None:
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+    assert SET["spec"]["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+    assert SET["spec"]["selector"] == {"matchLabels": {"app": "assent"}}
+    assert SET["spec"]["serviceName"] == "assent"
 
 
-def test_a_pod_that_first_starts_long_after_the_others_votes_without_a_command(tmp_path: Path) -> None:
-    cluster = ProcessCluster(tmp_path)
-    *first, late = cluster.names
-    cluster.names = first
-    with cluster, Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
-        client.put("/a", "1")
-        cluster.names = [*first, late]
-        cluster.start(late)
-        cluster.wait_for("its vote", lambda: votes(cluster, late), WAIT_SECONDS)
+@pytest.mark.parametrize("job", ["assent-prepare", "assent-finish"])
+def test_a_job_runs_a_command_that_exists(job: str) -> None:
+    [container] = NAMED["Job", job]["spec"]["template"]["spec"]["containers"]
+    given = parse(container["args"])
+    assert (given["name"], given["voters"], given["secret"]) == ("assent", 3, "assent-keys")
 
 
-def votes(cluster: ProcessCluster, name: str) -> bool:
-    status = cluster.status(name) or {}
-    return status.get("member") == "voter" and status["applied_index"] > 0 and not status["refused_by"]
+def test_the_services_of_compose_are_one_cluster_at_ports_of_loopback() -> None:
+    nodes = {name: each for name, each in COMPOSE.items() if "command" not in each}
+    for name, node in nodes.items():
+        settings = load_settings({"name": node["hostname"]}, ENVIRONMENT | node["environment"])
+        assert settings.name == name and settings.seeds == tuple(f"tcp://{each}:7101" for each in nodes)
+    assert parse(COMPOSE["web"]["command"])["published"]
+    assert all(port.startswith("127.0.0.1:") for each in COMPOSE.values() for port in each["ports"])

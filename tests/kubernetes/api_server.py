@@ -12,7 +12,7 @@ import shutil
 import ssl
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -76,8 +76,8 @@ class ApiServer:
         server = ("--server", f"https://127.0.0.1:{self.port}", "--insecure-skip-tls-verify")
         return self._run("kubectl", *server, "--token", TOKEN, *words, text=text)
 
-    def start(self, *, compaction_seconds: int = 300) -> float:
-        """Returns the seconds until it was ready."""
+    def start(self, *, compaction_seconds: int = 300, more: Mapping[str, object] = {}) -> float:
+        """Returns the seconds until it was ready. `more` adds and replaces flags."""
         assert self._process is None, "it is running"
         flags = {
             "etcd-servers": self._etcd,
@@ -96,6 +96,7 @@ class ApiServer:
             "disable-admission-plugins": "ServiceAccount",
             # Otherwise the later pages of a list come from its own memory, and not from the cluster.
             "feature-gates": "ListFromCacheSnapshot=false",
+            **more,
         }
         command = [self.program("kube-apiserver"), *(f"--{name}={value}" for name, value in flags.items())]
         with (self.directory / "log").open("ab") as log:

@@ -1,0 +1,125 @@
+{{/* The name of the StatefulSet, and the beginning of all others. Kubernetes appends up to 15 characters. */}}
+{{- define "assent.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-assent" .Release.Name) (contains "assent" .Release.Name) -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,47}$" $name) -}}
+{{- fail (printf "%s must begin with a letter, and have at most 48 of a-z, 0-9 and -. Choose another name for the release." $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{- define "assent.keysSecret" -}}
+{{- .Values.existingSecret | default (printf "%s-keys" (include "assent.name" .)) -}}
+{{- end }}
+
+{{- define "assent.restoreFrom" -}}
+{{- .Values.restoreFrom | default .Values.archive.address -}}
+{{- end }}
+
+{{/* The pod learns its namespace when it starts, so that rendered files fit every namespace. */}}
+{{- define "assent.namespace" -}}
+- name: NAMESPACE
+  valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+{{- end }}
+
+{{/* The first three pods, which no change of the number of voters takes away. Clients learn the others. */}}
+{{- define "assent.endpoints" -}}
+{{- $name := include "assent.name" . -}}
+{{- range $number := until (int (min 3 .Values.voters)) -}}
+{{- if $number }},{{ end }}tcp://{{ $name }}-{{ $number }}.{{ $name }}.$(NAMESPACE).svc:7001
+{{- end -}}
+{{- end }}
+
+{{- define "assent.clientVariables" -}}
+{{ include "assent.namespace" . }}
+- name: ASSENT_ENDPOINTS
+  value: {{ include "assent.endpoints" . }}
+- {name: ASSENT_KEYS, value: /keys/root.key}
+{{- end }}
+
+{{- define "assent.podMetadata" -}}
+{{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+{{- end }}
+{{- end }}
+
+{{- define "assent.pod" -}}
+enableServiceLinks: false  # they would look like settings
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+{{- range . }}
+- name: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+{{ toYaml . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- define "assent.container" -}}
+image: {{ quote .Values.image }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "assent.keysVolume" -}}
+- name: keys
+  secret: {secretName: {{ include "assent.keysSecret" . | quote }}, defaultMode: 0440}
+{{- end }}
+
+{{/* It is optional, so that a node starts without it. The archiver and a restore then say what is missing. */}}
+{{- define "assent.encryptionVolume" -}}
+{{- $secret := .Values.archive.encryptionSecret | default (printf "%s-encryption" (include "assent.name" .)) -}}
+- name: encryption
+  secret: {secretName: {{ quote $secret }}, defaultMode: 0440, optional: true}
+{{- end }}
+
+{{/* Refuses what the schema cannot know, or cannot explain. */}}
+{{- define "assent.checks" -}}
+{{- $name := include "assent.name" . -}}
+{{- $voters := int .Values.voters -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $now := int .spec.replicas -}}
+{{- if le (mul 2 $voters) $now -}}
+{{- fail (printf "%d of the %d nodes are no majority, so this change is refused. docs/containers.md says how to shrink further." $voters $now) -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.etcd -}}
+{{- if and .enabled (eq (not .tlsSecret) (not .insecure)) -}}
+{{- fail "etcd.enabled needs either etcd.tlsSecret, or etcd.insecure=true where the network itself keeps everyone else out." -}}
+{{- end -}}
+{{- if and .clientCertificates (not .tlsSecret) -}}
+{{- fail "etcd.clientCertificates needs etcd.tlsSecret, with a ca.crt in it." -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.web.enabled (not (and .Values.web.host .Values.web.proxyNetworks)) -}}
+{{- fail "web.enabled needs web.host, which browsers use, and web.proxyNetworks, where the ingress controller's pods are." -}}
+{{- end -}}
+{{- if hasKey .Values.users "root" -}}
+{{- fail "root is no first user: it has root.key, and with etcd.enabled a password." -}}
+{{- end -}}
+{{- $own := list "name" "data_dir" "cluster" "join" "seeds" "founders" "voters" "peer" "client" "watch" "keys" "http" "http_tls_cert" "http_tls_key" "http_public" "etcd" "insecure" "restore_from" "allow_empty_source" "encryption_key" -}}
+{{- range $setting, $_ := .Values.settings -}}
+{{- if has $setting $own -}}
+{{- fail (printf "settings.%s is refused, because the chart decides this setting." $setting) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}

@@ -1,0 +1,119 @@
+{{/* By this the Job before an upgrade knows whether the nodes will restart. */}}
+{{- define "assent.podDigest" -}}
+{{- include "assent.nodePod" . | fromYaml | toJson | sha256sum | trunc 16 -}}
+{{- end }}
+
+{{- define "assent.nodePod" }}
+{{- $name := include "assent.name" . }}
+{{- $etcd := .Values.etcd }}
+    metadata:
+      labels: {app: {{ $name }}}
+      {{- include "assent.podMetadata" . }}
+    spec:
+      automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- include "assent.pod" . | nindent 6 }}
+      topologySpreadConstraints:
+      {{- range $kind, $label := dict "machines" "kubernetes.io/hostname" "zones" "topology.kubernetes.io/zone" }}
+      {{- $wish := get $.Values.spread $kind }}
+      {{- if ne $wish "none" }}
+      - maxSkew: 1
+        topologyKey: {{ $label }}
+        whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq $wish "required") }}
+        labelSelector:
+          matchLabels: {app: {{ $name }}}
+      {{- end }}
+      {{- end }}
+      containers:
+      - name: node
+        {{- include "assent.container" . | nindent 8 }}
+        {{- with .Values.archive.secret }}
+        envFrom:
+        - secretRef: {name: {{ quote . }}, optional: true}  # only a restore needs it
+        {{- end }}
+        env:
+        - name: ASSENT_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- include "assent.namespace" . | nindent 8 }}
+        - {name: ASSENT_SEEDS, value: {{ $name }}.$(NAMESPACE).svc}
+        - name: ASSENT_FOUNDERS
+          valueFrom: {configMapKeyRef: {name: {{ $name }}, key: founders}}
+        - {name: ASSENT_NODE_KEYS, value: /keys/cluster.key}
+        # Kubernetes asks there how the node is, and so can everyone else.
+        - {name: ASSENT_HTTP, value: "0.0.0.0:7301"}
+        - {name: ASSENT_HTTP_PUBLIC, value: "true"}
+        # For `kubectl exec {{ $name }}-0 -- assent status`.
+        - {name: ASSENT_KEYS, value: /keys/root.key}
+        {{- if $etcd.enabled }}
+        - {name: ASSENT_ETCD, value: "0.0.0.0:2379"}
+        {{- if $etcd.insecure }}
+        - {name: ASSENT_INSECURE, value: "true"}
+        {{- else }}
+        # Some clients of etcd follow the list of members, and a certificate has no addresses of pods.
+        - {name: ASSENT_ADVERTISE_CLIENT, value: "tcp://$(ASSENT_NAME).{{ $name }}.$(NAMESPACE).svc:7001"}
+        - {name: ASSENT_ETCD_TLS_CERT, value: /tls/tls.crt}
+        - {name: ASSENT_ETCD_TLS_KEY, value: /tls/tls.key}
+        {{- end }}
+        {{- if $etcd.clientCertificates }}
+        - {name: ASSENT_ETCD_TLS_CLIENT_CA, value: /tls/ca.crt}
+        {{- end }}
+        {{- end }}
+        {{- with include "assent.restoreFrom" . }}
+        - {name: ASSENT_RESTORE_FROM, value: {{ quote . }}}
+        - {name: ASSENT_ALLOW_EMPTY_SOURCE, value: {{ not $.Values.restoreFrom | quote }}}
+        {{- end }}
+        {{- if .Values.archive.encryptionSecret }}
+        - {name: ASSENT_ENCRYPTION_KEY, value: /encryption/encryption.key}
+        {{- end }}
+        {{- range $setting, $value := .Values.settings }}
+        {{- /* Helm would write a large number with an exponent. */}}
+        - {name: ASSENT_{{ upper $setting }}, value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}}
+        {{- end }}
+        ports:
+        - {name: client, containerPort: 7001}
+        - {name: peer, containerPort: 7101}
+        - {name: watch, containerPort: 7201}
+        - {name: http, containerPort: 7301}
+        {{- if $etcd.enabled }}
+        - {name: etcd, containerPort: 2379}
+        {{- end }}
+        startupProbe:  # to read a large state takes time
+          httpGet: {path: /livez, port: http}
+          periodSeconds: 5
+          timeoutSeconds: 5
+          failureThreshold: 720
+        livenessProbe:
+          httpGet: {path: /livez, port: http}
+          periodSeconds: 10
+          timeoutSeconds: 10
+          failureThreshold: 3
+        readinessProbe:
+          httpGet: {path: /readyz, port: http}
+          periodSeconds: 5
+          timeoutSeconds: 5
+        resources:
+          {{- toYaml .Values.resources | nindent 10 }}
+        volumeMounts:
+        - {name: data, mountPath: /data}
+        - {name: keys, mountPath: /keys, readOnly: true}
+        - {name: encryption, mountPath: /encryption, readOnly: true}
+        - {name: tmp, mountPath: /tmp}
+        {{- if and $etcd.enabled $etcd.tlsSecret }}
+        - {name: tls, mountPath: /tls, readOnly: true}
+        {{- end }}
+      volumes:
+      {{- include "assent.keysVolume" . | nindent 6 }}
+      {{- include "assent.encryptionVolume" . | nindent 6 }}
+      - name: tmp
+        emptyDir: {}
+      {{- if and $etcd.enabled $etcd.tlsSecret }}
+      - name: tls
+        secret: {secretName: {{ quote $etcd.tlsSecret }}, defaultMode: 0440}
+      {{- end }}
+      {{- if not .Values.storage.persistent }}
+      - name: data
+        emptyDir: {}
+      {{- end }}
+{{- end }}

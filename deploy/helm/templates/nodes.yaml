@@ -1,0 +1,48 @@
+{{- include "assent.checks" . }}
+{{- $name := include "assent.name" . }}
+# The founders are not in the pods themselves. Otherwise a change of their number would restart one node while
+# others go, and so lose the majority.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+data:
+  founders: {{ range $number := until (int .Values.voters) }}{{ if $number }},{{ end }}{{ $name }}-{{ $number }}{{ end }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: {{ $name }}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  annotations:
+    assent/pod-digest: {{ include "assent.podDigest" . | quote }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.voters }}
+  podManagementPolicy: Parallel  # no node is ready before the others run
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app: {{ $name }}}
+  template:
+    {{- include "assent.nodePod" . }}
+  {{- if .Values.storage.persistent }}
+  volumeClaimTemplates:
+  - metadata:
+      name: data
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with .Values.storage.className }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources:
+        requests: {storage: {{ .Values.storage.size }}}
+  {{- end }}

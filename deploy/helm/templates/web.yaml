@@ -1,0 +1,86 @@
+{{- if .Values.web.enabled }}
+{{- $name := printf "%s-web" (include "assent.name" .) }}
+{{- $web := .Values.web }}
+# A session belongs to one server. With a single pod, no ingress controller has to keep a browser at a node.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {app: {{ $name }}}
+  template:
+    metadata:
+      labels: {app: {{ $name }}}
+      {{- include "assent.podMetadata" . }}
+    spec:
+      automountServiceAccountToken: false
+      {{- include "assent.pod" . | nindent 6 }}
+      containers:
+      - name: web
+        {{- include "assent.container" . | nindent 8 }}
+        args:
+        - http
+        - --listen=0.0.0.0:7301
+        - --hosts={{ $web.host }}
+        - {{ printf "--proxy=%s" (join "," $web.proxyNetworks) | quote }}
+        {{- if $web.edit }}
+        - --edit
+        {{- end }}
+        env:
+        {{- include "assent.clientVariables" . | nindent 8 }}
+        ports:
+        - {name: http, containerPort: 7301}
+        readinessProbe:  # the page is needed most while the nodes are not ready
+          httpGet: {path: /, port: http}
+          periodSeconds: 5
+          timeoutSeconds: 5
+        livenessProbe:
+          httpGet: {path: /, port: http}
+          periodSeconds: 10
+          timeoutSeconds: 10
+          failureThreshold: 6
+        resources:
+          {{- toYaml $web.resources | nindent 10 }}
+        volumeMounts:
+        - {name: keys, mountPath: /keys, readOnly: true}
+      volumes:
+      {{- include "assent.keysVolume" . | nindent 6 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+spec:
+  selector: {app: {{ $name }}}
+  ports:
+  - {name: http, port: 7301}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+  annotations:
+    {{- /* The largest value takes 10 MiB as JSON, and nginx takes 1 MiB by default. */}}
+    {{- merge (deepCopy $web.ingress.annotations) (dict "nginx.ingress.kubernetes.io/proxy-body-size" "10m") | toYaml | nindent 4 }}
+spec:
+  {{- with $web.ingress.className }}
+  ingressClassName: {{ quote . }}
+  {{- end }}
+  {{- with $web.ingress.tlsSecret }}
+  tls:
+  - {hosts: [{{ quote $web.host }}], secretName: {{ quote . }}}
+  {{- end }}
+  rules:
+  - host: {{ quote $web.host }}
+    http:
+      paths:
+      - path: /
+        pathType: Prefix
+        backend:
+          service: {name: {{ $name }}, port: {name: http}}
+{{- end }}

@@ -1,0 +1,121 @@
+"""Makes the users that the values of the Helm chart name, each once, and stores their key files as secrets.
+
+Knows the blocking client and secrets. The store itself has a note for each user, so that the notes are lost
+and restored together with the users. Any step may fail, and the next run finishes what was begun.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import click
+
+from kvstore.cli.admin.user import FIRST_LABEL
+from kvstore.errors import UserExists
+
+if TYPE_CHECKING:
+    from kvstore.cli.admin.kubernetes_api import Kubernetes
+    from kvstore.client import Client
+    from kvstore.client.ops.users import Rights
+    from kvstore.key_files import ClientKeys
+
+NOTES: Final = "assent/first-users/"  # without a first slash, so that no path of a program has them
+BEGUN: Final = b"begun"
+MADE: Final = b"made"
+_LISTS: Final = {"read": "read", "write": "write", "readPrefix": "read_prefix", "writePrefix": "write_prefix"}
+_KINDS: Final = dict.fromkeys(_LISTS, list) | {
+    "operate": bool,
+    "admin": bool,
+    "password": bool,
+    "passwordSecret": str,
+}
+
+
+class FirstUser(NamedTuple):
+    """A user as the chart describes it."""
+
+    name: str
+    rights: Rights
+    has_password: bool
+    password_secret: str  # has the password; if it is empty, the password is random
+
+
+def parse_users(text: str) -> list[FirstUser]:
+    """Reads the chart's `users` from JSON. Raises ValueError."""
+    table = json.loads(text)
+    if not isinstance(table, dict) or not all(isinstance(each, dict) for each in table.values()):
+        raise ValueError('expected JSON such as {"shop": {"write": ["/shop"]}}')
+    users = []
+    for name, given in table.items():
+        for field, value in given.items():
+            if type(value) is not _KINDS.get(field) or (
+                field in _LISTS and not all(isinstance(each, str) for each in value)
+            ):
+                raise ValueError(f"{name} cannot have {field}: {json.dumps(value)}")
+        rights: Any = {_LISTS.get(field, field): value for field, value in given.items() if value}
+        has_password, source = rights.pop("password", False), rights.pop("passwordSecret", "")
+        users.append(FirstUser(name, rights, has_password or bool(source), source))
+    return users
+
+
+def make_first_users(
+    client: Client, root: ClientKeys, kubernetes: Kubernetes, prefix: str, users: list[FirstUser]
+) -> None:
+    """The secret of a user is named `prefix` and its name. Prints what it does for each."""
+    listed = client.users.list()
+    present = {user.name for user in listed.users}
+    notes = {user.name: note.value for user in users if (note := client.get(NOTES + user.name))}
+    for name in [user.name for user in users if user.name not in notes]:
+        # Its note may have been deleted with all other keys. A cluster that never had users is a new one.
+        is_old = name in present or (listed.users_revision and kubernetes.secret(prefix + name) is not None)
+        notes[name] = MADE if is_old else BEGUN
+        client.put(NOTES + name, notes[name])
+    for user in users:
+        secret = prefix + user.name
+        if notes[user.name] == BEGUN:
+            _make(client, root, kubernetes, secret, user)
+            client.put(NOTES + user.name, MADE)
+            click.echo(f"The user {user.name} is made.")
+        elif user.name in present:
+            click.echo(f"The user {user.name} exists, and stays as it is. `assent user` changes it.")
+        else:
+            click.echo(
+                f"The user {user.name} was removed, and stays so. To make it anew, delete the secret "
+                f"{secret}, run `assent del {NOTES}{user.name}`, and upgrade."
+            )
+
+
+def _make(client: Client, root: ClientKeys, kubernetes: Kubernetes, secret: str, user: FirstUser) -> None:
+    """Makes new credentials even if the secret has some: those may have been removed because they leaked."""
+    from kvstore.key_files import ROOT, client_keys_lines, new_pair
+    from kvstore.process.passwords import hashed
+
+    files: dict[str, bytes] = {}
+    password = _password_in(kubernetes, user.password_secret) if user.password_secret else ""
+    if user.has_password and not password:
+        password = secrets.token_hex(16)
+        files["password"] = password.encode()
+    try:
+        client.users.add(user.name, **user.rights)
+    except UserExists:
+        if user.rights:
+            client.users.grant(user.name, **user.rights)
+    if password:
+        client.users.set_password(user.name, hashed(password))
+    if user.name != ROOT:  # etcd's root has only a password
+        keys = replace(root, name=user.name, pair=new_pair())
+        client.users.remove_key(user.name, FIRST_LABEL)
+        client.users.add_key(user.name, FIRST_LABEL, keys.pair.public)
+        files[f"{user.name}.key"] = "\n".join([*client_keys_lines(keys), ""]).encode()
+    if files:  # last, so that a pod that waits for the secret can use it at once
+        kubernetes.put_secret(secret, files)
+
+
+def _password_in(kubernetes: Kubernetes, secret: str) -> str:
+    found = (kubernetes.secret(secret) or {}).get("password", b"").rstrip(b"\r\n")
+    if not found:
+        raise click.ClickException(f"there is no secret {secret} with a `password`. Make it, and upgrade.")
+    return found.decode(errors="surrogateescape")

@@ -1,0 +1,264 @@
+"""kubernetes: what the Jobs of the Helm chart do before and after Kubernetes changes the pods.
+
+Knows the blocking client, and that the nodes are the pods NAME-0, NAME-1 and so on of a StatefulSet. Both
+commands can be repeated at any time.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import click
+
+from kvstore.cli import Group, exit_codes
+from kvstore.cli.admin.first_users import FirstUser, make_first_users, parse_users
+from kvstore.cli.admin.keys import CLUSTER_FILE, ROOT_FILE
+from kvstore.cli.admin.kubernetes_api import Kubernetes, KubernetesUnavailable
+from kvstore.cli.options import ClusterClients, Invocation
+from kvstore.cli.params import POSITIVE, Seconds
+from kvstore.errors import AssentError, BadRequest, ChangeRefused, ChangeUnfinished, UpgradeNeeded
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
+    from kvstore.key_files import ClientKeys
+
+Result = TypeVar("Result")
+
+DIGEST: Final = "assent/pod-digest"  # an annotation of the StatefulSet
+PAUSE_SECONDS: Final = 1.0
+_MAY_PASS: Final = (exit_codes.UNREACHABLE, exit_codes.NO_LEADER, exit_codes.OUTCOME_UNKNOWN)
+
+
+class NotYet(click.ClickException):
+    """The cluster has not reached a state that it is on its way to."""
+
+
+def _shared_options(wait_seconds: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    options = (
+        click.argument("name"),
+        click.option("--voters", type=POSITIVE, required=True, help="The number of pods after the change."),
+        click.option("--secret", required=True, help=f"The secret with {CLUSTER_FILE} and {ROOT_FILE}."),
+        click.option(
+            "--wait",
+            "wait_seconds",
+            type=Seconds(0, 86400),
+            default=wait_seconds,
+            show_default=True,
+            metavar="SECONDS",
+            help="How long each step waits for Kubernetes and for the nodes.",
+        ),
+        click.pass_obj,
+    )
+
+    def add(function: Callable[..., None]) -> Callable[..., None]:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    return add
+
+
+@click.group("kubernetes", cls=Group)
+def kubernetes() -> None:
+    """Do the work of the Helm chart's Jobs.
+
+    These commands run in a pod, and NAME is the StatefulSet of the nodes.
+    """
+
+
+@kubernetes.command("prepare")
+@click.option("--make-secret", is_flag=True, help="Make the secret if it is missing.")
+@click.option(
+    "--pod-digest", default="", help="Of the pods after the change. With another one, they restart."
+)
+@_shared_options(wait_seconds=90)
+def prepare(
+    invocation: Invocation,
+    name: str,
+    voters: int,
+    secret: str,
+    wait_seconds: float,
+    make_secret: bool,
+    pod_digest: str,
+) -> None:
+    """Prepare a change of the pods, or refuse it.
+
+    Makes the cluster's key, and takes their votes from the pods that will go. A change that would lose the
+    majority is refused.
+    """
+    api, patiently = Kubernetes(), partial(_patiently, wait_seconds)
+    running = patiently(partial(api.stateful_set, name))
+    ready = patiently(partial(api.ready_pods, name))
+    if make_secret:
+        patiently(partial(_make_keys, api, secret, invocation.endpoints, ready))
+    root = patiently(partial(_root_in, api, secret, invocation.endpoints))
+    if running is None:
+        return
+    pods = [f"{name}-{number}" for number in range(running["spec"]["replicas"])]
+    if pod_digest and running["metadata"].get("annotations", {}).get(DIGEST) != pod_digest:
+        _check_restart(pods[:voters], ready)
+    if len(pods) > voters:
+        with ClusterClients(root).client(root.endpoints, invocation.timeout_seconds) as client:
+            _shrink(client, pods, voters, ready, wait_seconds)
+
+
+def _users(_: click.Context, __: click.Parameter, text: str) -> list[FirstUser]:
+    try:
+        return parse_users(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@kubernetes.command("finish")
+@click.option("--users", default="{}", callback=_users, metavar="JSON", help="The chart's value `users`.")
+@_shared_options(wait_seconds=900)
+def finish(
+    invocation: Invocation, name: str, voters: int, secret: str, wait_seconds: float, users: list[FirstUser]
+) -> None:
+    """Finish a change of the pods.
+
+    Waits until the cluster serves, and tells it the number of voters. Makes the first users that were never
+    made, and stores the key file of each in the secret NAME-user-USER.
+    """
+    api, patiently = Kubernetes(), partial(_patiently, wait_seconds)
+    root = patiently(partial(_root_in, api, secret, invocation.endpoints, missing=NotYet))
+    with ClusterClients(root).client(root.endpoints, invocation.timeout_seconds) as client:
+        patiently(partial(_want_voters, client, voters))
+        click.echo(f"The cluster serves. Its number of voters is set to {voters}.")
+        if users:
+            patiently(partial(make_first_users, client, root, api, f"{name}-user-", users))
+
+
+def _patiently(wait_seconds: float, step: Callable[[], Result]) -> Result:
+    """Repeats a step while it fails for a reason that may pass, as it does while pods start."""
+    from kvstore.client.errors import UsersUnsupported
+
+    give_up_at, told = time.monotonic() + wait_seconds, ""
+    while True:
+        try:
+            return step()
+        except (AssentError, KubernetesUnavailable, NotYet) as error:
+            may_pass = isinstance(error, click.ClickException | UpgradeNeeded | UsersUnsupported)
+            if not (may_pass or exit_codes.code_of(error) in _MAY_PASS) or time.monotonic() >= give_up_at:
+                raise
+            if str(error) != told:
+                told = str(error)
+                click.echo(f"Waiting: {told}")
+        time.sleep(PAUSE_SECONDS)
+
+
+# ---------------------------------------------------------------- the key
+
+
+def _make_keys(api: Kubernetes, secret: str, endpoints: tuple[str, ...], ready: set[str]) -> None:
+    from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
+
+    if api.secret(secret) is not None:
+        click.echo(f"The secret {secret} exists, and stays as it is.")
+        return
+    if ready:
+        raise click.ClickException(
+            f"the secret {secret} is missing while nodes run, and a new key would lock out all clients. Make "
+            f"it again from the files that `kubectl exec {min(ready)} -- cat /keys/{CLUSTER_FILE}` and "
+            f"/keys/{ROOT_FILE} show."
+        )
+    keys = ClusterKeys(new_pair(), endpoints=endpoints)
+    with tempfile.TemporaryDirectory() as folder:
+        write_cluster_keys(folder / CLUSTER_FILE, keys)
+        write_client_keys(folder / ROOT_FILE, keys.root_client())
+        if api.make_secret(secret, {file.name: file.read_bytes() for file in Path(folder).iterdir()}):
+            click.echo(f"The secret {secret} is made. Keep a copy of it.")
+
+
+def _root_in(
+    api: Kubernetes,
+    secret: str,
+    endpoints: tuple[str, ...],
+    missing: type[click.ClickException] = click.ClickException,
+) -> ClientKeys:
+    """Returns root's keys with these endpoints, once it has checked that the pods can use the secret."""
+    from kvstore.key_files import KeyFileUnusable, read_client_keys, read_cluster_keys
+
+    remedy = (
+        f"`assent keys new` makes both files, and `kubectl create secret generic {secret} "
+        f"--from-file={CLUSTER_FILE} --from-file={ROOT_FILE}` the secret."
+    )
+    files = api.secret(secret)
+    if files is None:
+        raise missing(f"there is no secret {secret}. {remedy}")
+    with tempfile.TemporaryDirectory() as folder:
+        for file in (CLUSTER_FILE, ROOT_FILE):
+            if file.name not in files:
+                raise click.ClickException(f"the secret {secret} has no {file}. {remedy}")
+            (folder / file).touch(0o600)
+            (folder / file).write_bytes(files[file.name])
+        try:
+            keys, root = read_cluster_keys(folder / CLUSTER_FILE), read_client_keys(folder / ROOT_FILE)
+        except KeyFileUnusable as error:
+            where = f"{Path(error.path).name} in the secret {secret}"
+            raise click.ClickException(f"{where} {error.reason}") from None
+    if root.pair.public not in keys.root_keys:
+        raise click.ClickException(
+            f"{ROOT_FILE} in the secret {secret} does not belong to its {CLUSTER_FILE}. "
+            f"`assent keys root {CLUSTER_FILE}` writes the right one."
+        )
+    return replace(keys.root_client(), endpoints=endpoints)
+
+
+# ---------------------------------------------------------------- the majority
+
+
+def _check_restart(pods: list[str], ready: set[str]) -> None:
+    """Kubernetes restarts the last pod first, however the others are, and goes on when that one is ready.
+
+    Without a majority there is none to lose, and the change may be the cure.
+    """
+    down = [pod for pod in pods if pod not in ready]
+    if down and pods[-1] in ready and len(pods) - len(down) == len(pods) // 2 + 1:
+        raise click.ClickException(
+            f"this change restarts the nodes, and would lose the majority while these are not ready: "
+            f"{', '.join(down)}. Mend them first, or accept a pause with Helm's --no-hooks."
+        )
+
+
+def _shrink(client: Client, pods: list[str], voters: int, ready: set[str], wait_seconds: float) -> None:
+    staying, going = pods[:voters], pods[voters:]
+    if len(ready) > len(pods) // 2 and len(ready.intersection(staying)) <= voters // 2:
+        down = ", ".join(pod for pod in staying if pod not in ready)
+        raise click.ClickException(
+            f"without {', '.join(going)} the majority would be lost, because these are not ready: {down}. "
+            "Mend them first."
+        )
+    try:
+        _patiently(wait_seconds, partial(_take_votes, client, voters, going))
+    except NotYet as error:
+        with suppress(AssentError):
+            client.cluster.want_voters(len(pods))  # because the pods stay
+        raise click.ClickException(f"no pod may go: {error}. `assent doctor` says more.") from None
+    click.echo(f"These pods have no vote, and may go: {', '.join(going)}")
+
+
+def _take_votes(client: Client, voters: int, going: list[str]) -> None:
+    voting = _want_voters(client, voters)
+    if left := [pod for pod in going if pod in voting]:
+        raise NotYet(f"these pods still have a vote: {', '.join(left)}")
+
+
+def _want_voters(client: Client, voters: int) -> list[str]:
+    """Returns the members that have a vote now."""
+    try:
+        membership, obstacle = client.cluster.want_voters(voters), None
+    except (BadRequest, ChangeRefused, ChangeUnfinished) as error:
+        # A leader of version 0.3, or one with --no-repair, takes no number. The present one may be right.
+        membership, obstacle = client.cluster.members(), error
+    voting = [each.name for each in membership.members if each.role in ("voter", "leaving")]
+    if obstacle is not None and len(voting) != voters:
+        raise NotYet(f"the cluster has {len(voting)} voters instead of {voters} ({obstacle})")
+    return voting

@@ -1,0 +1,82 @@
+"""`python -m tests.chart --programs DIR [STORY …]`: chart, manifests and Compose file at work.
+
+Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
+"""
+
+import argparse
+import os
+import shutil
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from tests.chart import kubernetes_stories
+from tests.chart.control_plane import ControlPlane
+from tests.chart.docker_stories import Compose
+from tests.chart.engine import Engine
+from tests.chart.installation import Installation
+from tests.chart.machines import Machines
+from tests.etcd.steps import play
+
+ON_KUBERNETES = {
+    "values": kubernetes_stories.values,
+    "first": kubernetes_stories.first,
+    "life": kubernetes_stories.Life,
+    "small": kubernetes_stories.small,
+    "old-to-helm": kubernetes_stories.old_to_helm,
+    "old-to-plain": kubernetes_stories.old_to_plain,
+    "plain": kubernetes_stories.plain,
+}
+STORIES = [*ON_KUBERNETES, "compose"]
+# When the first process there ends, so do all others, with their networks and mounts.
+UNSHARE = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
+
+
+def play_all(stories, programs, directory):
+    engine = Engine(directory, programs)
+    if "compose" in stories:
+        print("compose", flush=True)
+        play(Compose(engine, programs))
+    if names := [name for name in stories if name in ON_KUBERNETES]:
+        plane = ControlPlane(programs, directory / "plane", engine.logs)
+        machines = Machines(engine, plane)
+        for name in names:
+            print(name, flush=True)
+            installation = Installation(engine, plane, machines, name)
+            try:
+                play(ON_KUBERNETES[name](installation))
+            except Exception:
+                print(plane.attempt("kubectl get pods,pvc,jobs --output wide").stdout, flush=True)
+                raise
+            installation.remove()
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.chart", description=__doc__.partition("\n")[0])
+    parser.add_argument("--programs", type=Path, required=True, help="where `make chart` has installed them")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("stories", nargs="*", metavar="STORY", help=f"by default all: {', '.join(STORIES)}")
+    options = parser.parse_args()
+    if unknown := set(options.stories) - set(STORIES):
+        parser.error(f"there is no story {min(unknown)}, only {', '.join(STORIES)}")
+    if os.geteuid() or not (shutil.which("ip") and shutil.which("unshare")):
+        parser.error(
+            "this needs root on Linux, with iproute2 and unshare, because pods run as their own users"
+        )
+    if not options.inside:
+        os.execvp("unshare", [*UNSHARE, sys.executable, "-m", "tests.chart", "--inside", *sys.argv[1:]])
+    os.umask(0o022)
+    directory = Path(tempfile.mkdtemp(prefix="assent-chart-"))
+    try:
+        play_all(options.stories or STORIES, options.programs.absolute(), directory)
+    except Exception:
+        traceback.print_exc()
+        print(f"\nThe logs are in {directory / 'logs'}", flush=True)
+        return 1
+    shutil.rmtree(directory, ignore_errors=True)  # the control plane still writes there
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main())  # threads and programs are still running

@@ -1,0 +1,194 @@
+"""`assent kubernetes`, which the chart's Jobs run, before a small API server and a real node."""
+
+import json
+import shutil
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from kvstore import cli
+from kvstore.cli.admin import kubernetes, kubernetes_api
+from kvstore.client import Client, PermissionDenied
+from kvstore.client.ops.cluster import Cluster
+from kvstore.key_files import read_client_keys, read_cluster_keys, write_client_keys
+from kvstore.process.passwords import is_right
+from tests.deploy.small_kubernetes import TOKEN, SmallKubernetes
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.kvstore.http.served_site import CERTIFICATES
+
+USERS = {"shop": {"write": ["/shop"], "readPrefix": ["shared"]}}
+
+
+@pytest.fixture
+def api(tmp_path, monkeypatch):
+    (tmp_path / "token").write_text(TOKEN)
+    (tmp_path / "namespace").write_text("shop")
+    shutil.copy(CERTIFICATES / "authority.pem", tmp_path / "ca.crt")
+    monkeypatch.setattr(kubernetes_api, "ACCOUNT", tmp_path)
+    monkeypatch.setattr(kubernetes, "PAUSE_SECONDS", 0.0)
+    monkeypatch.setenv("ASSENT_ENDPOINTS", f"ipc://{tmp_path}/nobody")
+    with SmallKubernetes() as server:
+        monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+        monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.server_port))
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+@pytest.fixture
+def root(api, tmp_path, monkeypatch):
+    """A client of a new cluster, whose keys are in the secret."""
+    with KeyedCluster(tmp_path / "cluster", size=1) as cluster:
+        write_client_keys(tmp_path / "root.key", cluster.client_keys())
+        api.secrets["keys"] = {file.name: file.read_bytes() for file in (cluster.file, tmp_path / "root.key")}
+        monkeypatch.setenv("ASSENT_ENDPOINTS", cluster.endpoints[0])
+        with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=60) as client:
+            yield client
+
+
+def job(step, *flags, voters=1):
+    return cli.run(["kubernetes", step, "assent", f"--voters={voters}", "--secret=keys", *flags])
+
+
+def finish(users):
+    return job("finish", f"--users={json.dumps(users)}")
+
+
+def saved(api, secret, name, folder):
+    (folder / name).touch(0o600)
+    (folder / name).write_bytes(api.secrets[secret][name])
+    return folder / name
+
+
+def test_the_key_is_made_once_though_kubernetes_is_busy(api, tmp_path):
+    api.failures = {"GET": [429, 500], "POST": [503]}
+    assert job("prepare", "--make-secret") == 0
+    made = dict(api.secrets["keys"])
+    assert job("prepare", "--make-secret") == 0 and api.secrets == {"keys": made}
+    keys = read_cluster_keys(saved(api, "keys", "cluster.key", tmp_path))
+    assert read_client_keys(saved(api, "keys", "root.key", tmp_path)) == keys.root_client()
+    assert keys.endpoints == (f"ipc://{tmp_path}/nobody",)
+
+
+def test_no_key_is_made_for_a_secret_of_the_user_or_while_nodes_run_or_in_doubt(api, capsys):
+    assert job("prepare") == 1 and "there is no secret keys" in capsys.readouterr().err
+    api.failures = {"GET": [403]}
+    assert job("prepare", "--make-secret") == 1 and "with 403" in capsys.readouterr().err
+    api.replicas, api.ready = 1, [0]
+    assert job("prepare", "--make-secret") == 1 and "missing while nodes run" in capsys.readouterr().err
+    assert api.secrets == {}
+
+
+def test_a_secret_that_pods_could_not_use_is_refused(api, capsys):
+    job("prepare", "--make-secret")
+    other = api.secrets.pop("keys")
+    job("prepare", "--make-secret")
+    own = api.secrets["keys"]
+    for files, says in (
+        ({"cluster.key": own["cluster.key"]}, "has no root.key"),
+        (own | {"root.key": other["root.key"]}, "does not belong to its cluster.key"),
+        (own | {"cluster.key": own["root.key"]}, "cluster.key in the secret keys is the key of a client"),
+    ):
+        api.secrets["keys"] = files
+        assert job("prepare", "--make-secret") == 1 and says in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("replicas", "ready", "digest", "is_refused"),
+    [
+        (3, [0, 1, 2], "new", False),
+        (3, [1, 2], "new", True),
+        (3, [1, 2], "old", False),  # nothing restarts
+        (3, [0, 1], "new", False),  # the pod that is down is the first to be replaced
+        (3, [2], "new", False),  # there is no majority to lose
+        (5, [1, 2, 3, 4], "new", False),
+        (5, [2, 3, 4], "new", True),
+        (1, [0], "new", False),
+    ],
+)
+def test_a_restart_that_would_lose_the_majority_is_refused(api, capsys, replicas, ready, digest, is_refused):
+    job("prepare", "--make-secret")
+    api.replicas, api.ready = replicas, ready
+    assert job("prepare", f"--pod-digest={digest}", voters=replicas) == is_refused
+    assert ("would lose the majority" in capsys.readouterr().err) == is_refused
+
+
+@pytest.mark.parametrize(
+    ("ready", "roles", "code", "wanted"),
+    [
+        ([0, 1, 2, 3, 4], ["voter", "leaving", "learner"], 0, [3, 3, 3]),
+        ([0, 1, 2, 3, 4], ["voter", "voter"], 1, [3, 5]),
+        ([0, 3, 4], ["learner"], 1, []),
+    ],
+)
+def test_pods_go_only_when_they_have_no_vote(api, monkeypatch, ready, roles, code, wanted):
+    """assent-4 has these roles, one at each look."""
+    job("prepare", "--make-secret")
+    api.replicas, api.ready, asked, left = 5, ready, [], list(roles)
+
+    def want_voters(_, count):
+        asked.append(count)
+        return SimpleNamespace(members=[SimpleNamespace(name="assent-4", role=left.pop(0))])
+
+    monkeypatch.setattr(Cluster, "want_voters", want_voters)
+    assert job("prepare", f"--wait={0 if code else 60}", voters=3) == code
+    assert asked == wanted
+
+
+@pytest.mark.slow
+def test_a_first_user_is_made_once_and_stays_removed(api, root, tmp_path):
+    assert finish(USERS) == 0
+    made = dict(api.secrets["assent-user-shop"])
+    with Client(keys=saved(api, "assent-user-shop", "shop.key", tmp_path), timeout_seconds=60) as shop:
+        shop.put("/shop/a", "1")
+        assert shop.get("shared-b") is None
+        with pytest.raises(PermissionDenied):
+            shop.put("/other", "1")
+    root.users.revoke("shop", write="/shop")
+    before = root.users.list().users
+    assert finish(USERS) == 0
+    assert root.users.list().users == before and api.secrets["assent-user-shop"] == made
+    root.users.remove("shop")
+    root.delete("assent/first-users/shop")  # then the secret tells that it was made
+    assert finish(USERS) == 0 and root.users.list().users == []
+    del api.secrets["assent-user-shop"]
+    assert finish(USERS) == 0 and root.users.list().users == []
+
+
+@pytest.mark.slow
+def test_a_new_cluster_gets_its_users_with_new_keys_though_the_job_is_interrupted(api, root, tmp_path):
+    users = USERS | {"ann": {"admin": True, "password": True}}
+    api.secrets |= {f"assent-user-{name}": {f"{name}.key": b"of an earlier cluster"} for name in users}
+    api.failures = {"PATCH": [403]}
+    assert finish(users) == 1 and finish(users) == 0
+    for name in users:
+        keys = read_client_keys(saved(api, f"assent-user-{name}", f"{name}.key", tmp_path))
+        assert [key.public_key for key in root.users.show(name).keys] == [keys.pair.public]
+    assert is_right(api.secrets["assent-user-ann"]["password"].decode(), root.users.show("ann").password)
+
+
+@pytest.mark.slow
+def test_root_gets_the_password_of_a_secret_and_a_user_that_exists_is_left_alone(api, root, capsys):
+    root.users.add("shop", read="/old")
+    before = root.users.show("shop")
+    users = USERS | {"root": {"admin": True, "password": True, "passwordSecret": "word"}}
+    assert finish(users) == 1 and "no secret word with a `password`" in capsys.readouterr().err
+    api.secrets["word"] = {"password": b"sesame\n"}
+    assert finish(users) == 0
+    assert is_right("sesame", root.users.show("root").password) and not root.users.show("root").keys
+    assert root.users.show("shop") == before and api.secrets.keys() == {"keys", "word"}
+
+
+@pytest.mark.parametrize(
+    "users", ["[", "[]", '{"a": 1}', '{"a": {"write": "/a"}}', '{"a": {"read": [1]}}', '{"a": {"all": true}}']
+)
+def test_malformed_users_are_refused_before_anything_is_asked(users):
+    assert job("finish", f"--users={users}") == 2
+
+
+def test_outside_of_a_pod_it_says_where_it_belongs(monkeypatch, capsys):
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    assert job("prepare") == 2 and "runs in a pod" in capsys.readouterr().err
