@@ -122,11 +122,17 @@ class Archiver:
             try:
                 self._feed.confirm(endpoint, self._attempt_seconds)
                 status = self._feed.status(endpoint, self._attempt_seconds)
+                named = status.way_to(status.node, endpoint)
+                if endpoint not in (named, status.ways()[status.node]):
+                    # A load balancer may choose another node at any time.
+                    self._endpoints = list(dict.fromkeys([named, *self._endpoints]))
+                    continue
                 if not self.saved_index:
                     self._hold_present(endpoint, status)
                 self._check_owner(status)
                 self._check_log(endpoint, status)
-                self._endpoints = list(dict.fromkeys([endpoint, *self._given, *status.peers.values()]))
+                others = [way for name, way in status.ways(endpoint).items() if name != status.node]
+                self._endpoints = list(dict.fromkeys([endpoint, *self._given, *others]))
                 if self.saved_index and self._copy(endpoint, status):
                     return
                 ahead, ahead_endpoint = status, endpoint

@@ -4,6 +4,7 @@ import os
 import threading
 import time
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -197,6 +198,17 @@ def test_a_clock_that_jumps_ahead_deletes_no_change():
     world.now_ms += 10_000 * HOUR * 1000
     world.keep()
     assert world.catalog.spans[0].start == before.start and len(world.catalog.spans) == 1
+
+
+def test_behind_a_load_balancer_the_archiver_asks_one_node_by_name():
+    world, asked = World(), set()
+    status, fetch = world.status, world.fetch
+    named = {"way_to": lambda name, _: f"node://{name}", "ways": lambda _="": {"n1": "tcp://inside:7001"}}
+    world.status = lambda *given: SimpleNamespace(**vars(status(*given)) | named)
+    world.fetch = lambda endpoint, *more: asked.add(endpoint) or fetch(endpoint, *more)
+    world.work()
+    world.save()
+    assert asked == {"node://n1"} and world.catalog.restorable_index == len(world.log)
 
 
 def test_an_idle_cluster_gets_no_further_base():

@@ -180,7 +180,8 @@ class World:
             "node": "n1",
             "cluster_id": self.cluster_id,
             "applied_index": len(self.log),
-            "peers": {},
+            "way_to": lambda name, given: given,
+            "ways": lambda asked_at="": {"n1": endpoint},
             "fenced": None,
         }
         return SimpleNamespace(**self.machine.status(), **about)
