@@ -197,6 +197,21 @@ def test_a_watcher_that_takes_nothing_for_a_while_misses_nothing(cluster, root, 
         assert values(watch, len(written)) == written
 
 
+def test_a_subscription_waits_while_the_connection_takes_nothing(cluster, refusing):
+    with at_follower(cluster, lambda _: refusing) as client:
+        links, offered = client._engine.core.links, []
+
+        def send(link, frame, send=links.send):
+            offered.append(frame)
+            is_refused = b"/full" in frame and offered.count(frame) == 1
+            return not is_refused and send(link, frame)
+
+        links.send = send
+        with client.watch("/full"):
+            subscriptions = [frame for frame in offered if b"/full" in frame]
+            assert subscriptions[0] == subscriptions[1]  # in the same channel
+
+
 def test_a_name_that_no_member_has_is_unreachable(cluster, refusing):
     with at_follower(cluster, lambda _: refusing) as client:
         with pytest.raises(Unreachable, match="node://n9"):

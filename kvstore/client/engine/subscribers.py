@@ -83,7 +83,8 @@ class Subscribers:
         self._end_trial(subscriber)
         del self._by_connection[subscriber.connection]
         if subscriber.head:
-            self._send(subscriber, b"")
+            subscriber.unsent.clear()
+            self._send(subscriber, b"")  # if this is lost, the node ends the channel for lack of reports
             subscriber.link.channels.discard(subscriber.connection)
         else:
             self._wire.close(subscriber.connection)
@@ -103,15 +104,22 @@ class Subscribers:
     # -- channels --------------------------------------------------------------------------------------
 
     def _send(self, subscriber: Subscriber, frame: bytes) -> None:
-        """A frame that the connection does not take leaves its stream silent, and the watch begins again."""
-        if subscriber.connection in subscriber.link.channels:
-            self._links.send(subscriber.link, subscriber.head + frame)
+        subscriber.unsent.append(frame)
+        self._flush(subscriber)
+
+    def _flush(self, subscriber: Subscriber) -> None:
+        """Thousands of watches may begin at once, which is more than the connection takes."""
+        unsent, link = subscriber.unsent, subscriber.link
+        if subscriber.connection in link.channels:
+            while unsent and self._links.send(link, subscriber.head + unsent[0]):
+                unsent.popleft()
 
     def messages_in(self, connection: int, frame: bytes) -> list[list[bytes]]:
         """Returns the messages in a frame of a channel. The node sends more only as they are taken."""
         subscriber = self.get(connection)
         if subscriber is None:
             return []
+        self._flush(subscriber)
         subscriber.taken += 1
         subscriber.unreported_bytes += len(frame)
         if (
@@ -159,6 +167,7 @@ class Subscribers:
         for subscriber in self.all():
             link = subscriber.link
             if subscriber.head:
+                self._flush(subscriber)
                 self._try_port(subscriber, now)
             elif not subscriber.streams:
                 if not subscriber.id_topic:
