@@ -188,7 +188,12 @@ class Observer:
         if not heard:
             return
         newest = max(heard, key=lambda status: (status.term, status.role == "leader", status.commit_index))
-        endpoints = {name: endpoint for status in (*heard, newest) for name, endpoint in status.peers.items()}
+        endpoints = {
+            name: endpoint
+            for status in (*heard, newest)
+            for name, endpoint in status.ways(self._seen[status.node].endpoint).items()
+            if name != status.node
+        }
         for name in newest.members:
             node = self._seen.get(name) or SeenNode(name, endpoints.get(name, ""))
             if node.answer_seconds is None:  # it may have moved

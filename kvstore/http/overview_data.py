@@ -24,6 +24,7 @@ from typing import Any, Final
 
 from kvstore.http.observation_types import Happening, Second, SeenNode
 from kvstore.http.problems import CUT, Problem, is_heard, leader_of, problems
+from kvstore.protocol.channels import NODE_SCHEME
 
 MAX_SECONDS: Final = 3600
 YOUNG_SECONDS: Final = 900  # with no more history than this, only the last minutes are shown by default
@@ -75,7 +76,7 @@ def overview(
         "nodes": _node_rows(nodes, found, now),
         "happenings": [each._asdict() for each in recent],
         "rates": _rates(seconds, now, min(max(span_seconds, 1), MAX_SECONDS)),
-        "endpoints": ",".join(node.endpoint for node in nodes if node.endpoint),
+        "endpoints": ",".join(dict.fromkeys(filter(None, map(_address_of, nodes)))),
         "shows_store": shows_store,
         "store_hint": store_hint,
     }
@@ -115,7 +116,7 @@ def _node_rows(nodes: Sequence[SeenNode], found: Sequence[Problem], now: float) 
             "member": leader.members.get(name, "")
             if leader
             else "",  # voter, learner, spare, leaving; empty: unknown
-            "client_endpoint": node.endpoint,
+            "client_endpoint": _address_of(node),
             "answered_at": node.answered_at,
             "answer_seconds": node.answer_seconds,
         }
@@ -157,3 +158,10 @@ def _rates(seconds: Sequence[Second], now: float, span_seconds: int) -> dict[str
         "write_seconds": curve(lambda part: max(filter(None, (x.write_seconds for x in part)), default=None)),
         "read_seconds": curve(lambda part: max(filter(None, (x.read_seconds for x in part)), default=None)),
     }
+
+
+def _address_of(node: SeenNode) -> str:
+    """A node that is asked by its name is shown with the endpoint that it advertises."""
+    if not node.endpoint.startswith(NODE_SCHEME):
+        return node.endpoint
+    return "" if node.status is None else node.status.client_endpoint

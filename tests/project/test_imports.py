@@ -236,6 +236,7 @@ TABLE = {
     "kvstore/http": Room(
         (
             "kvstore.protocol_codes",
+            "kvstore.protocol.channels",
             "kvstore.protocol.clients",
             "kvstore.protocol.metric_names",
             "kvstore.protocol.rights_in_words",

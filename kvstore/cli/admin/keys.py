@@ -188,8 +188,8 @@ def _member_endpoints(invocation: Invocation) -> tuple[str, ...]:
 
     with invocation.client() as client:
         status = client.status()
-        if status.role != "leader" and status.leader_client:
-            status = client.status(status.leader_client)
+        if status.role != "leader" and status.leader and status.leader_client:
+            status = client.status(status.way_to(status.leader, status.leader_client))
     if status.role != "leader":
         raise NoLeader(f"{status.node} knows no leader. Try again, or name the endpoints with --set")
     known = {**status.peers, status.node: status.client_endpoint}

@@ -48,6 +48,23 @@ def test_all_members_are_found_from_one_endpoint(nodes: FakeNodes) -> None:
     assert all(node.answer_seconds is not None for node in observer.nodes)
 
 
+def test_members_that_all_advertise_one_balancer_are_asked_by_name(nodes: FakeNodes) -> None:
+    balancer = "tcp://balancer:7001"
+    for number in (1, 2, 3):
+        status = status_of(number)
+        nodes.statuses[f"node://n{number}"] = status._replace(
+            client_endpoint=balancer, peers=dict.fromkeys(status.peers, balancer), watch_id=b"a"
+        )
+    nodes.statuses[balancer] = nodes.statuses["node://n1"]
+    observer = observer_of(nodes, balancer)
+    looks(nodes, observer, 2)
+    assert sorted(node.name for node in observer.nodes if node.answer_seconds is not None) == [
+        "n1",
+        "n2",
+        "n3",
+    ]
+
+
 def test_an_endpoint_without_an_answer_is_known_by_its_address_until_somebody_names_its_node(
     nodes: FakeNodes,
 ) -> None:
