@@ -1,0 +1,173 @@
+"""What happens to clusters that are left alone. Nobody types `assent member` in these stories."""
+
+from __future__ import annotations
+
+from tests.forming.world import NAMES, THREE, Seen, World
+
+FIVE = NAMES[:5]
+
+
+def begin(world: World) -> None:
+    world.start_in_any_order(THREE)
+    world.settle(THREE)
+
+
+def one_disk_is_wiped(world: World) -> None:
+    begin(world)
+    for name in world.rng.sample(THREE, 2):
+        world.wipe(name)
+        world.start(name)
+        world.settle(THREE)
+
+
+def two_are_wiped_while_the_third_is_cut_off(world: World) -> None:
+    begin(world)
+    *wiped, third = world.rng.sample(THREE, 3)
+    world.cut_off(third)
+    world.kill(wiped[0])
+    volume = world.swap_volume(wiped[0])
+    world.wipe(wiped[1])
+    world.start_in_any_order(wiped)
+    world.stay_empty(wiped, f"waits for {third}")
+    world.cut_off()
+    world.stay_empty(wiped, f"{third} has data", seconds=8)
+    assert not any(node.leads for node in world.look().values())
+    world.kill(wiped[0])
+    world.swap_volume(wiped[0], volume)
+    world.start(wiped[0])
+    world.settle(THREE)
+
+
+def all_are_wiped_twice_with_an_archive(world: World) -> None:
+    world.restores = True
+    world.start_in_any_order(THREE, allow_empty_source=True)
+    world.settle(THREE)
+    for _ in range(2):
+        world.await_archive()
+        world.lose_all(THREE)
+        begin(world)
+    assert len(world.clusters) == 3
+
+
+def a_replaced_volume_returns(world: World) -> None:
+    """That is the node's second rebuild in a day, so it waits, and its old data counts for nothing."""
+    begin(world)
+    name = world.rng.choice(THREE)
+    others = sorted({*THREE} - {name})
+    world.kill(name)
+    old = world.swap_volume(name)
+    world.start(name)
+    world.settle(THREE)
+    world.kill(name)
+    new = world.swap_volume(name, old)
+    world.start(name)
+    world.trouble()
+    world.until(
+        "an alarm", lambda seen: all(("node_waits", name) in seen.get(each, Seen()).alarms for each in others)
+    )
+    world.check_writes()
+    assert not world.look()[name].aside
+    world.kill(name)
+    world.swap_volume(name, new)
+    world.start(name)
+    world.settle(THREE)
+
+
+def data_is_damaged(world: World) -> None:
+    begin(world)
+    name = world.rng.choice(THREE)
+    world.kill(name)
+    world.damage(name)
+    world.start(name)
+    world.settle(THREE)
+    world.until("the data is aside", lambda seen: seen.get(name, Seen()).aside == 1)
+
+
+def all_addresses_change(world: World) -> None:
+    world.is_one_name, world.founders = world.rng.choice([(False, ()), (True, THREE)])
+    begin(world)
+    for _ in range(2):
+        for name in THREE:
+            world.kill(name)
+        for name in THREE:
+            world.move(name)
+        begin(world)
+
+
+def the_name_server_answers_in_part(world: World) -> None:
+    """New nodes see only each other, as when a name server has not yet heard of the others."""
+    world.is_one_name = True
+    world.start_in_any_order(THREE)
+    world.stay_empty(THREE, "assent cluster init", seconds=6)
+    world.init(world.rng.choice(THREE))
+    world.settle(THREE)
+    new = NAMES[3:]
+    world.hide(*THREE)
+    world.cut_off(*new)
+    world.start_in_any_order(new)
+    world.stay_empty(new, "assent cluster init")
+    world.cut_off()
+    world.settle(THREE, new)  # the members find the new ones, though these do not find them
+
+
+def founders_are_wiped_while_a_learner_is_hidden(world: World) -> None:
+    world.is_one_name, world.founders = True, THREE
+    world.start_in_any_order(NAMES[:4])
+    world.settle(THREE, ["n4"])
+    world.hide("n4")
+    world.wipe(*THREE)
+    for name in THREE:
+        world.start(name)
+    world.until("n4 is heard", lambda seen: all("n4" in seen.get(name, Seen()).waits_for for name in THREE))
+    world.wait(20)
+    assert not any(world.look()[name].cluster_id for name in THREE)
+
+
+def six_empty_nodes_start_at_once(world: World) -> None:
+    world.is_one_name, world.founders = world.rng.choice([(False, ()), (True, THREE)])
+    for name in world.rng.sample(NAMES, 6):
+        world.start(name)
+    world.settle(THREE, NAMES[3:])
+
+
+def three_five_three_five(world: World) -> None:
+    world.is_one_name, world.founders = True, THREE
+    begin(world)
+    for keeps_volumes in world.rng.sample([True, False], 2):
+        world.start_in_any_order(FIVE[3:])
+        world.want_voters(5)
+        world.settle(FIVE)
+        world.want_voters(3)
+        for name in FIVE[3:]:
+            (world.kill if keeps_volumes else world.wipe)(name)
+        world.settle(THREE, retired=FIVE[3:])
+    world.start_in_any_order(FIVE[3:], voters=5)
+    world.settle(FIVE)
+
+
+def a_learner_stands_in_for_a_founder(world: World) -> None:
+    world.start_in_any_order(FIVE)
+    world.settle(THREE, FIVE[3:])
+    name = world.rng.choice(THREE)
+    world.kill(name)
+    world.settle({*THREE, "n4"} - {name}, ["n5"], [name])
+    world.start(name)
+    world.settle(THREE, FIVE[3:])
+
+
+STORIES = {
+    story.__name__: story
+    for story in (
+        one_disk_is_wiped,
+        two_are_wiped_while_the_third_is_cut_off,
+        all_are_wiped_twice_with_an_archive,
+        a_replaced_volume_returns,
+        data_is_damaged,
+        all_addresses_change,
+        the_name_server_answers_in_part,
+        founders_are_wiped_while_a_learner_is_hidden,
+        six_empty_nodes_start_at_once,
+        three_five_three_five,
+        a_learner_stands_in_for_a_founder,
+    )
+}
