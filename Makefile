@@ -23,7 +23,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab endurance disasters s3 greed schedules kubernetes chart manifests pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab forming endurance disasters s3 greed schedules kubernetes chart manifests pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -34,6 +34,8 @@ help:
 	@echo "              a second for each seed"
 	@echo "make faults [PICKS=4]  every disk fault at every point of the write path, on real files; some minutes"
 	@echo "make lab MINUTES=5 [SEED=N]  real nodes and clients, with a network between them that fails in all ways"
+	@echo "make forming [SEEDS=100]  clusters with seeds lose disks, move and scale: in the simulator, and then with"
+	@echo "              real nodes and names; 25 minutes; needs namespaces"
 	@echo "make endurance [MINUTES=60] [SEED=N] [PLANT=1]  all features and idle clients on three encrypted hosts,"
 	@echo "              while the runbooks are played; needs namespaces and openssl"
 	@echo "make disasters [DISASTERS=50]  destroy a cluster under load and restore it from its archive; 20 s each"
@@ -97,6 +99,10 @@ faults: $(VENV)/.test
 
 lab: $(VENV)/.test
 	$(BIN)/python -m tests.lab --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+forming: $(VENV)/.test
+	$(BIN)/python -m tests.forming --seeds $(SEEDS) --first $(FIRST)
+	$(BIN)/python -m tests.forming --lab --first $(FIRST)
 
 endurance: $(VENV)/.test
 	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)

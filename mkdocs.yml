@@ -124,4 +124,5 @@ nav:
           - docs/decisions/0023-the-archive-is-the-log.md
           - docs/decisions/0024-one-cluster-version.md
           - docs/decisions/0025-channels-are-connections.md
+          - docs/decisions/0026-all-founders-or-none.md
       - CHANGELOG.md

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import Remains, Salvaged
 from kvstore.protocol.admin import endpoints_of
+from kvstore.protocol.member_notes import Note, wanted_voters, with_note
 from raft.core.membership import Configuration
 from raft.disk.data_directory import (
     DRAFT_NAME,
@@ -101,6 +102,7 @@ class Recovery:
         """Raises WrongDirectory, DirectoryInUse and StorageFailed."""
         self._path = path
         self._lock: Descriptor | None = None
+        self._wanted_voters = 0
         self._remains: Remains | None = None
         with _failing_as(StorageFailed, path):
             if {IDENTITY_NAME, LOG_NAME, RECOVERING_NAME}.isdisjoint(_FILES.list_directory(path)):
@@ -136,6 +138,7 @@ class Recovery:
         if not known.members and has_identity and (founding := read_founding(self._path)):
             known = Configuration(founding.members or {}, addresses=founding.members or {})
         peer = endpoints_of(known.addresses).get(node, "")
+        self._wanted_voters = wanted_voters(known.addresses, known.voters)
         return Survivor(
             remains.found, sorted(known.electorate), sorted(known.members - known.electorate), peer
         )
@@ -205,7 +208,8 @@ class Recovery:
         gc.collect()  # the restore builds the store again, and the machine may have memory for only one
         # With a random token, two copies of one directory do not become nodes of the same cluster.
         token = secrets.token_hex(16)
-        restore_node(backup, name=name, data_dir=draft / _NEW_NAME, members={name: peer}, token=token)
+        address = with_note(peer, Note(voters=self._wanted_voters))  # new nodes with seeds get votes again
+        restore_node(backup, name=name, data_dir=draft / _NEW_NAME, members={name: address}, token=token)
         _FILES.unlink(backup)
         for made in (*draft.rglob("*"), draft):
             self._hand_over(made)

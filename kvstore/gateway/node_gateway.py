@@ -187,7 +187,7 @@ class NodeGateway(GatewayActor):
             self._leader_id,
             is_fenced=self._fence is not None,
             is_complete=not self._peers.silent(now),
-            knows_notes=self._version.applied >= NOTES_VERSION,
+            knows_notes=self._version.applied >= NOTES_VERSION or bool(self.membership.wanted_voters),
             differing=self._differing,
             unix_seconds=int(self._unix_time()),
         )

@@ -79,6 +79,7 @@ class Peers:
         self._host = host
         self._members: frozenset[str] = frozenset()  # without this node
         self._heard_at: dict[str, float] = {}  # when each member was heard last, or became a member
+        self._retired: frozenset[str] = frozenset()
         self._index = 0  # of the configuration in force
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
@@ -93,9 +94,8 @@ class Peers:
         self._index = index
         self._frequent_until = now + FREQUENT_FOR_SECONDS
         self.refused_by.clear()  # the change may have let this node in; otherwise it is refused again
-        retired = retired_among(configuration.addresses)
-        self._host.mute(retired)
-        members = configuration.members - {self._host.node} - retired
+        self._retired = retired_among(configuration.addresses)
+        members = configuration.members - {self._host.node} - self._retired
         before, self._addresses = self._addresses, configuration.addresses
         unchanged = {node for node in members if _place(before, node) == _place(self._addresses, node)}
         self._found = {node: endpoint for node, endpoint in self._found.items() if node in unchanged}
@@ -107,6 +107,11 @@ class Peers:
             self._guests.pop(node, None)
         self._connect_members(configuration.addresses)
         self._forget(self.announced.keys() - members - self._guests.keys())
+        self._mute_retired()
+
+    def _mute_retired(self) -> None:
+        """One that announces itself is answered: it may have returned, and lead, while this node was away."""
+        self._host.mute(self._retired - self._guests.keys())
 
     def visit(self, members: Mapping[str, str], now: float) -> None:
         """Connects to members of the cluster that this node waits to be added to, to announce itself.
@@ -178,6 +183,7 @@ class Peers:
             if not self._connect(node, announce.peer_endpoint):
                 return True
             self._guests[node] = now
+            self._mute_retired()
             if self._is_removed(node):
                 # A removed voter campaigns, and is told by the nodes it asks. A removed learner never asks:
                 # without this message it would serve old data forever.
@@ -197,6 +203,7 @@ class Peers:
             del self._guests[node]
             self._host.disconnect_peer(node)
         self._forget(silent)
+        self._mute_retired()
 
     def _forget(self, nodes: Iterable[str]) -> None:
         for node in nodes:
@@ -238,7 +245,7 @@ class Peers:
 
     def waiting(self) -> dict[str, str]:
         """The peer endpoints of nodes that wait to be added to this node's cluster."""
-        guests = self._guests.keys() & self.announced.keys()
+        guests = (self._guests.keys() & self.announced.keys()) - self._retired
         return {node: self.announced[node].peer_endpoint for node in guests if not self._is_removed(node)}
 
     def status(self) -> dict[str, object]:

@@ -21,7 +21,7 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
     newest = newest_of(statuses)
     for status in statuses:
         if status.waits_for:
-            yield Remark(status.waits_for, "Its log has each step.")
+            yield Remark(status.waits_for, "The node goes on by itself as soon as this has changed.")
     yield from (Remark(f"{name} is being rebuilt from the others") for name in newest.rebuilding)
     voters = sum(role == "voter" for role in newest.members.values())
     if voters < newest.voters_wanted and not newest.rebuilding:

@@ -45,7 +45,7 @@ def take_step(core: Core, scene: Scene) -> None:
         with suppress(ConfigurationRefused):
             core.propose_configuration(step.target, renewed=step.renewed)
             if step.event:
-                level = logging.WARNING if step.renewed else logging.INFO
+                level = logging.WARNING if step.event == "rebuild_begun" else logging.INFO
                 log.log(level, "event=%s %s", step.event, step.detail)
             return
 

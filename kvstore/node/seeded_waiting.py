@@ -6,6 +6,7 @@ Carries out the decisions of kvstore/seeds/founding.py, and says why it waits, i
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from random import Random
@@ -38,7 +39,7 @@ WARN_AGAIN_SECONDS: Final = 60.0
 INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
 INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
 RESTORE_AGAIN_SECONDS: Final = 10.0
-OLD_MEMBER_SECONDS: Final = 10.0  # a member that announces itself this long without a hello has release 0.3
+OLD_MEMBER_ANNOUNCEMENTS: Final = 15  # a member that sends so many without a hello has release 0.3
 
 Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
 """Begins to restore for a cluster id, a storage id and members. The result is True if the directory has the
@@ -74,7 +75,7 @@ class SeededWaiting(WaitingActor):
         self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
         self._alarms = Alarms(world.unix_time)
         self._witnesses: dict[str, int] = {}
-        self._mute_since: dict[str, float] = {}  # members that announce themselves and say no hello
+        self._announced: Counter[str] = Counter()  # how often each member has since its last hello
         self._asked: tuple[tuple[str, ...], float] = (), 0.0  # the founders of an init, and until when
         self._restoring: tuple[Found, Future[bool | str]] | None = None
         self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
@@ -90,12 +91,12 @@ class SeededWaiting(WaitingActor):
             if type(message) is Announce and message.cluster_id:
                 self._witness(sender.node, message.cluster_id)
                 if sender.node in self._witnesses:
-                    self._mute_since.setdefault(sender.node, self.now())
+                    self._announced[sender.node] += 1
 
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         for _, hello in batch:
             if type(hello) is Hello and self._neighbours.hear(hello, self.now()):
-                self._mute_since.pop(hello.name, None)
+                self._announced.pop(hello.name, None)
                 if hello.endpoint != self._settings.advertised_peer:
                     self._witness(hello.name, hello.cluster_id)
 
@@ -164,16 +165,16 @@ class SeededWaiting(WaitingActor):
                 self._restoring = decision, self._world.restore(cluster_id, self._home.make_way(), members)
             case Found(cluster_id, members) | Join(cluster_id, members):
                 self._begin(cluster_id, members, "founded" if isinstance(decision, Found) else "joined")
-            case Wait() if cluster_id := self._old_cluster(view, now):
+            case Wait() if cluster_id := self._old_cluster(view):
                 self._begin(cluster_id, {}, "joined")
             case Wait():
                 return decision
         return None
 
-    def _old_cluster(self, view: View, now: float) -> int:
+    def _old_cluster(self, view: View) -> int:
         """A leader of release 0.3 replaces a member when asked to, but only one that has its cluster's id."""
         clusters = {*self._witnesses.values()}
-        is_old = any(now - since > OLD_MEMBER_SECONDS for since in self._mute_since.values())
+        is_old = any(count >= OLD_MEMBER_ANNOUNCEMENTS for count in self._announced.values())
         is_led = any(hello.leads for hello in view.others)
         return min(clusters) if is_old and len(clusters) == 1 and not (is_led or self._damaged) else 0
 

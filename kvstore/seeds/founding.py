@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import join_address
+from kvstore.protocol.member_notes import Note, with_note
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
 
 # Members call every second, and connect again within two. So the founders hear those that reach them.
@@ -162,9 +163,9 @@ def _beside_data(view: View, clusters: set[int]) -> str:
         return f"{name} has heard of the clusters {ids}: stop the nodes that do not belong here"
     if running:
         return (
-            f"{name} is empty, and {_listed(running)} has data of cluster {min(clusters):016x}, which has no "
-            "leader. Start its other members. If a majority has lost its data, only an operator can decide "
-            "how to go on: see `assent cluster recover --help`"
+            f"{name} is empty, and there is data of cluster {min(clusters):016x} on {_listed(running)}, but "
+            f"no leader. Start its other members. If a majority has lost its data, only an operator can "
+            f"decide how to go on: see `assent cluster recover --help`"
         )
     return (
         f"{name} founds no cluster, because {_listed(view.witnesses)} had data of cluster "
@@ -217,7 +218,9 @@ def _agree(view: View, heard: list[Hello]) -> Decision:
         return Wait(f"{own.name} waits for the promise of {_listed(late)}")
     if first is not own:
         return Wait(f"{own.name} waits for {first.name} to make the cluster's first state")
-    return Found(plan.cluster_id, {each.name: join_address(each.endpoint, each.offered_id) for each in heard})
+    note = Note(voters=len(heard), founder=1)
+    addresses = {each.name: with_note(join_address(each.endpoint, each.offered_id), note) for each in heard}
+    return Found(plan.cluster_id, addresses)
 
 
 def _promise(own: Hello, plan: Plan) -> Promise | Wait:

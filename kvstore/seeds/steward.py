@@ -187,7 +187,7 @@ def _returns(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
             places = {name: _address(now, hello, hello.storage_id)} if has_moved else {}
             target = _change(now, {**notes, name: note._replace(retired=0)}, places=places)
             event = "member_returned" if note.retired else "member_moved"
-            yield Step(event, f"member={name} peer={hello.endpoint}", target)
+            yield Step(event, f"member={name} peer={hello.endpoint}", target, (name,) if note.retired else ())
 
 
 def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:

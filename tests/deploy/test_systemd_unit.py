@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -67,7 +68,7 @@ def test_a_node_that_would_only_fail_again_is_not_started_again() -> None:
     assert values("Restart") == ["always"] and values("StartLimitIntervalSec") == ["0"]
 
 
-def test_three_machines_with_these_settings_are_one_cluster(tmp_path: Path) -> None:
+def test_the_settings_fit_each_of_three_machines(tmp_path: Path) -> None:
     write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
     [command] = values("ExecStart")
     command = command.replace("${STATE_DIRECTORY}", str(tmp_path / "data"))
@@ -76,15 +77,6 @@ def test_three_machines_with_these_settings_are_one_cluster(tmp_path: Path) -> N
     flags = {flag[2:].replace("-", "_"): value for flag, value in zip(words[::2], words[1::2], strict=True)}
     text = (FILES / "node.env").read_text(encoding="utf-8")
     written = dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
-    nodes = []
-    for number in "123":
-        own = {
-            name: value
-            if name == "ASSENT_CLUSTER"
-            else value.replace("n1", f"n{number}").replace("0.0.1", f"0.0.{number}")
-            for name, value in written.items()
-        }
-        nodes.append(load_settings(flags, own))
-    assert [node.name for node in nodes] == ["n1", "n2", "n3"]
-    assert len({node.cluster_id for node in nodes}) == 1
-    assert len({address for node in nodes for address in (node.peer, node.client, node.watch)}) == 9
+    node = load_settings(flags, written)
+    assert node.seeds == tuple(f"tcp://10.0.0.{number}:7101" for number in "123")
+    assert (node.name, node.peer) == (socket.gethostname().partition(".")[0], "tcp://0.0.0.0:7101")

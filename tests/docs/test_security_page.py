@@ -29,15 +29,14 @@ def documented_commands(lab: Lab) -> list[str]:
     """All commands of the page that a reader types, with the addresses of the lab."""
     text = "\n".join(block.text for block in blocks(PAGE) if block.info == "sh")
     for number, name in enumerate(NAMES, 1):
-        text = text.replace(f"10.0.0.{number}:", f"{lab.hosts[name].address}:")
+        text = re.sub(rf"\b10\.0\.0\.{number}\b", lab.hosts[name].address, text)
     return text.splitlines()
 
 
 def on_host(lab: Lab, command: str, name: str) -> str:
-    """What the page has for n1, for another machine."""
-    own = command.replace("--name n1", f"--name {name}").replace("--data-dir data", f"--data-dir data-{name}")
-    first, address = re.escape(lab.hosts["n1"].address), lab.hosts[name].address
-    return re.sub(rf"(--client|--watch) tcp://{first}:", rf"\1 tcp://{address}:", own)
+    """Hosts that share the loopback interface also share their name, and all their addresses."""
+    own = command.replace("--data-dir data", f"--data-dir data-{name}")
+    return own if lab.is_isolated else f"{own} --name {name} --peer tcp://{lab.hosts[name].address}:7101"
 
 
 def type_command(lab: Lab, directory: Path, name: str, command: str):

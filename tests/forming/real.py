@@ -13,7 +13,7 @@ import time
 from itertools import count, permutations
 from pathlib import Path
 
-from tests.forming.world import NAMES, PATIENCE_SECONDS, SPARE_AFTER_SECONDS, THREE, Seen, World
+from tests.forming.world import NAMES, PATIENCE_SECONDS, SPARE_AFTER_SECONDS, THREE, Seen, World, spoiled
 from tests.lab.hosts import Host, Lab
 from tests.simulator.tracing import Violation
 
@@ -86,8 +86,9 @@ class RealWorld(World):
         return before
 
     def damage(self, name: str) -> None:
-        for snapshot in (self._directory / name / "wal").glob("snapshot-*"):
-            snapshot.write_bytes(snapshot.read_bytes()[:-1])
+        data = self._directory / name
+        for path in spoiled(sorted(data.rglob("*")), data, self.rng):
+            path.write_bytes(path.read_bytes()[:20])
 
     def move(self, name: str) -> None:
         """The node gets another host with another name, as a container does, and keeps its own."""

@@ -19,10 +19,10 @@ from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.state_machine import restore_all
 from tests.forming.machine import Machine
-from tests.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS, THREE, Seen, World
+from tests.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS, THREE, Seen, World, spoiled
 from tests.raft.disk import PowerLoss
 from tests.simulator.clocks import Schedule
-from tests.simulator.disk import LANDMARKS, SNAPSHOT_PREFIX, HostileDisk, disk_error
+from tests.simulator.disk import LANDMARKS, HostileDisk, disk_error
 from tests.simulator.network import FaultyNetwork
 from tests.simulator.swarm import draw
 from tests.simulator.tracing import Trace, Violation
@@ -97,9 +97,8 @@ class SimulatedWorld(World):
     def damage(self, name: str) -> None:
         disk = self.machines[name].disk
         contents, directories = disk.image()
-        for path in contents:
-            if path.parent == DATA / "wal" and path.name.startswith(SNAPSHOT_PREFIX):
-                contents[path] = contents[path][:-1]
+        for path in spoiled(list(contents), DATA, self.rng):
+            contents[path] = contents[path][:20]
         disk.put_back((contents, directories))
 
     def move(self, name: str) -> None:
@@ -254,7 +253,7 @@ class SimulatedWorld(World):
 
     def step(self) -> float:
         for key, (connection, has_session) in list(self._writes.items()):
-            result = _result(connection)
+            result = _result(connection, 2 if has_session else 1)
             is_done = result is not None and result[0] == protocol.OK
             if is_done and not has_session:
                 body = protocol.put_body(result[2], 1, 0, key, b"v")
@@ -272,13 +271,17 @@ class SimulatedWorld(World):
     def check_writes(self) -> None:
         self._writes.clear()
         earlier = list(self._acknowledged)
-        self.until(
-            "a write is acknowledged", lambda _: len(self._acknowledged) > len(earlier) and self.leader()
-        )
-        if lost := [key for key in earlier if key not in self._store(self.leader())._store._records]:
+        self.until("a write is acknowledged", lambda _: len(self._acknowledged) > len(earlier))
+        newest = self._acknowledged[-1]
+        self.until("a leader has that write", lambda _: newest in self._keys())
+        if lost := [key for key in earlier if key not in self._keys()]:
             raise Violation(
                 f"{len(lost)} of {len(earlier)} acknowledged writes are lost, such as {lost[0]!r}"
             )
+
+    def _keys(self):
+        leader = self.leader()
+        return () if leader is None else self._store(leader)._store._records
 
     def look(self) -> dict[str, Seen]:
         return {label: self._seen(each) for label, each in self.machines.items() if each.system is not None}
@@ -302,9 +305,10 @@ class SimulatedWorld(World):
         return Seen.of(status)
 
 
-def _result(connection) -> list | None:
+def _result(connection, request_id: int = 1) -> list | None:
+    """The network may deliver the answer to an earlier request again."""
     for payload in connection.receive():
         reply = protocol.decode_reply(payload)
-        if isinstance(reply, protocol.Results):
+        if isinstance(reply, protocol.Results) and reply.first_request_id == request_id:
             return protocol.split_results(reply.blob, 1)[0]
     return None

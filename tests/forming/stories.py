@@ -30,7 +30,7 @@ def two_are_wiped_while_the_third_is_cut_off(world: World) -> None:
     world.start_in_any_order(wiped)
     world.stay_empty(wiped, f"waits for {third}")
     world.cut_off()
-    world.stay_empty(wiped, f"{third} has data", seconds=8)
+    world.stay_empty(wiped, f"on {third}, but no leader", seconds=8)
     assert not any(node.leads for node in world.look().values())
     world.kill(wiped[0])
     world.swap_volume(wiped[0], volume)

@@ -33,7 +33,7 @@ def put(endpoints: list[str], key: str) -> int:
 
 def keys(endpoints: list[str]) -> list[str]:
     with Client(endpoints, timeout_seconds=30) as client:
-        return [each.key.decode() for each in client.get_prefix("/")]
+        return [each.key.decode() for each in client.prefix("/").items]
 
 
 def main(path: str) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
@@ -72,7 +73,7 @@ class World(ABC):
 
     @abstractmethod
     def damage(self, name: str) -> None:
-        """Spoils the snapshot of a stopped node."""
+        """Spoils a part of the data of a stopped node."""
 
     @abstractmethod
     def move(self, name: str) -> None:
@@ -191,3 +192,12 @@ def _in_short(seen: dict[str, Seen]) -> str:
         )
 
     return "".join(f"\n  {name}: {fields(node)}" for name, node in sorted(seen.items()))
+
+
+def spoiled(paths: list[Path], data: Path, rng: Random) -> list[Path]:
+    """Chooses what is damaged: the identity, all snapshots, or the log."""
+    kinds = [
+        [path for path in paths if path.match(f"{data}/{each}")]
+        for each in ("identity", "wal/snapshot-*", "wal/*.wal")
+    ]
+    return rng.choice([found for found in kinds if found])

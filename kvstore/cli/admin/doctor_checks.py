@@ -60,6 +60,8 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     for found, remedy in remarks(cluster.statuses):
         yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
     yield from _quorum(cluster, absent)
+    if all(status.role == "waiting" for status in cluster.statuses):
+        return  # such nodes have no log or store to check
     yield from _lag(cluster)
     yield from _round_trips(cluster)
     yield from _syncs(cluster)
@@ -208,9 +210,13 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
 # ---------------------------------------------------------------- how well it works
 
 
+def _with_data(cluster: SeenCluster) -> list[NodeStatus]:
+    return [status for status in cluster.statuses if status.role != "waiting"]
+
+
 def _lag(cluster: SeenCluster) -> Iterator[CheckResult]:
     newest = max(status.commit_index for status in cluster.statuses)
-    behind = {status.node: newest - status.applied_index for status in cluster.statuses}
+    behind = {status.node: newest - status.applied_index for status in _with_data(cluster)}
     late = {name: entries for name, entries in behind.items() if entries > MOST_LAG_ENTRIES}
     for name, entries in sorted(late.items()):
         remedy = "Wait while it catches up. If it does not, look at its disk, its processor and its network."
@@ -293,7 +299,7 @@ def _disks(cluster: SeenCluster) -> Iterator[CheckResult]:
         remedy = "Make room on that disk. Otherwise it will refuse puts."
         yield CheckResult(ERROR if status.space == "low" else WARNING, "disk space", found, remedy)
     if not scarce:
-        least = min(cluster.statuses, key=lambda status: status.space_free_bytes)
+        least = min(_with_data(cluster), key=lambda status: status.space_free_bytes)
         yield CheckResult(
             OK, "disk space", f"at least {least.space_free_bytes >> 20} MiB free, on {least.node}"
         )

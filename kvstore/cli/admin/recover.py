@@ -152,7 +152,8 @@ def _next_steps(recovered: RecoveredNode) -> list[str]:
         f"{recovered.node} is now the only voter of the new cluster {recovered.cluster_id}.",
         f"1. Start it with its usual settings. Other nodes will connect at {recovered.peer}.",
         "2. Keep the old cluster from serving. Give clients only the new addresses, and restart them.",
-        "3. Start other nodes on empty directories with --join, and run `assent member add`.",
+        "3. Start other nodes on empty directories. Without --seeds, give --join, and run `assent member "
+        "add`.",
         "4. Begin a new backup, and repeat recent removals of users and their keys.",
         f"The old state stays in {recovered.old_state} until you delete it.",
     ]
