@@ -109,7 +109,9 @@ def _hold(scene: Scene, hello: Hello) -> Hold | None:
     if not now.has_quorum(scene.healthy - {name}):
         return Hold.NO_MAJORITY
     is_in_progress = any(
-        note_of(now.addresses[each]).rebuilding for each in scene.healthy & now.addresses.keys()
+        note_of(now.addresses.get(each.name, "")).rebuilding
+        for each in scene.hellos
+        if each is not hello and storage_in(now, each.name) in (each.storage_id, each.offered_id)
     )
     may_still_run = name not in scene.quiet and (hello.storage_id != known or not known)
     return Hold.BUSY if is_in_progress or may_still_run or now.retiring else None

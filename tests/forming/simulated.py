@@ -62,7 +62,7 @@ class SimulatedWorld(World):
 
     # -- machines --------------------------------------------------------------------------------------
 
-    def start(self, label: str, **settings: object) -> None:
+    def start(self, label: str, /, **settings: object) -> None:
         if label not in self.machines:
             self.machines[label] = Machine(self, label, self._new_address())
         machine = self.machines[label]
@@ -176,7 +176,7 @@ class SimulatedWorld(World):
         self.until("a node leads", lambda _: self.leader())
         leader = self.leader()
         self._archive = (
-            list(self._store(leader).snapshot()),
+            list(self.store_of(leader).snapshot()),
             f"{self.clusters[-1]:016x}",
             self._core(leader).term,
         )
@@ -216,7 +216,7 @@ class SimulatedWorld(World):
     def _core(self, machine: Machine):
         return machine.actor("replication")._core
 
-    def _store(self, machine: Machine) -> StoreMachine:
+    def store_of(self, machine: Machine) -> StoreMachine:
         return machine.actor("applier")._machine
 
     def ask(self, request: AdminRequest, label: str = "") -> list:
@@ -231,6 +231,10 @@ class SimulatedWorld(World):
                 if (result := _result(connection)) is not None:
                     return result
         raise Violation(f"no answer to {request}")
+
+    def post(self, label: str, actor: str, message: object) -> None:
+        self.machines[label].system.post(actor, message)
+        self.machines[label].wake()
 
     def init(self, name: str) -> None:
         assert self.ask(Initialise(self.rng.randbytes(16)), name)[0] == protocol.OK
@@ -281,7 +285,7 @@ class SimulatedWorld(World):
 
     def _keys(self):
         leader = self.leader()
-        return () if leader is None else self._store(leader)._store._records
+        return () if leader is None else self.store_of(leader)._store._records
 
     def look(self) -> dict[str, Seen]:
         return {label: self._seen(each) for label, each in self.machines.items() if each.system is not None}
