@@ -20,6 +20,7 @@ import click
 from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.doctor_checks import check
 from kvstore.cli.admin.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
+from kvstore.cli.admin.status import BY_NAME_SECONDS, unheard_by_name
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.default_endpoints import LOCAL_CLUSTER
@@ -106,6 +107,13 @@ def _look(invocation: Invocation) -> SeenCluster:
             node._replace(name=known.get(node.endpoint, node.name), why_silent=why.get(node.endpoint, ""))
             for node in seen
         ]
+        by_name = unheard_by_name(node.status for node in seen)
+        for found in threads.map(lambda way: _ask(client, way, min(seconds, BY_NAME_SECONDS)), by_name):
+            name = by_name[found.endpoint]
+            if found.status is not None:  # only an endpoint that the user gave is still worth a warning
+                seen = [node for node in seen if node.name != name or node.endpoint in invocation.endpoints]
+            if found.status is not None or name not in {node.name for node in seen}:
+                seen.append(found._replace(name=name))
         return SeenCluster(
             _without_guesses(seen),
             read_error=None if read is None else read.result(),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from kvstore.client import Alarm, Client, NodeStatus
 
 LOOK_UP_SECONDS = 1.0  # for a host name, when no node has answered
+BY_NAME_SECONDS = 1.5  # for a member that was silent at its endpoint, and is asked through another one
 STATUS_HEADER = ("NODE", "ROLE", "MEMBER", "TERM", "COMMIT", "APPLIED", "REVISION", "ENDPOINT")
 # Only in JSON: with them, the table would be wider than a terminal.
 _MORE = (
@@ -112,11 +114,22 @@ def look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[Nod
         except AssentError:
             pass
 
-    if to_ask:  # all at once, so that several silent nodes take no longer than one
-        from concurrent.futures import ThreadPoolExecutor
+    def ask_all(endpoints: Collection[str]) -> None:
+        if endpoints:  # all at once, so that several silent nodes take no longer than one
+            from concurrent.futures import ThreadPoolExecutor
 
-        with ThreadPoolExecutor(32) as threads:
-            list(threads.map(ask, to_ask))
+            with ThreadPoolExecutor(32) as threads:
+                list(threads.map(ask, endpoints))
+
+    ask_all(to_ask)
+    by_name = unheard_by_name(answers.values())
+    seconds = min(seconds, BY_NAME_SECONDS)
+    ask_all(by_name)
+    for way, name in by_name.items():  # each member gets one row
+        silent = [each for each, answer in answers.items() if answer is None and known.get(each) == name]
+        for endpoint in silent if answers[way] else [way] * bool(silent):
+            del answers[endpoint]
+    known |= by_name
     rows = [_status_row(endpoint, known.get(endpoint), answer) for endpoint, answer in answers.items()]
     for row in rows:
         if row["endpoint"] in strangers:
@@ -127,6 +140,17 @@ def look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[Nod
         rows = [row for row in rows if row["node"] or row["cluster_id"] or row["endpoint"] not in guessed]
     rows.sort(key=lambda row: (row["node"] is None, row["node"], row["endpoint"]))
     return rows, sorted(filter(None, answers.values()), key=lambda status: status.node)
+
+
+def unheard_by_name(answers: Iterable[NodeStatus | None]) -> dict[str, str]:
+    """Returns the members that have not answered, by the `node://` with which another node can ask them.
+
+    Their endpoints may be out of reach, or lead to other nodes, as behind a forwarded port.
+    """
+    heard = list(filter(None, answers))
+    names = {answer.node for answer in heard}
+    ways = {answer.way_to(name, ""): name for answer in heard for name in answer.peers.keys() - names}
+    return {way: name for way, name in ways.items() if way}
 
 
 def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> dict[str, Any]:
