@@ -148,6 +148,17 @@ def storage_in(configuration: Configuration, name: str) -> int:
     return split_address(configuration.addresses.get(name, ""))[1]
 
 
+def members_among(hellos: Iterable[Hello], configuration: Configuration, cluster_id: int) -> dict[str, Hello]:
+    """What the members have said. Of two copies of one directory, the one at the known endpoint counts."""
+    found: dict[str, Hello] = {}
+    for hello in hellos:
+        endpoint, storage_id = split_address(configuration.addresses.get(hello.name, ""))
+        is_member = hello.cluster_id == cluster_id and hello.storage_id == storage_id != 0
+        if is_member and (hello.name not in found or hello.endpoint == endpoint):
+            found[hello.name] = hello
+    return found
+
+
 def in_order(names: Iterable[str]) -> list[str]:
     return sorted(names, key=name_order)
 

@@ -15,7 +15,7 @@ from actors import Actor
 from kvstore.protocol.admin import endpoints_of
 from kvstore.protocol.member_notes import retired_among
 from kvstore.seeds.founding import Join, Redraw, View, Wait, admission, cluster_to_ask, founders_of
-from kvstore.seeds.hello import Hello, Hold, State, hold_text, storage_in
+from kvstore.seeds.hello import Hello, Hold, State, hold_text, members_among, storage_in
 from kvstore.seeds.neighbours import LookUp, Neighbours
 from raft import Configuration
 
@@ -107,22 +107,19 @@ class Member:
         )
 
     def members_heard(self, configuration: Configuration) -> list[Hello]:
-        """What other members have said, as far as their storage ids prove that they are members."""
-        return [
-            hello
-            for hello in self._others
-            if hello.cluster_id == self._own.cluster_id
-            and hello.name in configuration.members - {self._own.name}
-            and storage_in(configuration, hello.name) in (0, hello.storage_id)
-        ]
+        """What the other members have said."""
+        heard = members_among(self._others, configuration, self._own.cluster_id)
+        return [hello for name, hello in heard.items() if name != self._own.name]
 
     def waiting(self) -> dict[str, str]:
         """The nodes that wait for an operator, and why."""
         leaders = [each for each in (self._own, *self._others) if each.leads]
         held = [zip(each.held, each.holds) for each in leaders if each.cluster_id == self._own.cluster_id]
-        return {
-            name: hold_text(name, hold) for pairs in held for name, hold in pairs if hold is not Hold.BUSY
-        }
+        found = {name: hold for pairs in held for name, hold in pairs if hold is not Hold.BUSY}
+        # Copies of one directory ask for no place, so no leader holds them.
+        directories = [(each.name, each.storage_id) for each in (self._own, *self._others) if each.storage_id]
+        found |= {name: Hold.NAME_IN_USE for name, its in directories if directories.count((name, its)) > 1}
+        return {name: hold_text(name, hold) for name, hold in found.items()}
 
     def strangers(self) -> dict[str, int]:
         """The nodes that have data of another cluster, with its id."""

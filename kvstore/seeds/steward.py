@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import MAX_MEMBERS, is_spare, join_address, mark_spare, split_address
 from kvstore.protocol.member_notes import Note, is_auto, note_of, wanted_voters, with_note
-from kvstore.seeds.hello import Hello, Hold, State, in_order, name_order, storage_in
+from kvstore.seeds.hello import Hello, Hold, State, in_order, members_among, name_order, storage_in
 from raft import Configuration
 
 DAY_SECONDS: Final = 86_400
@@ -123,14 +123,7 @@ def _is_counted(note: Note, hello: Hello) -> bool:
 
 
 def _members_heard(scene: Scene) -> dict[str, Hello]:
-    """What the members have said. Of two copies of one directory, the one at the known endpoint counts."""
-    found: dict[str, Hello] = {}
-    for hello in scene.hellos:
-        endpoint, storage_id = split_address(scene.now.addresses.get(hello.name, ""))
-        is_member = hello.cluster_id == scene.cluster_id and hello.storage_id == storage_id != 0
-        if is_member and (hello.name not in found or hello.endpoint == endpoint):
-            found[hello.name] = hello
-    return found
+    return members_among(scene.hellos, scene.now, scene.cluster_id)
 
 
 def _wanted(configuration: Configuration) -> int:

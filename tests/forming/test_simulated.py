@@ -208,6 +208,19 @@ def test_two_nodes_with_one_name_do_not_take_turns(world):
     world.check_writes()
 
 
+def test_a_copy_of_a_running_members_disk_gets_nothing_and_raises_an_alarm(world):
+    stories.begin(world)
+    name = next(each for each in THREE if not world.look()[each].leads)
+    world.start("copy", name=name)
+    world.kill("copy")
+    world.machines["copy"].disk.put_back(world.machines[name].disk.image())
+    world.start("copy", name=name)
+    has_alarm(world, "n1", "node_waits", name)
+    world.check_writes()
+    assert len(world.store_of(world.machines["copy"])._store._records) < 30
+    assert world.store_of(world.machines[name]).revision > 30
+
+
 def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
