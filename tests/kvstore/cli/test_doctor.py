@@ -260,7 +260,7 @@ SOUND = ExpectedArchive("/archive", HOUR_MS, HOUR_MS, 24 * HOUR_MS, True, False)
         (900, SOUND._replace(base_age_ms=3 * HOUR_MS), {WARNING}, "is due every 1 hour"),
         (900, SOUND._replace(is_verified=False), set(), "not verified in its 1 day"),
         (900, SOUND._replace(verify_age_ms=800 * HOUR_MS), {WARNING}, "snapshot verify"),
-        (0, SOUND._replace(name="", is_of_lost_cluster=True), {WARNING}, "with a new address"),
+        (0, SOUND._replace(name="", is_of_lost_cluster=True), {WARNING}, "has none of its own yet"),
     ],
 )
 def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, results, said):
