@@ -24,6 +24,7 @@ ON_KUBERNETES = {
     "first": kubernetes_stories.first,
     "life": kubernetes_stories.Life,
     "small": kubernetes_stories.small,
+    "moment": kubernetes_stories.moment,
     "old-to-helm": kubernetes_stories.old_to_helm,
     "old-to-plain": kubernetes_stories.old_to_plain,
     "plain": kubernetes_stories.plain,

@@ -77,11 +77,25 @@ class Installation:
         restarted = [pod.name for name in wanted if (pod := self.pod(name)).restarts]
         assert not restarted, f"these nodes have ended by themselves: {restarted}"
 
+    def await_doctor(self):
+        def is_content():
+            done = self.pod("assent-0").container.run(["assent", "doctor"])
+            (self.engine.logs / f"{self.namespace}.doctor.log").write_text(done.stdout + done.stderr)
+            return done.returncode == 0
+
+        wait_for("a good report of `assent doctor`", is_content)
+
     def await_job(self, name):
         def ends():
             return {each["type"] for each in self.get(f"job {name}")["status"].get("conditions", ())}
 
         assert "Complete" in wait_for(f"the end of {name}", lambda: ends() & {"Complete", "Failed"}, 400)
+
+    def replace_pods(self, pods, voters):
+        uids = {name: self.pod(name).uid for name in pods}
+        self.run(f"kubectl delete pod {' '.join(pods)} --wait=false")
+        wait_for("new pods", lambda: all(self.pod(name).uid != uid for name, uid in uids.items()))
+        self.await_voters(voters)
 
     def uids(self):
         return [self.pod(f"assent-{number}").uid for number in range(3)]

@@ -7,7 +7,7 @@ import re
 import socket
 import subprocess
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import yaml
 
@@ -20,6 +20,8 @@ from tests.project.tree import ROOT
 
 RELEASE_0_3 = "93b8ddf7"
 UPGRADE = "helm upgrade assent deploy/helm --reuse-values"
+PATIENT = "--dial-timeout 60s --command-timeout 60s"  # a first login takes long on a busy machine
+ARCHIVE, MOMENT = f"s3://{BUCKET}/assent", f"s3://{BUCKET}/moment.backup"
 WRONG_VALUES = {
     "voters=4": "voters",
     "voter=5": "voter",
@@ -41,6 +43,27 @@ def writer_pod():
 
 def password_of(own, user):
     return base64.b64decode(own.get(f"secret assent-user-{user}")["data"]["password"]).decode()
+
+
+@contextmanager
+def bucket(own, secret, **more):
+    """Runs an S3 server that pods reach, and makes a secret with its variables and `more`."""
+    with Seaweed(own.plane.server.program("weed"), own.engine.directory / f"s3-{own.namespace}") as store:
+        port = int(store.variables["AWS_ENDPOINT_URL"].rpartition(":")[2])
+        variables = {name: value.replace("127.0.0.1", GATEWAY) for name, value in store.variables.items()}
+        literals = " ".join(f"'--from-literal={name}={value}'" for name, value in (variables | more).items())
+        own.run(f"kubectl create secret generic {secret} {literals}")
+        listener = socket.create_server((GATEWAY, port))
+        with Forwarder(listener, lambda: socket.create_connection(("127.0.0.1", port))):
+            yield
+
+
+def export_moment(own, revision):
+    """Waits until the archive has this revision, and writes it to MOMENT."""
+    pod = wait_for("the archiver", lambda: own.pod("assent-archive"))
+    container = wait_for("its container", lambda: pod.container)
+    export = ["assent", "snapshot", "export", ARCHIVE, MOMENT, "--rev", revision]
+    wait_for(f"revision {revision} in the archive", lambda: container.run(export).returncode == 0)
 
 
 def values(own):
@@ -157,15 +180,7 @@ class Life:
 
     def _make_secrets(self):
         own, folder = self.own, self.own.engine.user_folder
-        store = self._stack.enter_context(
-            Seaweed(own.plane.server.program("weed"), own.engine.directory / "s3")
-        )
-        port = int(store.variables["AWS_ENDPOINT_URL"].rpartition(":")[2])
-        listener = socket.create_server((GATEWAY, port))
-        self._stack.enter_context(Forwarder(listener, lambda: socket.create_connection(("127.0.0.1", port))))
-        variables = {name: value.replace("127.0.0.1", GATEWAY) for name, value in store.variables.items()}
-        literals = " ".join(f"'--from-literal={name}={value}'" for name, value in variables.items())
-        own.run(f"kubectl create secret generic bucket {literals}")
+        self._stack.enter_context(bucket(own, "bucket"))
         own.engine.on_own_machine(
             "assent snapshot new-key encryption.key && openssl req -x509 -newkey rsa:2048 -nodes "
             "-subj /CN=etcd -addext subjectAltName=DNS:localhost -keyout tls.key -out tls.crt"
@@ -177,7 +192,7 @@ class Life:
         own = self.own
         self._make_secrets()
         given = yaml.safe_load(example(PAGE, "proxyNetworks"))
-        given["archive"]["address"] = f"s3://{BUCKET}/assent"
+        given["archive"]["address"] = ARCHIVE
         given["users"]["gone"] = {"read": ["/$(NAMESPACE)"]}
         own.run("helm install assent deploy/helm --values -", json.dumps(given))
         own.start_writer(writer_pod())
@@ -189,7 +204,7 @@ class Life:
 
     def etcdctl_logs_in_over_tls(self):
         own = self.own
-        etcdctl = "etcdctl --endpoints https://localhost:2379 --cacert tls.crt --dial-timeout 30s"
+        etcdctl = f"etcdctl --endpoints https://localhost:2379 --cacert tls.crt {PATIENT}"
         etcdctl += f" --user root:{password_of(own, 'root')}"
         with own.machines.port_forward(own.pod("assent-1"), 2379):
             own.engine.on_own_machine(f"{etcdctl} put /by-etcdctl hello")
@@ -234,21 +249,14 @@ class Life:
         return re.search(r"(assent-\d) +leader", self.own.assent("status"))[1]
 
     def a_deleted_pod(self):
-        self._replace([self._leader()], 3)
+        self.own.replace_pods([self._leader()], 3)
         return self.own.check_writes()
 
     def a_deleted_volume(self):
         leader = self._leader()
         self.own.run(f"kubectl delete pvc data-{leader} --wait=false")
-        self._replace([leader], 3)
+        self.own.replace_pods([leader], 3)
         return self.own.check_writes()
-
-    def _replace(self, pods, voters):
-        own = self.own
-        uids = {name: own.pod(name).uid for name in pods}
-        own.run(f"kubectl delete pod {' '.join(pods)} --wait=false")
-        wait_for("new pods", lambda: all(own.pod(name).uid != uid for name, uid in uids.items()))
-        own.await_voters(voters)
 
     def changes_that_lose_the_majority_are_refused(self):
         own = self.own
@@ -280,7 +288,7 @@ class Life:
         own = self.own
         own.run("kubectl delete pvc --selector app=assent --wait=false")
         before, deleted_at = own.writes(), time.time()
-        self._replace([f"assent-{number}" for number in range(5)], 5)
+        self.own.replace_pods([f"assent-{number}" for number in range(5)], 5)
         lost, writes = own.lost_writes(), own.writes()
         span = [key for key, at in writes.items() if lost and min(lost.values()) <= at <= max(lost.values())]
         assert list(lost) == span, "writes are lost between others that are kept"
@@ -289,6 +297,7 @@ class Life:
         )
         own.run(UPGRADE)
         assert self._users() == ["ann", "later", "root", "shop"]
+        own.await_doctor()  # which also waits for the archive of the new cluster
         seconds = max(lost.values()) - min(lost.values()) if lost else 0
         return (
             f"{len(writes) - len(lost)} writes are back, and {len(lost)} of the last {seconds:.1f} s are lost"
@@ -307,7 +316,7 @@ def small(own):
         own.start_writer(writer_pod())
         own.await_voters(1)
         with own.machines.port_forward(own.pod("assent-0"), 2379):
-            own.engine.on_own_machine("etcdctl --user root:sesame --dial-timeout 30s put /a b")
+            own.engine.on_own_machine(f"etcdctl --user root:sesame {PATIENT} put /a b")
         return "one node"
 
     def from_1_to_5_voters_and_a_rollback_to_3():
@@ -337,6 +346,37 @@ def small(own):
     yield from_3_voters_to_1_by_hand
 
 
+def moment(own):
+    given = f"--set archive.address={ARCHIVE},archive.secret=bucket,users.shop.write={{/shop}}"
+
+    def the_storage_grows_without_a_restart():
+        own.run(f"helm install assent deploy/helm {given}")
+        own.await_voters(3)
+        uids = own.uids()
+        own.run("kubectl delete statefulset assent --cascade=orphan")
+        own.run(f"{UPGRADE} --set storage.size=20Gi")
+        own.await_voters(3)
+        assert own.uids() == uids
+        return "for new volumes"
+
+    def an_earlier_moment_is_restored():
+        export_moment(own, own.assent("put /state good").split()[1])
+        own.assent("put /state bad")
+        shop = own.get("secret assent-user-shop")
+        own.run("helm uninstall assent --wait")
+        own.run("kubectl delete pvc --selector app=assent")
+        own.run(f"helm install assent deploy/helm {given},restoreFrom={MOMENT}")
+        own.await_voters(3)
+        assert own.assent("get /state") == "good\n" and own.get("secret assent-user-shop") == shop
+        own.assent("user confirm")
+        own.await_doctor()
+        return "and the archive goes on"
+
+    with bucket(own, "bucket"):
+        yield the_storage_grows_without_a_restart
+        yield an_earlier_moment_is_restored
+
+
 def _from_0_3(own, commands):
     """The manifest of 0.3 is installed as its docs said, and a client of 0.3 writes."""
     engine = own.engine
@@ -360,7 +400,10 @@ def _from_0_3(own, commands):
     own.await_job("assent-finish")
     own.await_voters(3)
     assert all("ASSENT_CLUSTER" not in own.pod(f"assent-{each}").container.variables for each in range(3))
-    return own.check_writes()
+    own.await_doctor()
+    own.run("kubectl delete pvc data-assent-1 --wait=false")
+    own.replace_pods(["assent-1"], 3)
+    return f"then a volume is deleted; {own.check_writes()}"
 
 
 def old_to_helm(own):
@@ -390,4 +433,15 @@ def plain(own):
         )
         return "three voters and a backup"
 
-    yield the_plain_manifests_run_in_an_empty_namespace
+    def all_volumes_are_deleted():
+        own.run("kubectl apply --filename deploy/kubernetes/archive.yaml")
+        export_moment(own, own.assent("put /greeting again").split()[1])
+        own.run("kubectl delete pvc --selector app=assent --wait=false")
+        own.replace_pods(["assent-0", "assent-1", "assent-2"], 3)
+        assert own.assent("get /greeting") == "again\n"
+        return "the key is back"
+
+    restore = {"ASSENT_RESTORE_FROM": ARCHIVE, "ASSENT_ALLOW_EMPTY_SOURCE": "true"}
+    with bucket(own, "assent-archive", ARCHIVE=ARCHIVE, **restore):
+        yield the_plain_manifests_run_in_an_empty_namespace
+        yield all_volumes_are_deleted

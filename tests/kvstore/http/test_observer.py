@@ -53,7 +53,7 @@ def test_members_that_all_advertise_one_balancer_are_asked_by_name(nodes: FakeNo
     for number in (1, 2, 3):
         status = status_of(number)
         nodes.statuses[f"node://n{number}"] = status._replace(
-            client_endpoint=balancer, peers=dict.fromkeys(status.peers, balancer), watch_id=b"a"
+            client_endpoint=balancer, peers=dict.fromkeys(status.peers, balancer), watch_id=number
         )
     nodes.statuses[balancer] = nodes.statuses["node://n1"]
     observer = observer_of(nodes, balancer)
