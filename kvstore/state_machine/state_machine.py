@@ -371,20 +371,6 @@ class StoreMachine(BaseStateMachine):
             if owner != rights.number and not rights.may_use(owner):
                 self._unasked_bytes = -1
                 return EXPIRED  # as if there were no such session
-        if command[3] == PUT:
-            session_id, sequence, acknowledged_below, _, key, value, lease, flags = command
-            if session_id and not (lease or flags) and (rights is None or rights.writes.has(key)):
-                # A plain put has a result that is known before it. So the session is asked once, not twice:
-                # without this shortcut a put that comes alone would take a fifth longer.
-                store = self._store
-                result = _pack((OK, store.revision + 1, None))
-                fits = not (store.quotas.by_path and why_no_room(store, key, value))
-                if fits and self._sessions.remember_new(session_id, sequence, acknowledged_below, result):
-                    previous = store.put_all(((key, value, 0),))
-                    if previous is not None:
-                        self._unasked_bytes -= len(previous[1])
-                    self.history.sign(store.revision, mark, session_id)
-                    return result
         message = ""
         if self.cluster_version < CLUSTER_VERSION and self.cluster_version < needed_version(command):
             self._unasked_bytes = -1

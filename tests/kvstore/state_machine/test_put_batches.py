@@ -218,16 +218,22 @@ def test_the_time_is_asked_for_behind_the_same_puts_as_one_by_one(monkeypatch: p
     assert len(set(counts)) > 3
 
 
-def test_retries_between_new_puts_are_not_decoded_again_and_again() -> None:
-    """After a change of the leader every client asks for all that it waits for again."""
+def calls_with_retries() -> float:
     log = Log()
     session = log.open_session()
-    first = calls_of_puts(1000, 1, log, session)
+    calls_of_puts(1000, 1, log, session)
     known = [put_body(session, number, 1, b"k", b"v") for number in range(1, 1001)]
     new = [put_body(session, number, 1, b"k", b"v") for number in range(1001, 2001)]
     mixed: list[bytes | None] = [body for pair in zip(new, known) for body in pair]
-    calls = calls_of(lambda: log.machine.apply(log.machine.applied_index + 1, mixed)) / len(mixed)
-    assert calls < 3 * first, f"{calls} of {first}"
+    return calls_of(lambda: log.machine.apply(log.machine.applied_index + 1, mixed)) / len(mixed)
+
+
+def test_retries_between_new_puts_are_not_decoded_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a change of the leader every client asks for all that it waits for again."""
+    together = calls_with_retries()
+    monkeypatch.setattr(put_batches, "FEW_PUTS", 1 << 30)
+    alone = calls_with_retries()
+    assert together < 1.25 * alone, f"{together} of {alone}"
 
 
 @pytest.mark.slow
