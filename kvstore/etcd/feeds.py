@@ -4,6 +4,10 @@ A contender for a lock watches one key for one event. To begin and end a stream 
 cost more than all else that the lock does. So a front keeps a tap on a directory in which such watches come
 and go: one standing watch, whose events it hands out by key. A short watch then costs one read, of its past.
 
+etcd's Go client creates the watches of a stream in turn, each when the last one is confirmed. So a round trip
+before the confirmation would limit all locks of a program together. None is needed: the past is read
+afterwards, and a contender has mostly shown its right by reading the lock's directory.
+
 A tap that carries far more events than its watches want is closed, and they get watches of their own.
 """
 
@@ -22,6 +26,7 @@ from kvstore.client.engine.watch import size_bytes_of
 from kvstore.client.results import History
 from kvstore.etcd.contact import Contact
 from kvstore.etcd.errors import Refusal
+from kvstore.protocol import prefix_range
 
 MAX_TAPS: Final = 64  # open or barred
 MAX_TAPPED_BATCHES: Final = 8  # that a watch has not taken; then it gets a watch of its own
@@ -31,6 +36,8 @@ BARRED_SECONDS: Final = 60.0  # until a directory is tapped again
 FIRST_CREDIT_BYTES: Final = 128 << 10
 WATCH_CREDIT_BYTES: Final = 8 << 10
 MAX_CREDIT_BYTES: Final = 1 << 20
+MAX_READERS: Final = 4096  # pairs of a user and a directory
+MAX_DIRECTORY_BYTES: Final = 1024
 
 
 class Feed:
@@ -72,27 +79,49 @@ class Feed:
 
 
 class TappedFeed(Feed):
-    """The batches of one key, from a tap for as long as that lasts. Call begin() or cancel()."""
+    """The batches of one key, from a tap for as long as that lasts."""
 
-    def __init__(self, tap: Tap, key: bytes, start_revision: int, watch_from: Callable[[int], AsyncWatch]):
+    def __init__(
+        self,
+        tap: Tap,
+        key: bytes,
+        start_revision: int,
+        past: asyncio.Future[History],
+        watch_from: Callable[[int], AsyncWatch],
+    ) -> None:
+        """`past` is a read of the key's history from `start_revision` on, which any node may answer."""
         super().__init__(None)
         self.key = key
         self._tap: Tap | None = tap
+        self._start_revision = start_revision
+        self._joined_revision = tap.revision  # the tap hands out all later events to this feed
         self._next_revision = start_revision  # the lowest that is not queued yet
         self._watch_from = watch_from
         self._queue: deque[WatchBatch] = deque()
         self._news = asyncio.Event()
+        self._awaits_past = True
         self._is_cancelled = False
         self._wants_progress = False
         tap.attach(self)
+        past.add_done_callback(self._take_past)
 
-    def begin(self, past: History) -> None:
-        """Takes all of the key's history, read linearizably after this feed was made. So the tap has handed
-        out all later events to this feed."""
-        later = [batch for batch in self._queue if batch.revision > past.revision]
-        self._queue = deque([*past.batches, *later])
-        self._next_revision = max(self._next_revision, past.revision + 1)
-        self.past_revision = past.revision
+    def _take_past(self, read: asyncio.Future[History]) -> None:
+        """Puts the past before what the tap has handed out. If a gap would remain, the feed gets a watch of
+        its own, which also reports a compaction."""
+        error = read.exception()
+        if self._is_cancelled:
+            return
+        self._awaits_past = False
+        self._news.set()
+        if error is None and not (past := read.result()).more and past.revision >= self._joined_revision:
+            later = [batch for batch in self._queue if batch.revision > past.revision]
+            self._queue = deque([*past.batches, *later])
+            self._next_revision = max(self._next_revision, past.revision + 1)
+            self.past_revision = past.revision
+        elif self._start_revision <= self._joined_revision or isinstance(error, assent.Compacted):
+            self.leave_tap()
+            self._queue.clear()
+            self._next_revision = self._start_revision
 
     def add(self, batch: WatchBatch) -> None:
         if batch.revision >= self._next_revision:
@@ -111,7 +140,7 @@ class TappedFeed(Feed):
             self._news.set()
 
     async def next(self) -> WatchBatch | None:
-        while self._tap is not None and not self._queue:
+        while self._awaits_past or (self._tap is not None and not self._queue):
             self._news.clear()
             await self._news.wait()
         if self._is_cancelled:
@@ -142,7 +171,8 @@ class TappedFeed(Feed):
             super().request_progress()
 
     def cancel(self) -> None:
-        self._is_cancelled = True
+        self._is_cancelled, self._awaits_past = True, False
+        self._news.set()
         self._queue.clear()
         self.leave_tap()
         super().cancel()
@@ -236,6 +266,24 @@ class Taps:
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
+
+
+class Readers:
+    """The directories that the cluster has let users read. Each counts until any user or right changes."""
+
+    def __init__(self) -> None:
+        self._users_revisions: dict[tuple[int, bytes], int] = {}  # by user and directory
+
+    def note(self, user: int, key: bytes, range_end: bytes, users_revision: int) -> None:
+        """Takes a linearizable read that succeeded, and began when the front knew of `users_revision`."""
+        if key.endswith(b"/") and len(key) <= MAX_DIRECTORY_BYTES and (key, range_end) == prefix_range(key):
+            if len(self._users_revisions) >= MAX_READERS:
+                self._users_revisions.clear()
+            self._users_revisions[user, key] = users_revision
+
+    def may_read(self, user: int, key: bytes, users_revision: int) -> bool:
+        """False means that the cluster has to be asked."""
+        return self._users_revisions.get((user, key[: key.rfind(b"/") + 1])) == users_revision
 
 
 def _directories(key: bytes) -> Iterator[bytes]:

@@ -16,7 +16,7 @@ from kvstore.etcd.alarms import Alarms
 from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.counters import CallCounters
 from kvstore.etcd.errors import NO_LEADER, TOO_MANY_REQUESTS, Refusal
-from kvstore.etcd.feeds import Taps
+from kvstore.etcd.feeds import Readers, Taps
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
@@ -91,6 +91,7 @@ class Front:
         self.contact = Contact(client)
         self.turns = Turns(client)
         self.taps = Taps(client, self.contact)
+        self.readers = Readers()
         self.unread = Unread()
         self.lists = Lists()
         self.watch_counts = WatchCounts()

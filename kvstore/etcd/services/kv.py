@@ -72,8 +72,18 @@ def range_keys(
         call = kv.key_call(request.key, is_local=request.serializable)
     else:
         call = _first_page(request)  # and the only one
-    call.decode = partial(read_answer, front)
+    if request.range_end and caller.user and not request.serializable:  # as a contender for a lock reads
+        call.decode = partial(_noted_answer, front, caller.user, request, front.logins.revision)
+    else:
+        call.decode = partial(read_answer, front)
     return call
+
+
+def _noted_answer(
+    front: Front, user: int, request: RangeRequest, users_revision: int, result: list[Any]
+) -> bytes:
+    front.readers.note(user, request.key, request.range_end, users_revision)
+    return read_answer(front, result)
 
 
 def read_answer(front: Front, result: list[Any]) -> bytes:

@@ -116,12 +116,11 @@ class _Stream:
             undo.callback(front.watch_counts.remove, *counted)
             if caller.user:
                 front.client.lowlevel.watches.on_users = front.logins.hear
-            feed = await tapped_feed(front, caller, request)
-            if feed is None:
+            is_known = caller.user and front.readers.may_read(caller.user, request.key, front.logins.revision)
+            if request.range_end or not is_known:
                 await check_right(front, caller, request)
-            else:
-                undo.callback(feed.cancel)
             number = self._take_id(request.watch_id)
+            feed = tapped_feed(front, caller, request)
             if feed is None:
                 watching, is_wider = await _begin(front, request, caller)
                 feed = Feed(watching)

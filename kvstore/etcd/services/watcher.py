@@ -18,7 +18,6 @@ from kvstore.client import WatchBatch
 from kvstore.client.engine.watch import size_bytes_of
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
-from kvstore.client.results import History
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of
 from kvstore.etcd.feeds import Feed, TappedFeed
 from kvstore.etcd.front import Front
@@ -26,7 +25,7 @@ from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller
 from kvstore.etcd.proto.encoders import events_response
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
-from kvstore.protocol_codes import MAX_KEY_BYTES, READ
+from kvstore.protocol_codes import MAX_KEY_BYTES
 
 ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
 PROGRESS_SECONDS: Final = 5.0  # between two progress notifications of an idle watch
@@ -84,10 +83,8 @@ async def check_right(front: Front, caller: Caller, request: WatchCreateRequest)
     await _ask(front.client_of(caller), call)
 
 
-async def tapped_feed(front: Front, caller: Caller, request: WatchCreateRequest) -> Feed | None:
-    """Returns a feed from a tap if the request is for the plain events of one key, and a tap has them.
-
-    Raises PermissionDenied: the caller reads the past itself, which checks its right."""
+def tapped_feed(front: Front, caller: Caller, request: WatchCreateRequest) -> Feed | None:
+    """Returns a feed from a tap if the request is for the plain events of one key, and a tap has them."""
     key, start_revision = request.key, request.start_revision
     is_plain = not (request.range_end or request.prev_kv or request.progress_notify or request.filters)
     if not (is_plain and start_revision > 0) or front.logins.needs_login is False:  # it may lack the right
@@ -99,21 +96,8 @@ async def tapped_feed(front: Front, caller: Caller, request: WatchCreateRequest)
         watching = front.client.watch(key, start_revision=revision, timeout_seconds=NO_DEADLINE)
         return front.contact.tie(watching, caller.guard)
 
-    feed, call = (
-        TappedFeed(tap, key, start_revision, watch_from),
-        kv.history_call(key, b"", start_revision, PAST_BYTES),
-    )
-    call.kind, is_begun = READ, False
-    try:
-        with suppress(client.Compacted, client.FutureRevision, client.TooLarge):  # it meets these again
-            past: History = await _ask(front.client_of(caller), call)
-            if not past.more:
-                feed.begin(past)
-                is_begun = True
-    finally:
-        if not is_begun:
-            feed.cancel()
-    return feed if is_begun else None
+    past = front.turns.of(caller).ask(kv.history_call(key, b"", start_revision, PAST_BYTES), None)
+    return TappedFeed(tap, key, start_revision, past, watch_from)
 
 
 def _ask(asking: client.AsyncClient, call: Call) -> Awaitable[Any]:

@@ -7,9 +7,18 @@ from random import Random
 
 import pytest
 
-from kvstore.etcd import feeds
+from kvstore.client import FutureRevision, Overloaded, PermissionDenied
+from kvstore.client.results import History
+from kvstore.etcd import feeds, turns
 from kvstore.etcd.proto.admin import AuthEnableRequest
-from kvstore.etcd.proto.messages import CompactionRequest, WatchProgressRequest, WatchRequest
+from kvstore.etcd.proto.messages import (
+    CompactionRequest,
+    RangeRequest,
+    WatchCancelRequest,
+    WatchProgressRequest,
+    WatchRequest,
+)
+from kvstore.etcd.services import watch
 from tests.kvstore.etcd.called_front import with_front
 from tests.kvstore.etcd.test_logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.test_watch_service import created, put, shown
@@ -118,3 +127,86 @@ def test_a_tap_shows_nobody_more_than_its_user_may_read():
         stream.running.cancel()
 
     with_front(scenario)
+
+
+def hold_back_pasts(monkeypatch):
+    """Returns the futures of the reads that taps ask for, which the test has to end."""
+    held = []
+
+    def ask(*_):
+        held.append(asyncio.get_running_loop().create_future())
+        return held[-1]
+
+    monkeypatch.setattr(turns.Share, "ask", ask)
+    return held
+
+
+@pytest.mark.parametrize("outcome", ["lags", "cut", "future", "fails"])
+def test_a_watch_is_confirmed_before_its_past_is_read_and_misses_nothing_without_it(outcome, monkeypatch):
+    async def scenario(front):
+        first = await put(front, KEY)
+        await tapped(front)
+        stream = front.converse("Watch/Watch")
+        with monkeypatch.context() as patch:
+            held = hold_back_pasts(patch)
+            assert not (await created(stream, key=KEY, start_revision=first)).canceled
+        last = await put(front, KEY)
+        if outcome in ("lags", "cut"):
+            revision = first - 1 if outcome == "lags" else last
+            held[0].set_result(History(revision, 0, 0, outcome == "cut", []))
+        else:
+            held[0].set_exception(FutureRevision("lags", 1) if outcome == "future" else Overloaded("busy"))
+        assert await revisions_until(stream, last) == [first, last]
+        stream.running.cancel()
+
+    with_front(scenario)
+
+
+def test_a_watch_whose_past_never_comes_can_be_cancelled(monkeypatch):
+    async def scenario(front):
+        await tapped(front)
+        hold_back_pasts(monkeypatch)
+        stream = front.converse("Watch/Watch")
+        await created(stream, key=KEY, start_revision=1)
+        stream.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
+        assert (await stream.next()).canceled
+        stream.running.cancel()
+
+    with_front(scenario)
+
+
+def test_a_read_of_a_directory_shows_the_right_to_its_keys_until_rights_change(monkeypatch):
+    async def scenario(front):
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(front, "ann", "a")
+        checked, check_right, client = [], watch.check_right, front.front.client
+        monkeypatch.setattr(
+            watch, "check_right", lambda *given: checked.append(given[2].key) or check_right(*given)
+        )
+        stream = front.converse("Watch/Watch")
+        await front.call("KV/Range", RangeRequest(key=b"a/db/", range_end=b"a/db0", limit=1))
+        await front.call("KV/Range", RangeRequest(key=b"a/part/", range_end=b"a/part/m", limit=1))
+        await front.call(
+            "KV/Range", RangeRequest(key=b"a/old/", range_end=b"a/old0", limit=1, serializable=True)
+        )
+        with pytest.raises(PermissionDenied):
+            await front.call("KV/Range", RangeRequest(key=b"b/", range_end=b"b0", limit=1))
+        for key in (b"a/db/1", b"a/part/x", b"a/old/1", b"b/1"):
+            assert (await created(stream, key=key, start_revision=1)).canceled == (key == b"b/1")
+        assert (await created(stream, key=b"a/db/2", range_end=b"c")).canceled
+        assert checked == [b"a/part/x", b"a/old/1", b"b/1", b"a/db/2"]
+        await client.users.revoke("ann", write_prefix="a")
+        await front.front.logins.learn("ann")
+        late = front.converse("Watch/Watch")
+        assert "permission denied" in (await created(late, key=b"a/db/1", start_revision=1)).cancel_reason
+        for each in (stream, late):
+            each.running.cancel()
+
+    with_front(scenario)
+
+
+def test_the_right_of_one_user_is_not_that_of_another():
+    readers = feeds.Readers()
+    readers.note(7, b"/db/", b"/db0", 3)
+    assert [readers.may_read(user, b"/db/1", 3) for user in (7, 8)] == [True, False]
