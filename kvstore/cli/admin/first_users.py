@@ -51,9 +51,8 @@ def parse_users(text: str) -> list[FirstUser]:
     users = []
     for name, given in table.items():
         for field, value in given.items():
-            if type(value) is not _KINDS.get(field) or (
-                field in _LISTS and not all(isinstance(each, str) for each in value)
-            ):
+            items = value if isinstance(value, list) else []
+            if type(value) is not _KINDS.get(field) or not all(isinstance(each, str) for each in items):
                 raise ValueError(f"{name} cannot have {field}: {json.dumps(value)}")
         rights: Any = {_LISTS.get(field, field): value for field, value in given.items() if value}
         has_password, source = rights.pop("password", False), rights.pop("passwordSecret", "")
