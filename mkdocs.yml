@@ -125,4 +125,5 @@ nav:
           - docs/decisions/0024-one-cluster-version.md
           - docs/decisions/0025-channels-are-connections.md
           - docs/decisions/0026-all-founders-or-none.md
+          - docs/decisions/0027-no-compiled-build.md
       - CHANGELOG.md
