@@ -34,6 +34,7 @@ from actors.host_lookup import NamedEndpoint, Names
 from actors.origins import Origins, address_at
 from actors.peer_link import PeerLink, Sender
 from actors.peer_public_key_search import PeerKeys
+from actors.private_port import PrivatePort
 from actors.sockets import Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
@@ -97,6 +98,7 @@ class ZeroMqTransport:
         self._peers: dict[str, PeerLink] = {}
         self._resting: set[str] = set()  # peers that refused a handshake, and are left alone for a moment
         self._callbacks: dict[int, Callable[[], object]] = {}  # by descriptor, for its signal
+        self._private = PrivatePort(self.limits, self._poller, self._callbacks)
         self.peer_changes: dict[str, bool] = {}
         self._node = ""
         self._wake_receiver, self._wake_sender = posix.socketpair()
@@ -133,6 +135,13 @@ class ZeroMqTransport:
 
     def open_publisher(self, port: str, endpoint: str) -> None:
         self._open(port, sockets.publisher_listener(self._context, self.limits), endpoint)
+
+    def open_door(self, port: str, address: str) -> int:
+        """Returns a descriptor by which a child connects to this client port, as if from `address`.
+
+        Whoever has it may do everything. It stays open until close().
+        """
+        return self._private.open(port, address, partial(self.ready_ports.add, port))
 
     def _open(self, name: str, socket: Socket, endpoint: str, listener: posix.socket | None = None) -> None:
         """Bind a port, or make it accept connections from a listener, which the port then owns."""
@@ -257,7 +266,8 @@ class ZeroMqTransport:
         return self._ports[port].endpoint
 
     def connections(self, port: str) -> int:
-        return self._connection_limit.connections(port)
+        private = len(self._private.streams) if port == self._private.port else 0
+        return self._connection_limit.connections(port) + private
 
     def track_origins(self, port: str) -> None:
         """Makes is_open() and address_of() work for this open port of clients or subscribers.
@@ -271,12 +281,16 @@ class ZeroMqTransport:
             self._ports[port].origins = self._connection_limit.origins(port)
 
     def is_open(self, port: str, connection: bytes) -> bool:
+        if connection in self._private.streams:
+            return True
         if port in self._keyed:
             return connection[:HANDLE_BYTES] in self._keyed[port].connections.handles
         return connection in self._connection_limit.origins(port).descriptors
 
     def address_of(self, port: str, connection: bytes) -> str:
         """Returns host and port of a connection's other end, or nothing if the connection has ended."""
+        if connection in self._private.streams:
+            return self._private.address
         if port in self._keyed:
             descriptor = self._keyed[port].connections.descriptor_of(connection)
         else:
@@ -418,6 +432,8 @@ class ZeroMqTransport:
         return True
 
     def send_frame(self, port: str, connection: bytes, payload: bytes) -> bool:
+        if connection in self._private.streams:
+            return self._send_private(port, connection, payload)
         send = self._ports[port].send
         self._unsure.add(port)
         try:
@@ -435,10 +451,18 @@ class ZeroMqTransport:
 
     def _send_to_handle(self, port: str, connection: bytes, payload: bytes) -> bool:
         """Replaces `send_frame` if there is a guard."""
+        if connection in self._private.streams:
+            return self._send_private(port, connection, payload)
         if connection[:HANDLE_BYTES] not in self._keyed[port].connections.handles:
             self._counters["client_unreachable"] += 1
             return False
         return ZeroMqTransport.send_frame(self, port, connection[HANDLE_BYTES:], payload)
+
+    def _send_private(self, port: str, connection: bytes, payload: bytes) -> bool:
+        is_taken = self._private.send(connection, payload)
+        if not is_taken:
+            self._counters.report("client_full", f"port={port}")
+        return is_taken
 
     def publish(self, port: str, parts: list[bytes]) -> bool:
         send = self._ports[port].send
@@ -468,8 +492,13 @@ class ZeroMqTransport:
         The port stays ready unless everything was read.
         """
         found = self._ports[port]
-        if found.drain is not None:
-            return found.drain(found)
+        frames = self._drain_plain(found) if found.drain is None else found.drain(found)
+        if self._private.signalled and port == self._private.port:
+            frames += self._private.receive()
+        return frames
+
+    def _drain_plain(self, found: Port) -> list[tuple[bytes, bytes]]:
+        port = found.name
         self.ready_ports.discard(port)
         taken: list[tuple[bytes, bytes]] = []
         taken_bytes = 0
@@ -533,6 +562,7 @@ class ZeroMqTransport:
             port.socket.close()
         for keyed in self._keyed.values():
             keyed.close()
+        self._private.close()
         self._connection_limit.close()
         for mailbox in self._mailboxes.values():
             mailbox.close()

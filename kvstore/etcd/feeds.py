@@ -26,7 +26,6 @@ from kvstore.client.engine.watch import size_bytes_of
 from kvstore.client.results import History
 from kvstore.etcd.contact import Contact
 from kvstore.etcd.errors import Refusal
-from kvstore.protocol import prefix_range
 
 MAX_TAPS: Final = 64  # open or barred
 MAX_TAPPED_BATCHES: Final = 8  # that a watch has not taken; then it gets a watch of its own
@@ -276,7 +275,8 @@ class Readers:
 
     def note(self, user: int, key: bytes, range_end: bytes, users_revision: int) -> None:
         """Takes a linearizable read that succeeded, and began when the front knew of `users_revision`."""
-        if key.endswith(b"/") and len(key) <= MAX_DIRECTORY_BYTES and (key, range_end) == prefix_range(key):
+        is_directory = key.endswith(b"/") and range_end == key[:-1] + b"0"  # the byte after the slash
+        if is_directory and len(key) <= MAX_DIRECTORY_BYTES:
             if len(self._users_revisions) >= MAX_READERS:
                 self._users_revisions.clear()
             self._users_revisions[user, key] = users_revision

@@ -182,6 +182,7 @@ TABLE = {
     "kvstore/client/engine/sockets.py": Room(
         (*SERVICE, *MACHINE, "kvstore.client", "actors.libzmq_start_check"), ANYTHING | {"zmq"}
     ),
+    "kvstore/client/aio/private_link.py": Room(("kvstore.client", "actors.private_stream"), ANYTHING),
     "kvstore/client/blocking": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     "kvstore/client/aio": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     "kvstore/loadgen": Room(

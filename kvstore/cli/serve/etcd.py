@@ -41,6 +41,13 @@ _LOG_LEVELS = ["debug", "info", "warning", "error"]
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
+def _inherited_socket(descriptor: str) -> socket.socket:
+    try:
+        return socket.socket(fileno=int(descriptor))
+    except OSError as error:
+        raise ValueError(f"{descriptor} is not the descriptor of a socket") from error
+
+
 @click.command("etcd")
 @click.option(
     "--listen",
@@ -71,9 +78,10 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     help="The lowest level to log.",
 )
 @click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
-@click.pass_context
+@click.option("--door", type=_inherited_socket, hidden=True, help="For private connections to that node.")
+@click.pass_obj
 def etcd(
-    ctx: click.Context,
+    invocation: Invocation,
     listen: Endpoint,
     processes: int,
     tls_cert: Path | None,
@@ -83,6 +91,7 @@ def etcd(
     log_format: str,
     log_level: str,
     beside: str | None,
+    door: socket.socket | None,
 ) -> None:
     """Serve clients of etcd 3: etcdctl, Kubernetes, Patroni and others.
 
@@ -103,17 +112,15 @@ def etcd(
     from kvstore.process.loop import new_loop
     from kvstore.process.open_files import connections_of_front
 
-    invocation: Invocation = ctx.obj
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
+    danger = "" if may_be_open else _DANGER_OF_LOGINS if needs_login else _DANGER
     configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
     certificate = load_certificate(tls_cert, tls_key, tls_client_ca)
     most_connections = connections_of_front(MOST_CONNECTIONS)
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
-    danger = _DANGER_OF_LOGINS if needs_login else _DANGER
-    listeners = open_port(listen, "" if may_be_open else danger, lifeline, processes)
-
+    listeners = open_port(listen, danger, lifeline, processes)
     scheme = "http" if certificate is None else "https"
     url = "" if listen.is_wildcard else f"{scheme}://{listen.host}:{listen.port}"
     traffic = CallCounters(processes, BY_PATH)
@@ -124,6 +131,8 @@ def etcd(
             runner.run(_serve(invocation, make_server, listeners[number], lifeline, ending))
 
     def make_server(client: AsyncClient, listener: socket.socket) -> Server:
+        if door is not None:
+            client.lowlevel.use_door(door)
         front = Front(client, beside or "", url, needs_login=needs_login, traffic=traffic)
         return Server(front, listener, certificate, most_connections)
 

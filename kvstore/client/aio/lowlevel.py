@@ -18,6 +18,8 @@ from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, C
 from kvstore.protocol.limits import Bound
 
 if TYPE_CHECKING:
+    import socket
+
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.engine.links import Links
     from kvstore.client.engine.watches import Watches
@@ -67,6 +69,14 @@ class AsyncLowLevel:
     def flush_after(self, calls: int) -> None:
         """Sends calls whenever this many have gathered, and not only when the loop's iteration ends."""
         self._client._most_unsent = calls
+
+    def use_door(self, door: socket.socket) -> None:
+        """Connects to the first endpoint through the door of the node whose child this process is."""
+        from kvstore.client.aio.private_link import PrivateLink
+
+        self._client._running_loop()
+        engine = self._client._engine
+        engine.connections.private = PrivateLink(door, self.links.configured[0], engine, self.pump_soon)
 
     def report(self, callers: list[ClientLoad], limits: list[Bound]) -> None:
         """Tells one node what this server's own clients do. The others learn that it is told elsewhere."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 import struct
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final, Protocol
 from weakref import WeakSet, finalize
 
@@ -43,7 +43,8 @@ _OPENED: Final = int(zmq.EVENT_CONNECTED)  # before the handshake; its detail is
 _CONNECTED: Final = int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
 _NEVER: Final = float("inf")
 _MOST_RECEIVED_AT_ONCE: Final = 1000  # from one socket, before the others have their turn
-_MAX_REPLY_BYTES: Final = 256 << 20
+MAX_REPLY_BYTES: Final = 256 << 20
+MOST_UNSENT_FRAMES: Final = 1000
 # From a node's watch plane; none is larger than 64 KiB. Further messages wait at the node. If it has no room
 # for them either, the watch finds a gap.
 MOST_UNREAD_MESSAGES: Final = 2048
@@ -60,9 +61,9 @@ MOST_SOCKETS: Final = 32_768  # in this process; libzmq's default is 1023
 
 _OPTIONS: Final = {
     zmq.LINGER: 0,
-    zmq.SNDHWM: 1000,
+    zmq.SNDHWM: MOST_UNSENT_FRAMES,
     zmq.RCVHWM: 0,  # no limit: a node sends only what it was asked for
-    zmq.MAXMSGSIZE: _MAX_REPLY_BYTES,
+    zmq.MAXMSGSIZE: MAX_REPLY_BYTES,
     # Milliseconds: twelve days. With -1 for "never", libzmq would drop the answers that came before the end.
     zmq.RECONNECT_IVL: 1 << 30,
     zmq.HANDSHAKE_IVL: 10_000,  # longer than a node gives it: with thousands of new clients, each has to wait
@@ -100,6 +101,23 @@ class Sink(Protocol):
     def on_frame(self, connection: int, payload: bytes) -> None: ...
 
     def on_message(self, connection: int, parts: list[bytes]) -> None: ...
+
+
+class PrivateWire(Protocol):
+    """Makes some connections without ZeroMQ, and reports their news by itself."""
+
+    @property
+    def streams(self) -> Collection[int]:
+        """The numbers of its connections."""
+        ...
+
+    def open(self, connection: int, endpoint: str) -> bool:
+        """Returns False if it cannot make this one."""
+        ...
+
+    def send(self, connection: int, frame: bytes) -> bool: ...
+
+    def close(self, connection: int) -> None: ...
 
 
 class _Connection:
@@ -201,6 +219,7 @@ class Connections:
         self._greeted_at: dict[str, float] = {}  # by endpoint
         # Called for each new descriptor to wait for (True), and for each one that is closed (False).
         self.on_descriptor: Callable[[int, bool], None] = _ignore
+        self.private: PrivateWire | None = None
         self.linger_seconds = 0.0  # a closed connection may still send for this long
         self._named_hosts = NamedHosts(lambda *change: self.on_descriptor(*change))
         self.why_unknown = self._named_hosts.why_unknown
@@ -208,7 +227,8 @@ class Connections:
     # -- the wire, as the core and the watches see it ----------------------------------------------------
 
     def open(self, connection: int, endpoint: str) -> None:
-        self._open(connection, endpoint, zmq.DEALER)
+        if self.private is None or not self.private.open(connection, endpoint):
+            self._open(connection, endpoint, zmq.DEALER)
 
     def open_subscriber(self, connection: int, endpoint: str) -> None:
         self._open(connection, endpoint, zmq.SUB)
@@ -254,6 +274,8 @@ class Connections:
             return None
 
     def close(self, connection: int) -> None:
+        if self.private is not None:
+            self.private.close(connection)
         self._missing.pop(connection, None)
         self._retries.pop(connection, None)
         greeting = self._greetings.pop(connection, None)
@@ -277,7 +299,8 @@ class Connections:
     def send(self, connection: int, frame: bytes) -> bool:
         found = self._connections.get(connection)
         if found is None:
-            return False
+            private = self.private
+            return private is not None and connection in private.streams and private.send(connection, frame)
         if connection in self._named_hosts or found.awaits_handshake:
             return False  # if the host turned out to have another address or key, the frame would be lost
         try:
@@ -501,7 +524,7 @@ class Connections:
         return True
 
     def close_all(self) -> None:
-        for number in [*self._connections, *self._greetings]:
+        for number in [*self._connections, *self._greetings, *(self.private.streams if self.private else ())]:
             self.close(number)
         self._named_hosts.close()
 
