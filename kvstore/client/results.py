@@ -222,6 +222,8 @@ class NodeStatus(NamedTuple):
     aside: tuple[str, ...] = ()  # folders on its machine with data that it has moved aside
     watch_id: int = 0  # differs for each node and start. 0: it relays nothing, as versions before 0.4
     relayed: int = 0  # channels of its clients to other nodes
+    incoming: tuple[str, ...] = ()  # learners that an operator's change makes voters once they have caught up
+    outgoing: tuple[str, ...] = ()  # the voters that leave then
 
     def way_to(self, name: str, endpoint: str) -> str:
         """Returns what to give a client as `endpoint`, to ask a member: its name, if this node can relay."""
@@ -462,7 +464,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))
     known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
-    for name in ("space_low", "rebuilding", "retired", "aside"):
+    for name in ("space_low", "rebuilding", "retired", "aside", "incoming", "outgoing"):
         known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
     processes = fields.get("gateway_processes")
     known["gateway_processes"] = (

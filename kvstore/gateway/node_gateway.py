@@ -164,6 +164,8 @@ class NodeGateway(GatewayActor):
             "has_seeds": self._seeding is not None,
             "voters_wanted": self.membership.wanted_voters,
             "retired": in_order(self.membership.retired),
+            "incoming": in_order(self.membership.configuration.incoming),
+            "outgoing": in_order(self.membership.configuration.retiring),
             "rebuilding": [name for name, note in notes.items() if note.rebuilding],
             "newest_cluster_version": CLUSTER_VERSION,
             "clock_offsets_ms": self._clock_offsets_ms(),
@@ -194,6 +196,8 @@ class NodeGateway(GatewayActor):
         if (heard := self._member.tend(facts, now)) is None:
             return
         self.hand_over("replication", heard)
+        if self._member.is_copy:
+            self._peers.fall_silent()
         members = self._member.members_heard(configuration)
         self._peers.find({each.name: each.endpoint for each in members if each.has_seeds and each.is_reached})
         for each in members:
@@ -205,7 +209,8 @@ class NodeGateway(GatewayActor):
     def _extra_learners(self) -> list[str]:
         """The learners that the cluster promotes or retires by itself. Nobody is woken if they go."""
         now = self.membership.configuration
-        found = (name for name in sorted(now.learners - self.membership.retired) if self._member.mends)
+        free = now.learners - now.incoming - self.membership.retired
+        found = (name for name in sorted(free) if self._member.mends)
         return [
             name
             for name in found

@@ -80,6 +80,7 @@ class Peers:
         self._members: frozenset[str] = frozenset()  # without this node
         self._heard_at: dict[str, float] = {}  # when each member was heard last, or became a member
         self._retired: frozenset[str] = frozenset()
+        self._is_mute = False
         self._index = 0  # of the configuration in force
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
@@ -109,9 +110,15 @@ class Peers:
         self._forget(self.announced.keys() - members - self._guests.keys())
         self._mute_retired()
 
+    def fall_silent(self) -> None:
+        """Sends nothing to any node from now on. They would take it for the words of another node."""
+        self._is_mute = True
+        self._mute_retired()
+
     def _mute_retired(self) -> None:
         """One that announces itself is answered: it may have returned, and lead, while this node was away."""
-        self._host.mute(self._retired - self._guests.keys())
+        unspoken = self.audience() if self._is_mute else ()
+        self._host.mute((self._retired - self._guests.keys()).union(unspoken))
 
     def visit(self, members: Mapping[str, str], now: float) -> None:
         """Connects to members of the cluster that this node waits to be added to, to announce itself.

@@ -23,6 +23,10 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
         if status.waits_for:
             yield Remark(status.waits_for, "The node goes on by itself as soon as this has changed.")
     yield from (Remark(f"{name} is being rebuilt from the others") for name in newest.rebuilding)
+    if newest.incoming and newest.outgoing:
+        new, old = " and ".join(newest.incoming), " and ".join(newest.outgoing)
+        found = f"{new} is to replace {old}. Until it has caught up, no other member is changed or rebuilt"
+        yield Remark(found, f"If {new} does not run, start it, or call this off with `assent member remove`.")
     voters = sum(role == "voter" for role in newest.members.values())
     if voters < newest.voters_wanted and not newest.rebuilding:
         remedy = f"Start more nodes, or want fewer voters: `assent cluster voters {voters}`"

@@ -29,12 +29,12 @@ from kvstore.protocol.admin import (
 from kvstore.seeds import founding
 from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
 from kvstore.seeds.hello import Hello, State, in_order
+from kvstore.seeds.member import SETTLE_SECONDS
 from kvstore.seeds.neighbours import MOST_NEIGHBOURS, LookUp, Neighbours
 
 log = logging.getLogger("assent.seeds")
 
 TICK_SECONDS: Final = 0.25
-SETTLE_SECONDS: Final = 2.0  # a reason that passes sooner is not logged
 WARN_AGAIN_SECONDS: Final = 60.0
 INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
 INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
@@ -130,6 +130,7 @@ class SeededWaiting(WaitingActor):
             storage_id,
             ticket.storage_id,
             has_seeds=True,
+            no_repair=settings.no_repair,
             may_lead=settings.priority > 0,
             restores=bool(settings.restore_from),
             is_init=bool(asked),

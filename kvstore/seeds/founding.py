@@ -90,7 +90,7 @@ def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | Non
     if known == own.offered_id:
         return Redraw()
     if (hold := leader.hold_of(own.name)) is not None:
-        return Wait(hold_text(own.name, hold), hold is not Hold.BUSY)
+        return Wait(hold_text(own.name, hold, now), hold is not Hold.BUSY)
     return Wait(f"{own.name} has asked {leader.name}, the leader of cluster {cluster_id:016x}, for a place")
 
 

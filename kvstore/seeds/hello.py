@@ -34,6 +34,7 @@ class Hold(StrEnum):
     OLD_MEMBERS = "old_members"
     NO_MAJORITY = "no_majority"
     UNREACHED = "unreached"
+    STUCK = "stuck"  # a replacement waits for a silent node, and no other change may come between
     BUSY = "busy"  # this one passes by itself
 
 
@@ -51,12 +52,15 @@ _HOLDS: Final = {
     Hold.NO_MAJORITY: "{name} is not rebuilt while the other voters lack a healthy majority",
     Hold.UNREACHED: "the leader does not reach {name} at the peer endpoint that it tells: open that port, or "
     "give {name} --advertise-peer",
+    Hold.STUCK: "{name} waits, because {incoming} is to replace {retiring}, and is silent: start it, or call "
+    "the change off with `assent member remove`",
     Hold.BUSY: "{name} waits for its turn, because another change of the members is in progress",
 }
 
 
-def hold_text(name: str, hold: Hold) -> str:
-    return _HOLDS[hold].format(name=name)
+def hold_text(name: str, hold: Hold, now: Configuration) -> str:
+    incoming, retiring = (" and ".join(in_order(names)) or "a node" for names in (now.incoming, now.retiring))
+    return _HOLDS[hold].format(name=name, incoming=incoming, retiring=retiring)
 
 
 class Plan(NamedTuple):
@@ -93,6 +97,7 @@ class Hello(NamedTuple):
     promised_storage_ids: tuple[int, ...] = ()
     called: str = ""  # the endpoint to which this message was sent
     answers: tuple[str, ...] = ()  # the endpoints at which the receiver's calls have reached the sender
+    no_repair: bool = False  # its setting. Without that, it asks as soon as it hears a leader
 
     @property
     def is_reached(self) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from math import inf
 from typing import Final, NamedTuple
 
 from actors import Actor
@@ -21,6 +22,7 @@ from raft import Configuration
 
 log = logging.getLogger("assent.seeds")
 
+SETTLE_SECONDS: Final = 2.0  # a reason to wait that passes sooner is not logged
 VOID_SECONDS: Final = 5.0  # for which all founders must have been without data, before a node leaves them
 
 
@@ -78,7 +80,10 @@ class Member:
         self.holds: dict[str, Hold] = {}  # of this node, while it leads
         self._others: list[Hello] = []
         self._void_since: float | None = None
-        self._told = ""
+        self._reason, self._tell_at = "", inf
+        # Another node runs on the same data, in the member's place. This one may lack what that one has
+        # acknowledged, so it never speaks as the member again.
+        self.is_copy = False
 
     @property
     def mends(self) -> bool:
@@ -91,14 +96,14 @@ class Member:
         addresses = facts.configuration.addresses
         gone = retired_among(addresses)
         members = [
-            at for name, at in endpoints_of(addresses).items() if name not in gone and name != own.name
+            at for name, at in endpoints_of(addresses).items() if name not in gone and at != own.endpoint
         ]
         is_searching = facts.leader is None or not facts.is_complete
         self.neighbours.call(own, now, is_searching=is_searching, members=members)
         if self._seeding is not None and own.state is State.EMPTY:
             self._leave_if_void(self._seeding, now)
         elif self._seeding is not None and own.offered_id:
-            self._follow_leader(self._seeding)
+            self._follow_leader(self._seeding, now)
         if self._seeding is None and not others:
             return None
         founders = () if self._seeding is None else self._seeding.founders
@@ -114,12 +119,16 @@ class Member:
     def waiting(self) -> dict[str, str]:
         """The nodes that wait for an operator, and why."""
         leaders = [each for each in (self._own, *self._others) if each.leads]
-        held = [zip(each.held, each.holds) for each in leaders if each.cluster_id == self._own.cluster_id]
-        found = {name: hold for pairs in held for name, hold in pairs if hold is not Hold.BUSY}
-        # Copies of one directory ask for no place, so no leader holds them.
+        found = {
+            name: hold_text(name, hold, each.configuration)
+            for each in leaders
+            for name, hold in zip(each.held, each.holds)
+            if each.cluster_id == self._own.cluster_id and hold is not Hold.BUSY
+        }
+        # While neither of two copies of a directory is at the member's endpoint, no leader holds them.
         directories = [(each.name, each.storage_id) for each in (self._own, *self._others) if each.storage_id]
-        found |= {name: Hold.NAME_IN_USE for name, its in directories if directories.count((name, its)) > 1}
-        return {name: hold_text(name, hold) for name, hold in found.items()}
+        twice = {name for name, its in directories if directories.count((name, its)) > 1}
+        return found | {name: hold_text(name, Hold.NAME_IN_USE, Configuration()) for name in twice}
 
     def strangers(self) -> dict[str, int]:
         """The nodes that have data of another cluster, with its id."""
@@ -139,13 +148,30 @@ class Member:
         if self._seeding is None:
             return own._replace(state=State.FENCED) if facts.is_fenced else own
         asks = 0 if self._seeding.no_repair else cluster_to_ask(own, self._others)
-        own = own._replace(voters=self._seeding.voters)
+        own = own._replace(voters=self._seeding.voters, no_repair=self._seeding.no_repair)
+        if not self.is_copy and (original := self._original(own)):
+            self.is_copy = True
+            log.error("event=copy_of_member original=%s remedy='stop this node'", original.endpoint)
+        if self.is_copy:  # it counts as a namesake without data
+            offered_id = self._seeding.offer()
+            return own._replace(state=State.REPLACED, storage_id=0, offered_id=offered_id, asks=asks)
         if facts.is_fenced or (facts.configuration.members and self._is_replaced(own)):
             state = State.FENCED if facts.is_fenced else State.REPLACED
             return own._replace(state=state, offered_id=self._seeding.offer(), asks=asks)
         if not facts.configuration.members:  # nothing has reached its log, so it can be any member as it is
             return own._replace(state=State.EMPTY, offered_id=own.storage_id, asks=asks)
         return own
+
+    def _original(self, own: Hello) -> Hello | None:
+        """Another node on the same data, at the member's endpoint. It must have answered this node: late
+        words from before a move are this node's own."""
+        ours = [hello for hello in (own, *self._others) if hello.cluster_id == own.cluster_id]
+        for hello in ours[1:]:
+            if (hello.name, hello.storage_id) == (own.name, own.storage_id) and hello.is_reached:
+                newest = max(ours, key=lambda each: each.committed_index).configuration
+                if endpoints_of(newest.addresses).get(own.name) == hello.endpoint:
+                    return hello
+        return None
 
     def _is_replaced(self, own: Hello) -> bool:
         return any(
@@ -163,15 +189,18 @@ class Member:
         speaking = {hello.name for hello in (self._own, *self._others)}
         return None if facts.knows_notes or facts.configuration.members <= speaking else Hold.OLD_MEMBERS
 
-    def _follow_leader(self, seeding: Seeding) -> None:
+    def _follow_leader(self, seeding: Seeding, now: float) -> None:
         decision = admission(self._own, self._others)
         if isinstance(decision, Join):
             seeding.leave(decision)
         elif isinstance(decision, Redraw):
             seeding.redraw()
-        elif isinstance(decision, Wait) and decision.reason != self._told:
-            self._told = decision.reason
-            log.warning("event=waiting state=%s reason=%r", self._own.state, decision.reason)
+        elif isinstance(decision, Wait) and decision.reason != self._reason:
+            self._reason, self._tell_at = decision.reason, now + SETTLE_SECONDS
+        elif isinstance(decision, Wait) and now >= self._tell_at:
+            self._tell_at = inf
+            level = logging.WARNING if decision.needs_operator else logging.INFO
+            log.log(level, "event=waiting state=%s reason=%r", self._own.state, decision.reason)
 
     def _leave_if_void(self, seeding: Seeding, now: float) -> None:
         """A cluster is void if its only data was lost before any other founder had it. It is founded

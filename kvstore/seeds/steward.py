@@ -93,10 +93,14 @@ def _hold(scene: Scene, hello: Hello) -> Hold | None:
     others = [each for each in _members_heard(scene).values() if each.name == name and each is not hello]
     if others:  # the last words of a node that has just ended are remembered for a moment
         return Hold.NAME_IN_USE if name in scene.healthy else Hold.BUSY
-    if scene.hold is not None or hello.asks != scene.cluster_id:
+    if scene.hold is not None or hello.no_repair:
         return scene.hold or Hold.OFF
     if not hello.is_reached:
         return Hold.UNREACHED
+    if hello.asks != scene.cluster_id:
+        return Hold.BUSY  # it has not heard yet that this node leads
+    if now.retiring and now.incoming & scene.quiet:
+        return Hold.STUCK
     if name not in now.members:
         return Hold.FULL if len(now.members) >= MAX_MEMBERS else Hold.BUSY if now.retiring else None
     note = note_of(now.addresses.get(name, ""))

@@ -219,6 +219,42 @@ def test_a_copy_of_a_running_members_disk_gets_nothing_and_raises_an_alarm(world
     world.check_writes()
     assert len(world.store_of(world.machines["copy"])._store._records) < 30
     assert world.store_of(world.machines[name]).revision > 30
+    leader = world.leader()
+    told = leader.actor("gateway")._peers.client_endpoint
+    for _ in range(20):
+        world.wait(0.25)
+        assert told(name) == world.machines[name].settings.advertised_client
+    world.kill(next(each for each in THREE if each != name and world.machines[each] is not leader))
+    world.check_writes()
+
+
+def test_a_copy_that_has_met_the_member_takes_its_place_only_by_a_rebuild(world):
+    stories.begin(world)
+    world.start("copy", name="n2")
+    world.kill("copy")
+    world.machines["copy"].disk.put_back(world.machines["n2"].disk.image())
+    world.start("copy", name="n2")
+    has_alarm(world, "n1", "node_waits", "n2")
+    world.kill("n2")
+    world.until("the copy is rebuilt", lambda seen: seen["copy"].aside and seen["copy"].voters == {*THREE})
+    world.check_writes()
+
+
+def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_holds_up(world):
+    world.start_in_any_order(NAMES[:4])
+    world.settle(THREE, ["n4"])
+    world.kill("n4")
+    world.wait(2)
+    world.ask(ReplaceMember("n1", "n4", ""))
+    world.wipe("n3")
+    world.start("n3")
+    world.stay_empty(["n3"], "n4 is to replace n1")
+    has_alarm(world, "n1", "node_waits", "n3")
+    has_alarm(world, "n1", "member_silent", "n4")
+    status = world.leader().actor("gateway")._own_figures()
+    assert (status["incoming"], status["outgoing"]) == (["n4"], ["n1"])
+    change(world, RemoveMember("n4", False))
+    world.settle(THREE)
 
 
 def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
