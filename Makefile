@@ -46,7 +46,7 @@ help:
 	@echo "make kubernetes  the API server of Kubernetes before a cluster whose leader is killed, and whose"
 	@echo "              machines are cut off; some minutes; needs micromamba and 600 MB"
 	@echo "make chart [STORIES=life]  the Helm chart on Kubernetes' real control plane, and the Compose file;"
-	@echo "              a quarter of an hour; needs root, iproute2 and micromamba"
+	@echo "              about 25 minutes; needs root, iproute2 and micromamba"
 	@echo "make manifests  make deploy/kubernetes from the Helm chart; needs micromamba"
 	@echo "make pythons [PYTHONS=3.13]  a short tour with encryption, etcd proxy and web UI on conda-forge's"
 	@echo "              Python 3.12, 3.13 and 3.14; needs micromamba"
