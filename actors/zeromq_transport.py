@@ -24,6 +24,7 @@ from functools import partial
 import zmq
 
 from actors import sockets
+from actors.address import ANYBODY
 from actors.authenticated_connections import HANDLE_BYTES
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
@@ -229,7 +230,7 @@ class ZeroMqTransport:
         peer.rest(keys.change())
         self._resting.add(node)
         if keys.has_tried_all:
-            detail = f"peer={node} reason='it has another key, or none, or was ending'"
+            detail = f"peer={node.removeprefix(ANYBODY)} reason='it has another key, or none, or was ending'"
             self._counters.report("peer_handshake_failed", detail)
 
     def _end_rests(self, timeout_seconds: float | None) -> float | None:

@@ -233,7 +233,7 @@ class Recovery:
         if snapshot.damage is not None:
             raise snapshot.damage
         assert snapshot.meta is not None, f"{snapshot.file} is neither damaged nor whole"
-        return Configuration.decode(snapshot.meta.configuration).addresses[node]
+        return endpoints_of(Configuration.decode(snapshot.meta.configuration).addresses)[node]
 
 
 def _owner_of(path: Path) -> tuple[int, int] | None:

@@ -121,10 +121,10 @@ class Invocation:
     def endpoints(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
 
-    def client(self) -> AbstractContextManager[Client]:
-        """A client of the cluster, closed at the end of the `with`."""
+    def client(self, endpoints: tuple[str, ...] = ()) -> AbstractContextManager[Client]:
+        """A client of the cluster, or of these endpoints, closed at the end of the `with`."""
         clients = self._clients or ClusterClients(self.keys)
-        return clients.client(self.endpoints, self.timeout_seconds)
+        return clients.client(endpoints or self.endpoints, self.timeout_seconds)
 
     def async_client(self) -> AbstractAsyncContextManager[AsyncClient]:
         """An asyncio client of the cluster, for many requests at a time."""

@@ -21,7 +21,7 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
     newest = newest_of(statuses)
     for status in statuses:
         if status.waits_for:
-            yield Remark(status.waits_for, "The node goes on by itself as soon as this has changed.")
+            yield Remark(status.waits_for, 'See "When a node waits" in docs/seeds.md.')
     yield from (Remark(f"{name} is being rebuilt from the others") for name in newest.rebuilding)
     if newest.incoming and newest.outgoing:
         new, old = " and ".join(newest.incoming), " and ".join(newest.outgoing)

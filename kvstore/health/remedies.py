@@ -55,7 +55,8 @@ REMEDIES: Final = {
     "fenced": Remedy(
         "warning",
         "{subject} serves nothing any more",
-        "Its data cannot be trusted. Stop it, start it on an empty data directory, and then:",
+        "Its data cannot be trusted. With --seeds, it moves that data aside and is rebuilt by itself. "
+        "Otherwise stop it, start it on an empty data directory, and then:",
         "assent member replace {subject}",
     ),
     "refused": Remedy(

@@ -59,6 +59,8 @@ def keep_notes(now: Configuration, message: ChangeConfiguration) -> None:
         wanted = max(wanted, len(now.voters | now.incoming | {*message.nodes}))
     for name in () if message.verb == Verb.REMOVE else message.nodes:
         note = note_of(now.addresses.get(name, ""))._replace(voters=wanted, retired=0)
+        if message.verb == Verb.RENEW:
+            note = note._replace(rebuilding=1)
         if address := message.addresses.get(name) or now.addresses.get(name):
             message.addresses[name] = with_note(
                 address, note._replace(auto=0) if message.verb == Verb.DEMOTE else note

@@ -6,9 +6,11 @@ import logging
 from collections.abc import Mapping
 from contextlib import suppress
 
+from kvstore.protocol.member_notes import note_of
 from kvstore.seeds.hello import State, storage_in
 from kvstore.seeds.member import Heard
 from kvstore.seeds.steward import Scene, steps
+from raft import Configuration
 from raft.core import Core
 from raft.core.errors import ConfigurationRefused
 
@@ -48,6 +50,12 @@ def take_step(core: Core, scene: Scene) -> None:
                 level = logging.WARNING if step.event == "rebuild_begun" else logging.INFO
                 log.log(level, "event=%s %s", step.event, step.detail)
             return
+
+
+def log_asked_rebuild(before: Configuration, now: Configuration, name: str) -> None:
+    """An operator's `member replace` begins a rebuild, which the steward ends like one of its own."""
+    if storage_in(before, name) != storage_in(now, name) and note_of(now.addresses.get(name, "")).rebuilding:
+        log.warning("event=rebuild_begun member=%s asked=true", name)
 
 
 def _has_caught_up(core: Core, name: str) -> bool:

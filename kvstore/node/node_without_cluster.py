@@ -31,6 +31,7 @@ from kvstore.protocol.admin import (
     encode_change_refused,
     encode_membership,
 )
+from kvstore.protocol_codes import CLUSTER_VERSION
 from raft.core.errors import TransferReason
 from raft.disk.data_directory import DataDirectory
 from raft.message_tags import FIRST_FREE_TAG
@@ -127,6 +128,7 @@ class WaitingActor(Actor):
             "fenced": None,
             "divergence": {},
             "alarms": [],
+            "newest_cluster_version": CLUSTER_VERSION,
         }
 
 

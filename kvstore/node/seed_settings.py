@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from contextlib import suppress
 from pathlib import Path
@@ -38,6 +39,15 @@ def parse_founders(value: object) -> tuple[str, ...]:
     return tuple(sorted(names))
 
 
+def parse_source(value: object) -> str:
+    """Checks the form of --restore-from, which may be read only years later. Raises ValueError."""
+    if not isinstance(value, str):
+        raise ValueError(f"{value!r} is not text")
+    if re.match(r"(?!s3://)[A-Za-z][A-Za-z0-9+.-]*://", value):
+        raise ValueError(f"{value!r} is neither a path nor an address that begins with s3://")
+    return value
+
+
 def default_name(data_dir: Path | None) -> str:
     """The name in the data directory, or else that of the host, without its domain.
 
@@ -59,7 +69,11 @@ def _words(value: object, most: int) -> tuple[str, ...]:
 
 
 def _seed(word: str) -> str:
+    if "=" in word:
+        raise ValueError(f"{word!r} has a node's name, which a seed does not need: leave out all up to '='")
     place = word.removeprefix("tcp://")
+    if "://" in place:
+        raise ValueError(f"{word!r} is not reached by TCP")
     if place.count(":") > 1 and not place.startswith("["):
         place = f"[{place}]"
     if place.endswith("]") or ":" not in place:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from actors import Address
 from kvstore.gateway.alarm_list import Alarms
-from kvstore.gateway.peers import Announce
+from kvstore.gateway.peers import SILENT_SECONDS, Announce
 from kvstore.node.node_without_cluster import WaitingActor
 from kvstore.node.seeded_directory import SeededDirectory, copies_aside
 from kvstore.node.settings import NodeSettings
@@ -76,6 +76,7 @@ class SeededWaiting(WaitingActor):
         self._alarms = Alarms(world.unix_time)
         self._witnesses: dict[str, int] = {}
         self._announced: Counter[str] = Counter()  # how often each member has since its last hello
+        self._announced_at: dict[str, float] = {}
         self._asked: tuple[tuple[str, ...], float] = (), 0.0  # the founders of an init, and until when
         self._restoring: tuple[Found, Future[bool | str]] | None = None
         self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
@@ -92,6 +93,7 @@ class SeededWaiting(WaitingActor):
                 self._witness(sender.node, message.cluster_id)
                 if sender.node in self._witnesses:
                     self._announced[sender.node] += 1
+                    self._announced_at[sender.node] = self.now()
 
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         for _, hello in batch:
@@ -146,6 +148,7 @@ class SeededWaiting(WaitingActor):
             asked,
             self._neighbours.is_list,
             self._world.rng.getrandbits(63) or 1,
+            [name for name in self._announced if now - self._announced_at[name] <= SILENT_SECONDS],
         )
         founders = founding.founders_of(view)
         asks = 0 if settings.no_repair else founding.cluster_to_ask(own, others)

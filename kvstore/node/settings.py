@@ -381,7 +381,7 @@ _SETTINGS = (
     _Setting("founders", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED, (), False),
     _Setting("voters", _whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
     _Setting("no_repair", _flag, "true or false", False, False),
-    _Setting("restore_from", _text, "the address of an archive or of a backup file", "", False),
+    _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
     _Setting("allow_empty_source", _flag, "true or false", False, False),
     _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
     _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),

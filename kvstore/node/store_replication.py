@@ -35,7 +35,7 @@ from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.peers import StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
-from kvstore.node.mending import scene_of, take_step
+from kvstore.node.mending import log_asked_rebuild, scene_of, take_step
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol.admin import join_address, split_address, split_storage
 from kvstore.protocol.history import is_step, time_body
@@ -182,8 +182,11 @@ class StoreReplication(ReplicationActor):
         except ConfigurationRefused as refusal:
             self.send_local("gateway", ChangeRefused(message.ticket, refusal.reason, refusal.detail))
         else:
-            keep_notes(self._core.configuration, message)
+            before = self._core.configuration
+            keep_notes(before, message)
             self._admin_requests.change(message)
+            if message.verb == Verb.RENEW:
+                log_asked_rebuild(before, self._core.configuration, name)
 
     def _name_applicant(self, message: ChangeConfiguration, name: str) -> None:
         """A node with seeds sends no frames as a member before it has its place. It offers a storage id."""

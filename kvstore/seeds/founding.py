@@ -20,6 +20,7 @@ from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, s
 # Members call every second, and connect again within two. So the founders hear those that reach them.
 LISTEN_SECONDS: Final = 4.0
 SILENT_SEED_SECONDS: Final = 15.0  # for seeds that are no founders: they may never start
+_KEY: Final = ", and have the same cluster.key or none"
 
 
 class View(NamedTuple):
@@ -34,6 +35,7 @@ class View(NamedTuple):
     asked: tuple[str, ...] = ()  # the founders of a `cluster init` at this node
     is_list: bool = False  # each seed is known to stand for one host
     new_id: int = 0  # random, for a plan
+    announcing: Sequence[str] = ()  # witnesses that run, and say no hello
 
 
 class Wait(NamedTuple):
@@ -102,7 +104,7 @@ def decide(view: View) -> Decision:
     if (admitted := admission(own, view.others)) is not None:
         return admitted
     if own.state is not State.EMPTY:
-        return Wait(f"{own.name} cannot read its data, and no leader of its cluster is there to rebuild it")
+        return Wait(_unreadable(view))
     if clusters:
         return Wait(_beside_data(view, clusters))
     founders = founders_of(view)
@@ -134,7 +136,9 @@ def founders_of(view: View) -> tuple[str, ...] | Wait:
 def _hosts_of_seeds(view: View) -> tuple[str, ...] | Wait:
     if silent := [seed for seed, names in view.at_seeds.items() if not (names and all(names))]:
         places = ", ".join(seed.removeprefix("tcp://") for seed in silent)
-        return Wait(f"{view.own.name} waits for {places}: a cluster is founded only when all seeds answer")
+        return Wait(
+            f"{view.own.name} waits for {places}: a cluster is founded only when all seeds answer{_KEY}"
+        )
     names = [name for found in view.at_seeds.values() for name in found]
     if twice := {name for name in names if names.count(name) > 1}:
         return Wait(
@@ -155,6 +159,20 @@ def _founded(view: View, plan: Plan, clusters: set[int]) -> Join | None:
     return Join(plan.cluster_id, {} if newest.committed_index else dict(newest.configuration.addresses))
 
 
+def _unreadable(view: View) -> str:
+    own = view.own
+    if leader := next((hello for hello in view.others if hello.leads), None):
+        return (
+            f"{own.name} has damaged data of another cluster, {own.cluster_id:016x}, than the one that "
+            f"{leader.name} leads. To let it join, stop it, move its data directory away, and start it again"
+        )
+    return (
+        f"{own.name} cannot read its data, and no leader of its cluster is there to rebuild it. Start the "
+        "other voters. If they are no majority, or there are none, see `assent cluster recover --help` and "
+        "`assent snapshot salvage --help`"
+    )
+
+
 def _beside_data(view: View, clusters: set[int]) -> str:
     name = view.own.name
     running = {hello.name for hello in view.others if hello.cluster_id}
@@ -166,6 +184,11 @@ def _beside_data(view: View, clusters: set[int]) -> str:
             f"{name} is empty, and there is data of cluster {min(clusters):016x} on {_listed(running)}, but "
             f"no leader. Start its other members. If a majority has lost its data, only an operator can "
             f"decide how to go on: see `assent cluster recover --help`"
+        )
+    if view.announcing:
+        return (
+            f"{name} is empty, and there is data on {_listed(view.announcing)}, where no call is answered. "
+            f"If the cluster still has members of release 0.3, run `assent member replace {name}`"
         )
     return (
         f"{name} founds no cluster, because {_listed(view.witnesses)} had data of cluster "
@@ -181,7 +204,7 @@ def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
     names = [hello.name for hello in heard]
     if missing := set(founders) - set(names):
         return Wait(
-            f"{name} waits for {_listed(missing)}: a cluster is founded only when all founders answer"
+            f"{name} waits for {_listed(missing)}: a cluster is founded only when all founders answer{_KEY}"
         )
     if len(names) > len(founders):
         return Wait(f"two nodes are named {_listed({each for each in names if names.count(each) > 1})}")

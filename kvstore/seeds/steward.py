@@ -47,6 +47,7 @@ def steps(scene: Scene) -> Iterator[Step]:
         return
     yield from _returns(scene, notes)
     if scene.hold is not None:
+        yield from _progress(scene, notes)  # of a rebuild that an operator has asked for
         return
     if (step := _change(scene.now, notes)) != scene.now:
         before, wanted = _wanted(scene.now), _wanted(step)
@@ -138,7 +139,8 @@ def _notes(scene: Scene) -> dict[str, Note]:
     """The notes as they should be. A --voters counts when it changes, so that a restart undoes no command."""
     now = scene.now
     notes = {name: note_of(address) for name, address in now.addresses.items()}
-    wanted = _wanted(now)
+    # An operator's promotion may be called off, so its higher number counts only once the node votes.
+    wanted = wanted_voters(now.addresses, now.voters) or _wanted(now)
     if scene.hold is not None:
         return notes if wanted else {}
     if not wanted:
@@ -150,7 +152,16 @@ def _notes(scene: Scene) -> dict[str, Note]:
         if hello.voters not in (0, before, notes[name].own_setting):
             wanted = setting = hello.voters
         notes[name] = notes[name]._replace(own_setting=hello.voters)
-    return {name: note._replace(voters=wanted, setting=setting) for name, note in notes.items()}
+    pending = {name: notes[name].voters for name in now.incoming & notes.keys() if setting == before}
+    return {
+        name: note._replace(voters=max(wanted, pending.get(name, 0)), setting=setting)
+        for name, note in notes.items()
+    }
+
+
+def _settled(notes: Mapping[str, Note]) -> int:
+    """The wanted number of voters, without promotions that are pending."""
+    return min(note.voters for note in notes.values())
 
 
 def _change(
@@ -195,7 +206,7 @@ def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:
     places = {name: _address(now, hello, hello.offered_id)}
     if name not in notes:
         any_note = notes[min(notes)]
-        note = Note(any_note.voters, any_note.setting, founder=name in scene.founders, auto=1)
+        note = Note(_settled(notes), any_note.setting, founder=name in scene.founders, auto=1)
         target = _change(now, {**notes, name: note}, places=places)
         return Step("member_admitted", f"member={name} peer={hello.endpoint}", target)
     note = notes[name]
@@ -220,7 +231,7 @@ def _votes(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
     """Votes go to the founders, and then in the order of names, so the nodes that scale down first have
     none."""
     now, heard = scene.now, _members_heard(scene)
-    wanted = notes[min(notes)].voters
+    wanted = _settled(notes)
     ready = {name for name in scene.caught_up & scene.healthy & heard.keys() if is_auto(now.addresses[name])}
     # A voter keeps its vote through a restart, unless there are too many anyway.
     unfit = now.voters - scene.healthy if len(now.voters) > wanted else scene.overdue
@@ -239,7 +250,7 @@ def _votes(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
 
 def _retirements(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
     now, running = scene.now, {hello.name for hello in scene.hellos}
-    if len(now.voters) < notes[min(notes)].voters:
+    if len(now.voters) < _settled(notes):
         return  # the learner is needed, so its silence has to raise an alarm
     for name in in_order((now.learners - now.incoming - running) & scene.overdue & notes.keys()):
         if is_auto(now.addresses[name]) and not notes[name].retired:

@@ -19,6 +19,7 @@ from actors import (
     bind_listener,
 )
 from actors import peer_public_key_search as peer_keys
+from actors.address import ANYBODY
 from actors.authenticated_connections import HANDLE_BYTES, KeyedConnections
 from actors.connection_permissions import EVERYTHING
 from actors.peer_public_key_search import PeerKeys
@@ -365,6 +366,17 @@ def test_nobody_reads_what_clients_and_watchers_send_and_hear(world):
         for way in (of_client, of_watcher):
             assert len(way.seen) > 200
             assert not [text for text in (b"request", b"answer", b"topic", b"event") if text in way.seen]
+
+
+def test_a_call_to_a_node_with_another_key_is_logged_with_its_endpoint(world, caplog):
+    first, stranger = Node(world, "n1"), KeyedWorld()
+    try:
+        endpoint = Node(stranger, "n2").endpoint
+        first.system.connect_peer(ANYBODY + endpoint, endpoint)
+        pump([first.system], lambda: first.counters["peer_handshake_failed"])
+    finally:
+        stranger.close()
+    assert f"peer={endpoint} " in caplog.text
 
 
 def test_a_node_says_which_peer_has_another_key(world):

@@ -14,6 +14,7 @@ from kvstore.protocol.admin import (
     ReplaceMember,
     WantVoters,
 )
+from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.seeds import founding
 from raft.actor_messages import NodeFenced
 from tests.forming import stories
@@ -125,6 +126,8 @@ def test_an_empty_source_founds_nothing_unless_it_may(world):
     world.start_in_any_order(THREE)
     world.stay_empty(["n1"], "the source is empty")
     has_alarm(world, "n1", "node_waits", "n1")
+    # Otherwise `doctor` takes a node that waits for one of an earlier release.
+    assert world.machines["n1"].actor("gateway")._status()["newest_cluster_version"] == CLUSTER_VERSION
 
 
 def test_two_inits_at_once_found_one_cluster_and_a_later_one_is_refused(world):
@@ -141,7 +144,7 @@ def test_two_inits_at_once_found_one_cluster_and_a_later_one_is_refused(world):
     assert world.ask(Initialise(bytes(16)), "n1")[0] == protocol.CHANGE_REFUSED
 
 
-def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_operator(world):
+def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_operator(world, caplog):
     stories.begin(world)
     name = next(each for each in THREE if not world.look()[each].leads)
 
@@ -161,10 +164,13 @@ def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_o
     last = aside(world, name, "last")
     bend(world, name)
     has_alarm(world, name, "node_waits", name)
+    caplog.set_level("INFO", "assent.seeds")
+    caplog.clear()
     world.ask(ReplaceMember(name, name, ""))
     world.until("the last copy is replaced", lambda _: aside(world, name, "last") not in (last, {}))
     world.settle(THREE)
     assert aside(world, name, "first") == first
+    assert [caplog.text.count(f"event=rebuild_{step} member={name}") for step in ("begun", "done")] == [1, 1]
 
 
 def test_nodes_are_rebuilt_one_at_a_time_and_only_beside_a_healthy_majority(world):
@@ -305,6 +311,18 @@ def test_an_operators_promotion_is_not_undone(world):
     change(world, PromoteMember("n4"))
     world.wait(10)
     world.settle(NAMES[:4])
+
+
+def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
+    world.start_in_any_order(NAMES[:5])
+    world.settle(THREE, NAMES[3:5])
+    world.kill("n4")
+    world.settle(THREE, ["n5"], retired=["n4"])
+    world.ask(PromoteMember("n4"))
+    world.wait(5)
+    change(world, RemoveMember("n4", False))
+    world.wait(5)
+    world.settle(THREE, ["n5"])
 
 
 def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(world):

@@ -20,6 +20,7 @@ import click
 from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.doctor_checks import check
 from kvstore.cli.admin.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
+from kvstore.cli.admin.rival_clusters import better_endpoints
 from kvstore.cli.admin.status import BY_NAME_SECONDS, unheard_by_name
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
@@ -85,42 +86,66 @@ def _lines(finding: CheckResult) -> str:
 
 def _look(invocation: Invocation) -> SeenCluster:
     """Asks the given endpoints, and then the other nodes that they know. Each round gets half the time."""
+    from kvstore.client import ClusterMismatch
+
     seconds = invocation.timeout_seconds / 2
-    with invocation.client() as client, ThreadPoolExecutor(_THREADS) as threads:
-        seen = list(threads.map(lambda endpoint: _ask(client, endpoint, seconds), invocation.endpoints))
-        asked = {node.endpoint for node in seen}
-        known = {
-            endpoint: name
-            for node in seen
-            if node.status is not None
-            for name, endpoint in node.status.peers.items()
-        }
-        names = {node.status.node for node in seen if node.status is not None}
-        others = [endpoint for endpoint, name in known.items() if endpoint not in asked and name not in names]
-        read = threads.submit(_read, client, seconds) if names else None
-        kept = threads.submit(_kept, client, seconds) if names else None
-        silent = [node.endpoint for node in seen if node.is_silent]
-        reasons = threads.map(lambda endpoint: _why_silent(endpoint, seconds), silent)
-        seen += threads.map(lambda endpoint: _ask(client, endpoint, seconds), others)
-        why = dict(zip(silent, reasons))
-        seen = [
-            node._replace(name=known.get(node.endpoint, node.name), why_silent=why.get(node.endpoint, ""))
-            for node in seen
-        ]
-        by_name = unheard_by_name(node.status for node in seen)
-        for found in threads.map(lambda way: _ask(client, way, min(seconds, BY_NAME_SECONDS)), by_name):
-            name = by_name[found.endpoint]
-            if found.status is not None:  # only an endpoint that the user gave is still worth a warning
-                seen = [node for node in seen if node.name != name or node.endpoint in invocation.endpoints]
-            if found.status is not None or name not in {node.name for node in seen}:
-                seen.append(found._replace(name=name))
-        return SeenCluster(
-            _without_guesses(seen),
-            read_error=None if read is None else read.result(),
-            has_keys=invocation.keys is not None,
-            kept=() if kept is None else kept.result(),
-            now_seconds=time.time(),
-        )
+    with ThreadPoolExecutor(_THREADS) as threads:
+        with invocation.client() as client:
+            seen = list(threads.map(lambda endpoint: _ask(client, endpoint, seconds), invocation.endpoints))
+            strangers = {
+                node.endpoint: node.error.found_cluster_id
+                for node in seen
+                if isinstance(node.error, ClusterMismatch)
+            }
+            statuses = [node.status for node in seen if node.status is not None]
+            if not (better := better_endpoints(invocation, statuses, strangers, seconds / 4)):
+                return _look_further(invocation, client, threads, seen, seconds)
+        with invocation.client(better) as client:
+            client.status_all(timeout_seconds=seconds / 4)  # now it keeps to that cluster
+            seen = list(
+                threads.map(
+                    lambda node: node if node.is_silent else _ask(client, node.endpoint, seconds / 4), seen
+                )
+            )
+            return _look_further(invocation, client, threads, seen, seconds / 2)
+
+
+def _look_further(
+    invocation: Invocation, client: Client, threads: ThreadPoolExecutor, seen: list[AskedNode], seconds: float
+) -> SeenCluster:
+    asked = {node.endpoint for node in seen}
+    known = {
+        endpoint: name
+        for node in seen
+        if node.status is not None
+        for name, endpoint in node.status.peers.items()
+    }
+    names = {node.status.node for node in seen if node.status is not None}
+    others = [endpoint for endpoint, name in known.items() if endpoint not in asked and name not in names]
+    read = threads.submit(_read, client, seconds) if names else None
+    kept = threads.submit(_kept, client, seconds) if names else None
+    silent = [node.endpoint for node in seen if node.is_silent]
+    reasons = threads.map(lambda endpoint: _why_silent(endpoint, seconds), silent)
+    seen += threads.map(lambda endpoint: _ask(client, endpoint, seconds), others)
+    why = dict(zip(silent, reasons))
+    seen = [
+        node._replace(name=known.get(node.endpoint, node.name), why_silent=why.get(node.endpoint, ""))
+        for node in seen
+    ]
+    by_name = unheard_by_name(node.status for node in seen)
+    for found in threads.map(lambda way: _ask(client, way, min(seconds, BY_NAME_SECONDS)), by_name):
+        name = by_name[found.endpoint]
+        if found.status is not None:  # only an endpoint that the user gave is still worth a warning
+            seen = [node for node in seen if node.name != name or node.endpoint in invocation.endpoints]
+        if found.status is not None or name not in {node.name for node in seen}:
+            seen.append(found._replace(name=name))
+    return SeenCluster(
+        _without_guesses(seen),
+        read_error=None if read is None else read.result(),
+        has_keys=invocation.keys is not None,
+        kept=() if kept is None else kept.result(),
+        now_seconds=time.time(),
+    )
 
 
 def _ask(client: Client, endpoint: str, seconds: float) -> AskedNode:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvstore.cli.admin import doctor_time
 from kvstore.cli.admin.alarms import ToldAlarm, merged
 from kvstore.cli.admin.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
+from kvstore.cli.admin.rival_clusters import stranger_remedy
 from kvstore.health.findings import Finding, findings
 from kvstore.health.mending import remarks
 from kvstore.health.remedies import REMEDIES, remedy_name
@@ -58,7 +59,8 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     for name, absence in sorted(absent.items()):
         yield CheckResult(WARNING, "members", f"{name} takes no part: {absence.why}", absence.remedy)
     for found, remedy in remarks(cluster.statuses):
-        yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
+        if found not in (absence.why for absence in absent.values()):
+            yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
     yield from _quorum(cluster, absent)
     if all(status.role == "waiting" for status in cluster.statuses):
         return  # such nodes have no log or store to check
@@ -93,8 +95,7 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
             yield CheckResult(ERROR, "keys", str(node.error))
         elif isinstance(node.error, ClusterMismatch):
             found = f"{who} is of another cluster, {node.error.found_cluster_id}"
-            remedy = "Remove it from --endpoints, or start it with the --cluster of the others."
-            yield CheckResult(ERROR, "endpoints", found, remedy)
+            yield CheckResult(ERROR, "endpoints", found, stranger_remedy(cluster.statuses))
         elif node.error is not None:
             why = f": {node.why_silent}" if node.why_silent else ""
             remedy = "Start it. If it runs, look at its log, its machine and the network."
@@ -141,12 +142,24 @@ def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
             None,
             "leaving",
         )
-        if is_member and (absence := _absence(finding, statuses[finding.subject])):
+        if is_member and (absence := _absence(finding, statuses[finding.subject], cluster)):
             absent.setdefault(finding.subject, absence)
     return absent
 
 
-def _absence(finding: Finding, status: NodeStatus) -> Absence | None:
+def _who_rebuilds(node: str, cluster: SeenCluster) -> str:
+    """The remedy for a member with seeds that needs new data."""
+    newest = cluster.newest
+    if not newest.leader:
+        return "Only a leader can rebuild it, so the other voters need a majority first."
+    if newest.role == "leader" and not newest.has_seeds:
+        return f"The leader has no --seeds, so it does not rebuild it unasked: `assent member replace {node}`"
+    if any(alarm[:2] == ("node_waits", node) for status in cluster.statuses for alarm in status.alarms):
+        return "It is rebuilt once the reason for which it waits is gone. Leave its data where it is."
+    return "The leader rebuilds it within seconds. If not, an alarm says why."
+
+
+def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Absence | None:
     """Returns None for a finding that does not keep its node from taking part."""
     node = status.node
     look_again = (
@@ -156,7 +169,7 @@ def _absence(finding: Finding, status: NodeStatus) -> Absence | None:
     match finding.name:
         case "fenced" | "refused" | "waiting" if status.has_seeds:
             why = status.waits_for or ("it is fenced" if status.fenced else "it lacks the data of a member")
-            return Absence(why, "The leader rebuilds it within seconds. If not, an alarm says why.")
+            return Absence(why, _who_rebuilds(node, cluster))
         case "fenced":
             return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
         case "refused":
@@ -176,6 +189,8 @@ def _absence(finding: Finding, status: NodeStatus) -> Absence | None:
 
 
 def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
+    from kvstore.client import ClusterMismatch
+
     newest = cluster.newest
     voters = {name for name, role in newest.members.items() if role == "voter"}
     heard = voters & {status.node for status in cluster.statuses}
@@ -184,7 +199,9 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         remedy = (
             f"Start {missing}." if missing else "Look whether the nodes reach each other: `assent status`."
         )
-        if len(heard) <= len(voters) // 2:
+        if any(isinstance(node.error, ClusterMismatch) for node in cluster.nodes):
+            remedy = f"First find out which of the clusters is the right one. If it is this one: {remedy}"
+        elif len(heard) <= len(voters) // 2:
             remedy += _IF_LOST
         if not voters and newest.has_seeds:
             remedy = "See above what the nodes wait for."
@@ -336,7 +353,7 @@ def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence
     if alarm.name not in REMEDIES:
         return WARNING, "This alarm is of a later version. See its docs/operations.md."
     result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
-    if alarm.name in ("member_silent", "no_leader") and alarm.subject in absent:
+    if alarm.name in ("member_silent", "no_leader", "fenced") and alarm.subject in absent:
         return result, absent[alarm.subject].remedy
     if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
         return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
@@ -365,8 +382,10 @@ def _alarms(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         for alarm in status.alarms
         if not (alarm.name == "member_silent" and status.node in absent)
     )
+    shown = {status.waits_for for status in cluster.statuses if status.waits_for}
     for alarm in alarms:
         result, remedy = _remedy(alarm, cluster, absent)
-        yield CheckResult(result, "alarm", alarm.sentence(), remedy)
+        text = f"{alarm.subject} waits for the reason above" if alarm.text in shown else ""
+        yield CheckResult(result, "alarm", alarm.sentence(text), remedy)
     if not alarms:
         yield CheckResult(OK, "alarms", "none")

@@ -101,8 +101,15 @@ def add(ctx: click.Context, name: str, endpoint: str, learner: bool, spare: bool
     with ctx.obj.client() as client, Progress("changing members"):
         before = _find_member(ctx.obj, client, name)
         changed = client.cluster.add_member(name, endpoint, learner=learner, spare=spare)
+        is_kept = (
+            learner and before is not None and before.role == "learner" and _moves_votes(ctx.obj, client)
+        )
     _show(ctx.obj, changed)
-    if before is not None and _place(before) in map(_place, changed.members):
+    if is_kept:
+        click.echo(
+            f"assent: {name} now stays a learner: the cluster neither promotes nor retires it", err=True
+        )
+    elif before is not None and _place(before) in map(_place, changed.members):
         remedy = f"If it has lost its disk, run `assent member replace {name}`"
         click.echo(f"assent: nothing was added: {name} is a {before.role} already. {remedy}", err=True)
 
@@ -209,6 +216,15 @@ def _find_member(invocation: Invocation, client: Client, name: str) -> Member | 
         membership = client.cluster.members(timeout_seconds=invocation.timeout_seconds * NOTE_TIMEOUT_SHARE)
         return next((one for one in membership.members if one.name == name), None)
     return None
+
+
+def _moves_votes(invocation: Invocation, client: Client) -> bool:
+    """Whether the cluster promotes and retires learners by itself."""
+    with suppress(AssentError):
+        return (
+            client.status(timeout_seconds=invocation.timeout_seconds * NOTE_TIMEOUT_SHARE).voters_wanted > 0
+        )
+    return False
 
 
 def _place(one: Member) -> tuple[str, str, str]:

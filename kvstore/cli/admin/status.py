@@ -9,6 +9,7 @@ import click
 
 from kvstore.cli import escapes, output
 from kvstore.cli.admin.alarms import trouble_lines
+from kvstore.cli.admin.rival_clusters import better_endpoints, stranger_remedy
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.default_endpoints import LOCAL_CLUSTER
@@ -55,8 +56,13 @@ def status(ctx: click.Context) -> None:
     old and new voters decide together during that change. A node that is waiting or removed is no member.
     """
     invocation: Invocation = ctx.obj
-    with invocation.client() as client, Progress("waiting for nodes"):
-        rows, statuses = look(client, invocation.timeout_seconds)
+    seconds = invocation.timeout_seconds
+    with Progress("waiting for nodes"):
+        with invocation.client() as client:
+            rows, statuses = look(client, seconds)
+        if better := better_endpoints(invocation, statuses, _strangers(rows), seconds):
+            with invocation.client(better) as client:
+                rows, statuses = look(client, seconds, invocation.endpoints)
     if invocation.write_out == "json":
         output.write_json({"nodes": [_as_json(row) for row in rows]})
     elif invocation.write_out == "simple":
@@ -69,7 +75,11 @@ def status(ctx: click.Context) -> None:
     from kvstore.health.mending import remarks
 
     mending = [f"assent: {escapes.in_one_line(each.found)}" for each in remarks(statuses)]
-    for line in (*_strangers(rows), *mending, *trouble_lines(statuses)):
+    strangers = [
+        f"assent: {endpoint} is of cluster {cluster_id}, and the others are not. {stranger_remedy(statuses)}"
+        for endpoint, cluster_id in _strangers(rows).items()
+    ]
+    for line in (*strangers, *mending, *trouble_lines(statuses)):
         output.say(line)
     if all(row["role"] == "unreachable" for row in rows):
         output.flush()
@@ -90,8 +100,12 @@ def status_rows(client: Client, seconds: float) -> list[dict[str, Any]]:
     return look(client, seconds)[0]
 
 
-def look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[NodeStatus]]:
-    """Returns a row for each node, and the answers of those that gave one."""
+def look(
+    client: Client, seconds: float, further: Collection[str] = ()
+) -> tuple[list[dict[str, Any]], list[NodeStatus]]:
+    """Returns a row for each node, and the answers of those that gave one.
+
+    The `further` endpoints are asked once the client has settled on the cluster of its own."""
     from kvstore.client import ClusterMismatch
 
     answers = client.status_all(timeout_seconds=seconds)
@@ -100,7 +114,7 @@ def look(client: Client, seconds: float) -> tuple[list[dict[str, Any]], list[Nod
     }
     heard = {answer.client_endpoint for answer in answers.values() if answer}
     members = {name for answer in answers.values() if answer for name in answer.members}
-    to_ask = known.keys() - answers.keys() - heard
+    to_ask = (known.keys() | further) - answers.keys() - heard
     if client.counters["cluster_mismatch"]:  # then some silent nodes do run, in another cluster
         to_ask |= {endpoint for endpoint, answer in answers.items() if answer is None}
     strangers: dict[str, str] = {}  # cluster ids by endpoint
@@ -189,13 +203,9 @@ def _status_row(endpoint: str, name: str | None, answer: NodeStatus | None) -> d
     }
 
 
-def _strangers(rows: list[dict[str, Any]]) -> list[str]:
-    return [
-        f"assent: {row['endpoint']} is of cluster {row['cluster_id']}, but the node that answered first is "
-        "not: they were started with a different --cluster or --cluster-token"
-        for row in rows
-        if row["role"] == "other cluster"
-    ]
+def _strangers(rows: list[dict[str, Any]]) -> dict[str, str]:
+    """The ids of other clusters, by endpoint."""
+    return {row["endpoint"]: row["cluster_id"] for row in rows if row["role"] == "other cluster"}
 
 
 def _as_json(row: dict[str, Any]) -> dict[str, Any]:

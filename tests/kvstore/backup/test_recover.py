@@ -21,6 +21,7 @@ from kvstore.backup.recover import Recovery
 from kvstore.backup.salvage import Remains, Salvaged
 from kvstore.cli import exit_codes
 from kvstore.client import Client
+from kvstore.protocol.member_notes import Note, with_note
 from raft.disk.data_directory import DataDirectory, read_founding
 from raft.disk.fence_mark_file import FileFence
 from raft.disk.file_system import OsFiles
@@ -94,6 +95,11 @@ def test_the_old_state_is_kept_and_each_copy_becomes_another_cluster(path: Path,
     assert len({one["found"]["cluster_id"], one["recovered"]["cluster_id"], other["cluster_id"]}) == 3
     assert contents(Path(one["recovered"]["old_state"])) == before
     assert (state_of(path).keys, state_of(path).cluster_id) == (KEYS, one["recovered"]["cluster_id"])
+
+
+def test_the_peer_endpoint_is_told_without_the_note_of_a_cluster_with_seeds(tmp_path: Path) -> None:
+    make_directory(tmp_path / "n1", {name: with_note(at, Note(voters=3)) for name, at in MEMBERS.items()})
+    assert "#" not in recover(tmp_path / "n1", "--yes")["recovered"]["peer"]
 
 
 def test_a_wrong_peer_endpoint_is_corrected_by_another_recovery(path: Path) -> None:

@@ -147,6 +147,72 @@ def test_a_voter_that_answers_but_takes_no_part_is_named_and_not_counted(
     assert "n1 leads, and 2 of 3 voters take part" in quorum.found and "n3" in quorum.remedy
 
 
+WIPED: dict[str, Any] = {"member": "waiting", "members": {}, "term": 0, "leader": None, "role": "waiting"}
+WAITS = {**WIPED, "has_seeds": True, "waits_for": "it has a reason"}
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "remedy"),
+    [
+        ({"has_seeds": True}, {}, "within seconds"),
+        ({}, {}, "member replace n3"),
+        ({"has_seeds": True, **LEADERLESS}, LEADERLESS, "Only a leader"),
+        ({"has_seeds": True, "alarms": (Alarm("node_waits", "n3", "it has a reason", 5),)}, {}, "is gone"),
+    ],
+)
+def test_a_wiped_member_with_seeds_is_told_once_and_promised_only_what_can_come(
+    first: dict[str, Any], second: dict[str, Any], remedy: str
+) -> None:
+    found = findings(seen(1, **first), seen(2, **second), seen(3, **WAITS))
+    [member] = [each for each in found if "it has a reason" in each.found]
+    assert remedy in member.remedy
+
+
+def test_nobody_is_told_to_empty_a_fenced_node_that_is_rebuilt_by_itself() -> None:
+    fenced = {"fenced": {"reason": "it differs"}, "alarms": (Alarm("fenced", "n3", "it differs", 5),)}
+    found = findings(seen(1, has_seeds=True), seen(2), seen(3, has_seeds=True, **fenced))
+    assert not [each for each in found if "empty data directory" in each.remedy]
+
+
+def test_a_pending_replacement_is_shown() -> None:
+    assert (
+        "n4 is to replace n2" in only("members", seen(1, incoming=("n4",), outgoing=("n2",)), seen(2)).found
+    )
+
+
+def test_no_recovery_is_advised_beside_another_cluster() -> None:
+    strangers = [AskedNode(each, error=ClusterMismatch(each, "c1", "c2")) for each in ENDPOINTS[1:]]
+    quorum = only("quorum", seen(1, **LEADERLESS), *strangers, read_error=errors.NoLeader("none"))
+    assert "recover" not in quorum.remedy
+
+
+class TwoClusters(FakeCluster):
+    """A client keeps to the cluster of its last endpoint, as if that one had answered first."""
+
+    def client(self, endpoints: tuple[str, ...], timeout_seconds: float) -> Any:
+        kept = self.nodes[endpoints[-1]].cluster_id
+        self.statuses = {at: each for at, each in self.nodes.items() if each.cluster_id == kept}
+        self.strangers = {at: each.cluster_id for at, each in self.nodes.items() if each.cluster_id != kept}
+        return super().client(endpoints, timeout_seconds)
+
+    def __init__(self, stranger: dict[str, Any]) -> None:
+        super().__init__()
+        nodes = seen(1, has_seeds=True), seen(2), seen(3, cluster_id="c2", peers={}, **stranger)
+        self.nodes = {node.endpoint: node.status for node in nodes if node.status}
+
+
+@pytest.mark.parametrize("stranger", [LEADERLESS, {"leader": "n3", "role": "leader"}])
+@pytest.mark.parametrize("command", ["status", "doctor"])
+def test_a_stranger_that_answers_first_is_not_taken_for_the_cluster(
+    command: str, stranger: dict[str, Any]
+) -> None:
+    words = ["--endpoints", ",".join(ENDPOINTS), command]
+    lines = CliRunner().invoke(cli, words, obj=TwoClusters(stranger)).output.splitlines()
+    [line] = [each for each in lines if " is of " in each]
+    assert f"{ENDPOINTS[2]} is of" in line
+    assert any("move its data directory away" in each for each in lines)
+
+
 def test_a_voter_that_the_leader_does_not_hear_is_not_counted() -> None:
     nodes = seen(1, {"peer_reachable": {"n2": 1, "n3": 0}}), seen(2), seen(3)
     assert troubles(*nodes) == [(WARNING, "members"), (WARNING, "quorum")]

@@ -311,3 +311,11 @@ def test_a_member_that_leaves_an_encrypted_cluster_keeps_its_key(
     monkeypatch.setattr(Invocation, "client", lambda _: cluster.client((), 5))
     said = run(cluster, "member", *words).stderr
     assert "the machine of n3 still has cluster.key" in said and "assent keys rotate" in said
+
+
+@pytest.mark.parametrize(("wanted", "words"), [(3, "n2 now stays a learner"), (0, "nothing was added")])
+def test_adding_a_learner_again_keeps_it_one_where_votes_move_by_themselves(
+    cluster: Pretended, monkeypatch: pytest.MonkeyPatch, wanted: int, words: str
+) -> None:
+    monkeypatch.setattr(cluster, "status", lambda **_: HEALTHY._replace(voters_wanted=wanted))
+    assert words in run(cluster, "member", "add", "n2", PEERS[1], "--learner").stderr
