@@ -23,7 +23,7 @@ FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster co
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs bench/README.md examples/README.md tests/interaction
 
-.PHONY: help run quick test sim faults lab forming endurance disasters s3 greed schedules kubernetes chart manifests pythons patroni celery servers suites lint types fix bench newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
+.PHONY: help run quick test sim faults lab forming endurance disasters s3 greed schedules kubernetes chart manifests pythons patroni celery servers suites lint types fix bench large newest-etcd figures failover steady garbage fuzz kills etcd mutants coverage docs screenshots clean venv
 
 help:
 	@echo "make run    three nodes on this machine (clients at ports 7001 to 7003, data in ./data/) until Ctrl-C;"
@@ -62,6 +62,7 @@ help:
 	@echo "make types  check the types with mypy --strict, except in the tests"
 	@echo "make fix    let ruff correct and format the source"
 	@echo "make bench [ROUNDS=3]  measure three encrypted hosts under load, and etcd beside them; three minutes a round"
+	@echo "make large  measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and 40 of disk"
 	@echo "make newest-etcd  fetch the newest etcd that Debian has, for \`make bench\`"
 	@echo "make figures  measure all figures of bench/README.md; two hours"
 	@echo "make failover  kill the leader 20 times: how long until the next put; fails above 350 ms (median);"
@@ -189,6 +190,9 @@ fix: $(VENV)/.test
 
 bench: $(VENV)/.run
 	$(BIN)/python -m bench.deployed --rounds $(ROUNDS)
+
+large: $(VENV)/.run
+	$(BIN)/python -m bench.large
 
 newest-etcd: $(VENV)/.run
 	$(BIN)/python -m bench.deployed.programs

@@ -31,9 +31,9 @@ def newest_etcd() -> Path | None:
     return BUILD / "etcd" if (BUILD / "etcd").exists() and not os.environ.get("ETCD") else find_etcd()
 
 
-def go_load() -> Path:
-    """Returns the load through etcd's Go client. It is built anew when its source has changed."""
-    source, built = Path(__file__).with_name("load.go"), BUILD / "load"
+def go_load(source: Path = ROOT / "bench" / "deployed" / "load.go") -> Path:
+    """Returns a load through etcd's Go client. It is built anew when its source has changed."""
+    built = BUILD / source.stem
     if built.exists() and built.stat().st_mtime >= source.stat().st_mtime:
         return built
     library = _GO_LIBRARIES / "src/go.etcd.io/etcd"

@@ -21,6 +21,7 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -78,7 +79,8 @@ def encoded(data: bytes) -> str:
 class EtcdCluster:
     """Owns its node processes from `__enter__` to `__exit__`; data and logs live in `directory`."""
 
-    def __init__(self, binary: Path, directory: Path, size: int = 3) -> None:
+    def __init__(self, binary: Path, directory: Path, size: int = 3, arguments: Sequence[str] = ()) -> None:
+        self._arguments = arguments
         ports = free_ports(2 * size)
         self.binary = binary
         self.directory = directory
@@ -117,7 +119,7 @@ class EtcdCluster:
             "--initial-cluster-state": "new",
             "--log-level": "error",
         }
-        command = [str(self.binary), *(word for pair in flags.items() for word in pair)]
+        command = [str(self.binary), *(word for pair in flags.items() for word in pair), *self._arguments]
         with (self.directory / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log

@@ -1,0 +1,1 @@
+"""Stores of gigabytes, beside etcd: `make large`."""

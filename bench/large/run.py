@@ -1,0 +1,103 @@
+"""One life of a large store: it is filled, overwritten, restarted, saved, rebuilt and thinned out."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.harness import say
+from bench.large.sides import PATIENCE_SECONDS, Assent, Side, work
+from tests.harness.process_cluster import ClusterFailed
+
+MEBIBYTE = 1 << 20
+KEPT_SHARE = 10  # one key in so many is not deleted
+SETTLE_SECONDS = 20.0  # for the memory to come back
+
+
+class Shape(NamedTuple):
+    name: str
+    keys: int
+    value_bytes: int
+    puts_in_request: int
+
+    def scaled(self, scale: float) -> Shape:
+        return self._replace(keys=max(KEPT_SHARE, round(self.keys * scale)))
+
+
+SHAPES = {
+    "objects": Shape("10 KiB", 200_000, 10 << 10, 1),
+    "keys": Shape("100 bytes", 2_000_000, 100, 100),
+    "blobs": Shape("1 MiB", 2_000, MEBIBYTE, 1),
+}
+
+
+def live(side: Side, shape: Shape, load: Path, directory: Path) -> dict[str, float]:
+    """Returns the figures by their names. Those that only Assent has are missing for etcd."""
+    figures: dict[str, float] = {}
+
+    def note(name: str, value: float) -> None:
+        figures[name] = value
+        say(f"{type(side).__name__}, {shape.keys} of {shape.name}: {name} {value:.2f}")
+
+    def put(count: int, callers: int) -> int:
+        job = {"keys": shape.keys, "size": shape.value_bytes, "group": shape.puts_in_request}
+        said = work(load, side.etcd_endpoints(), work="put", count=count, callers=callers, **job)
+        note(f"puts of {callers} callers", count / said["seconds"])
+        note("longest put", max(said["longest_ms"], figures.get("longest put", 0)))
+        return int(said["revision"])
+
+    written_before, term = _written_bytes(directory), side.term()
+    put(shape.keys, 32)
+    revision = put(shape.keys // 3, 8)
+    if written_before is not None:
+        note("written", ((_written_bytes(directory) or 0) - written_before) / MEBIBYTE)
+    note("memory", _most_memory(side))
+    if isinstance(side, Assent):
+        note("memory for a byte", figures["memory"] * MEBIBYTE / side.stored_bytes(side.names[0]))
+    follower = next(name for name in reversed(side.names) if name != side.leader())
+    side.kill(follower)
+    begun = time.monotonic()
+    side.start(follower)
+    note("restart", _seconds_until_level(side, follower, revision, begun))
+    begun = time.monotonic()
+    side.save(directory / "backup")
+    note("backup", time.monotonic() - begun)
+    (directory / "backup").unlink()
+    if isinstance(side, Assent):
+        with side.rebuilding(follower):
+            note("rebuild", _seconds_until_level(side, follower, revision, time.monotonic()))
+    doomed = shape.keys - shape.keys // KEPT_SHARE
+    group = min(10_000, max(1, 64 * MEBIBYTE // shape.value_bytes))
+    said = work(load, side.etcd_endpoints(), work="delete", count=doomed, callers=1, group=group)
+    note("deletion", said["seconds"])
+    time.sleep(min(SETTLE_SECONDS, 1 + figures["memory"] / 50))
+    note("memory after deletion", _most_memory(side))
+    note("elections", side.term() - term)
+    if isinstance(side, Assent):
+        note("long turns", side.long_turns())
+    return figures
+
+
+def _most_memory(side: Side) -> float:
+    return max(map(side.resident_bytes, side.names)) / MEBIBYTE
+
+
+def _seconds_until_level(side: Side, name: str, revision: int, begun: float) -> float:
+    while side.own_revision(name) < revision:
+        if time.monotonic() - begun > PATIENCE_SECONDS:
+            raise ClusterFailed(f"{name} has not reached revision {revision}")
+        time.sleep(0.1)
+    return time.monotonic() - begun
+
+
+def _written_bytes(directory: Path) -> int | None:
+    """What the device has written, for all programs. The count of a process can be many times too high."""
+    os.sync()
+    device = directory.stat().st_dev
+    try:
+        fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
+    except OSError:
+        return None
+    return int(fields[6]) * 512
