@@ -102,7 +102,7 @@ class Replica(OperatorApi):
                 node_id,
                 storage_id=f"{Random().getrandbits(63) or 1:016x}",  # kept, if there is one already
             )
-            storage = self._directory.open_log()
+            storage = self._directory.open_log(drops_bodies=True)
         self._storage: Storage = storage
         transport = transport or ZeroMqTransport()
         try:

@@ -121,11 +121,13 @@ class BaseStateMachine(StateMachine):
         """Return when to call due_commands() next, if that is soon: see Timekeeper."""
         return None
 
-    def tidy(self) -> None:
+    def tidy(self) -> bool | None:
         """Give memory back, for a millisecond or so. Called four times a second on every node.
 
-        The nodes call it at different moments, so it must not change any answer, snapshot or fingerprint.
+        Return True to be called again after a few milliseconds. The nodes call it at different moments, so it
+        must not change any answer, snapshot or fingerprint.
         """
+        return None
 
     def size_bytes(self) -> int:
         """Return the size of the state, for a quota. Only the service uses it."""
@@ -209,7 +211,7 @@ class Fingerprinted(Protocol):
 class Tidying(Protocol):
     """A state machine that gives memory back in small steps."""
 
-    def tidy(self) -> None:
+    def tidy(self) -> bool | None:
         """See BaseStateMachine."""
 
 

@@ -341,6 +341,17 @@ class BaseStorage(Storage):
         Called before each slice of a snapshot.
         """
 
+    def reads_entries(self) -> bool:
+        """Return whether read_entries() works. Then only the newest commands of the log stay in memory."""
+        return False
+
+    def read_entries(self, first_index: Index, last_index: Index) -> list[Entry]:
+        """Return these entries, which are durable, committed, and not released by compact().
+
+        May raise CorruptLog or StorageFailed, and must go on working then: a snapshot replaces the entries.
+        """
+        raise NotImplementedError
+
     def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
         """Return this part of the unfinished snapshot, or None if it cannot be read yet.
 

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import accumulate, repeat
+from math import inf
 from typing import Any
 
 from actors import Actor, Address
@@ -76,6 +77,7 @@ WATCH_PORT = "watch"
 MOST_READS_AT_ONCE = 512
 FEW_READS = 16
 TICK_SECONDS = 0.25  # between two rounds of watch heartbeats, housekeeping, fingerprint reports and tidying
+TIDY_PAUSE_SECONDS = 0.005  # while there is more to tidy
 
 
 class ApplierActor(Actor):
@@ -105,6 +107,7 @@ class ApplierActor(Actor):
         self._announces = announcer is not None
         self._housekeeping = Housekeeping(housekeeper)
         self._tidy = overridden(machine, BaseStateMachine.tidy)
+        self._tidy_at = inf  # before the next tick
         self._size = overridden(machine, BaseStateMachine.size_bytes)
         self._told_bytes = 0  # the size last reported to the gateway
         self._told_suspects: list[str] = []  # likewise, the members whose state differs
@@ -185,6 +188,12 @@ class ApplierActor(Actor):
             self._tick()
         elif self._housekeeping.due_at() <= self.now():
             self._keep_house(self.now())
+        elif self._ticks and self._tidy_at <= self.now():
+            self._tidy_some()
+
+    def _tidy_some(self) -> None:
+        has_more = self._tidy is not None and self._tidy()
+        self._tidy_at = self.now() + TIDY_PAUSE_SECONDS if has_more else inf
 
     def _has_left(self) -> bool:
         """Tells whether earlier turns left entries, snapshots or reads that are due."""
@@ -196,7 +205,7 @@ class ApplierActor(Actor):
         if self._long_queries or self._has_left():
             self.set_deadline(self.now())
         elif self._ticks:
-            self.set_deadline(min(self._tick_at, self._housekeeping.due_at()))
+            self.set_deadline(min(self._tick_at, self._tidy_at, self._housekeeping.due_at()))
 
     def _keep_house(self, now: float) -> None:
         if bodies := self._housekeeping.due(now):
@@ -215,8 +224,7 @@ class ApplierActor(Actor):
         self._snapshots.drop_outdated(self.applied_index)
         self._publish(self._announcer.heartbeats(now))
         self._keep_house(now)
-        if self._tidy is not None:
-            self._tidy()
+        self._tidy_some()
         if self._size is not None and (size_bytes := self._size()) != self._told_bytes:
             self._told_bytes = size_bytes
             self.send_local("gateway", StateSize(size_bytes))

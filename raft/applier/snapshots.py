@@ -135,6 +135,11 @@ class SnapshotExchange:
         if self._coming is not None and self._coming[2] != applied_index:
             self._coming = self._restorer = None
 
+    def drop_incoming(self) -> None:
+        """Restore the snapshot that is arriving only when it is complete."""
+        if self._coming is not None:
+            self._coming = self._restorer = None
+
     def begin_restoring(self, message: RestoreSnapshot, applied_index: Index) -> None:
         """Ask for the first slice that is missing. An older snapshot that is not restored yet is dropped."""
         self._slices = None

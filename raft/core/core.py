@@ -65,6 +65,7 @@ class Core:
         self.node_id = node_id
         self.config = config or RaftConfig()
         self.log = Log(storage_state.first_index, storage_state.entries, storage_state.previous_term)
+        self.log.bodiless_index = storage_state.bodiless_index
         committed = min(storage_state.hard_state.commit_index, self.log.last_index)
         self.snapshots = Snapshots(self, storage_state.snapshot, replay_end=committed)
         self.configurations = recovered_history(configuration, storage_state)

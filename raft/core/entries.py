@@ -26,7 +26,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import accumulate, pairwise
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 NodeId = str
 Index = int
@@ -85,6 +85,7 @@ class Recovered:
     entries: list[Entry] = field(default_factory=list)
     previous_term: Term = 0  # of the entry before the first; 0 exactly if first_index is 1
     snapshot: SnapshotMeta | None = None  # first_index - 1 <= snapshot.index <= last_index
+    bodiless_index: Index = 0  # commands up to here may lack their bodies; see without_bodies()
 
     @property
     def last_index(self) -> Index:
@@ -189,6 +190,22 @@ class EntryBatch:
 
     def __repr__(self) -> str:
         return f"EntryBatch({self.first_index}..{self.last_index})"
+
+
+def without_bodies(entries: list[Entry]) -> list[Entry]:
+    """The same entries in little memory: a range of equal length stands in for the body of each command.
+
+    Such an entry can be counted and compared by term. Encoding or applying it raises TypeError.
+    """
+    shared: dict[tuple[Term, int], Entry] = {}
+    command, result = int(EntryKind.COMMAND), []
+    for entry in entries:
+        term, kind, body = entry
+        if kind == command:
+            key = (term, len(body))
+            entry = shared.get(key) or shared.setdefault(key, (term, kind, cast(bytes, range(len(body)))))
+        result.append(entry)
+    return result
 
 
 def decode_entries(blob: bytes | memoryview) -> tuple[Index, list[Entry]]:

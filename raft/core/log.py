@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from operator import itemgetter
 
-from raft.core.entries import Entry, EntryBatch, Index, Term
+from raft.core.entries import Entry, EntryBatch, Index, Term, without_bodies
 
 # An entry takes this much beside its body, on the wire and in all limits (term, kind, length).
 ENTRY_OVERHEAD_BYTES = 13
@@ -25,6 +25,7 @@ class Log:
         "_entries",
         "_newest",
         "_replaced",
+        "bodiless_index",
         "last_index",
         "last_term",
         "persisting_index",
@@ -47,6 +48,7 @@ class Log:
         # The last entries in the batch that brought them or took them to the disk. See batch().
         self._newest: EntryBatch | None = None
         self._replaced: list[Entry] = []  # entries that a snapshot replaced; give_up() frees them
+        self.bodiless_index: Index = 0  # commands up to here may lack their bodies; never falls
 
     @property
     def first_index(self) -> Index:
@@ -174,6 +176,14 @@ class Log:
             self.snapshot_term = self._entries[count - 1][0]
             self.snapshot_index = index
             del self._entries[:count]
+
+    def drop_bodies(self, index: Index) -> None:
+        """Free the bodies of the durable commands up to `index`, which must be committed."""
+        index = min(index, self.stable_index)
+        start, end = max(0, self.bodiless_index - self.snapshot_index), index - self.snapshot_index
+        if start < end:
+            self._entries[start:end] = without_bodies(self._entries[start:end])
+            self.bodiless_index = index
 
     def restore(self, snapshot_index: Index, snapshot_term: Term) -> None:
         """Replace all entries by a snapshot. There may be millions, so give_up() frees them in steps."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 KIBIBYTE = 1024
 MEBIBYTE = 1024 * KIBIBYTE
+_MAY_BE_ZERO = ("incarnation", "log_grows_with_state", "priority", "thrifty_entries", "trailing_entries")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,11 @@ class RaftConfig:
     # that snapshot. It is due at once when the log is larger than max_log_bytes.
     snapshot_interval_entries: int = 100_000
     max_log_bytes: int = 256 * MEBIBYTE
+    # If true, the log may also be as large as the newest snapshot, while the disk has ample room. Otherwise a
+    # state that is n times max_log_bytes is written n times as often as its log.
+    log_grows_with_state: bool = False
+    # The applied commands that stay in memory. Older ones are read from the storage, if it can do that.
+    max_held_bytes: int = 64 * MEBIBYTE
     # Entries before a snapshot that stay in the log, for peers that are only a little behind. Fewer stay if
     # they would take more than a quarter of max_log_bytes.
     trailing_entries: int = 10_000
@@ -54,6 +60,6 @@ class RaftConfig:
     def __post_init__(self) -> None:
         for name in self.__slots__:
             value = getattr(self, name)
-            least = 0 if name in ("incarnation", "priority", "thrifty_entries", "trailing_entries") else 1
+            least = 0 if name in _MAY_BE_ZERO else 1
             assert value >= least, f"{name} is {value}, and must be at least {least}"
         assert self.incarnation < 1 << 31, f"incarnation {self.incarnation} does not fit in 31 bits"

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 SNAPSHOT_BYTES_PER_LOG_BYTE = 4
 SNAPSHOT_BYTES_PER_LOG_BYTE_AT_LOW_LOAD = 8  # under low write load, when a snapshot delays no client
 TAIL_SHARE = 4  # trailing_entries may take up to this part of max_log_bytes: one entry may be large
+FREE_BYTES_PER_SNAPSHOT_BYTE = 3  # on the disk, for a log that is larger than max_log_bytes
 
 
 class Snapshots:
@@ -40,6 +41,8 @@ class Snapshots:
         "_received",
         "_replay_end",
         "_tail",
+        "damaged_index",
+        "free_bytes",
         "has_work",
         "holds_back",
         "index",
@@ -72,6 +75,8 @@ class Snapshots:
         # The disk is nearly full: no entries are kept only because a peer might need them later.
         self.is_short_of_room = False
         self.purge_index: Index = 0  # an operator wants no trailing entries up to here
+        self.damaged_index: Index = 0  # entries up to here cannot be read, so no peer is to wait for them
+        self.free_bytes = 0  # on the disk
         # Work for the next Ready.
         self._received: list[ReceivedChunk] = []
         self._installed: SnapshotMeta | None = None
@@ -128,13 +133,20 @@ class Snapshots:
             return False
         config = self._core.config
         entries = self._core.delivered_index - self.index
-        if self.log_bytes >= config.max_log_bytes:
+        if self.log_bytes >= self._most_log_bytes():
             return entries > 0 and self.may_take()
-        if entries < config.snapshot_interval_entries:
+        is_long = is_load_low and self.log_bytes >= config.max_log_bytes
+        if entries < (1 if is_long else config.snapshot_interval_entries):
             return False
         share = SNAPSHOT_BYTES_PER_LOG_BYTE_AT_LOW_LOAD if is_load_low else SNAPSHOT_BYTES_PER_LOG_BYTE
         least_bytes = 0 if self.newest is None else self.newest.size_bytes // share
         return self.log_bytes >= least_bytes and self.may_take()
+
+    def _most_log_bytes(self) -> int:
+        config, size_bytes = self._core.config, 0 if self.newest is None else self.newest.size_bytes
+        if config.log_grows_with_state and self.free_bytes >= FREE_BYTES_PER_SNAPSHOT_BYTE * size_bytes:
+            return max(config.max_log_bytes, size_bytes)
+        return config.max_log_bytes
 
     def note_begun(self) -> None:
         """A snapshot is being taken of all entries that were handed out until now."""
@@ -209,7 +221,7 @@ class Snapshots:
             oldest = max(self._core.log.snapshot_index, min(previous, self._oldest_affordable()))
             if keeps_up or held >= max(oldest, self.purge_index):
                 wanted = min(wanted, max(held, oldest))
-        return max(wanted, self._core.log.snapshot_index)
+        return max(wanted, min(self.damaged_index, self.index), self._core.log.snapshot_index)
 
     def _tail_index(self) -> Index:
         """The index before the trailing entries, which stay though the newest snapshot stands for them."""
@@ -227,7 +239,7 @@ class Snapshots:
         oldest, size_bytes = self.index, 0
         for index, log_bytes in reversed(self._older):
             size_bytes += log_bytes
-            if size_bytes > self._core.config.max_log_bytes:
+            if size_bytes > self._most_log_bytes():
                 break
             oldest = index
         return oldest

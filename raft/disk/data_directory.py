@@ -115,9 +115,17 @@ class DataDirectory:
             self.close()
             raise
 
-    def open_log(self, *, segment_bytes: int = DEFAULT_SEGMENT_BYTES) -> WriteAheadLog:
+    def open_log(
+        self, *, segment_bytes: int = DEFAULT_SEGMENT_BYTES, drops_bodies: bool = False
+    ) -> WriteAheadLog:
         """Return the node's log. Call its load() first, and its close() before that of this directory."""
-        return WriteAheadLog(self.path / LOG_NAME, self._files, self.identity, segment_bytes=segment_bytes)
+        return WriteAheadLog(
+            self.path / LOG_NAME,
+            self._files,
+            self.identity,
+            segment_bytes=segment_bytes,
+            drops_bodies=drops_bodies,
+        )
 
     def fence(self) -> FileFence:
         """Return the fence, which tells whether the node may use its state. Its applier owns it."""

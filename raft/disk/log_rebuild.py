@@ -17,12 +17,15 @@ from raft.core.entries import (
     SnapshotMeta,
     Term,
     decode_entries,
+    without_bodies,
 )
+from raft.disk.entry_places import EntryPlaces
 from raft.disk.record import RecordType
 from raft.disk.segment import (
     FORMAT_VERSION,
     Ending,
     Identity,
+    SegmentHeader,
     SegmentReader,
     decode_hard_state,
     decode_seal,
@@ -59,8 +62,10 @@ class Replay:
         "_unsealed",
         "base_index",
         "base_term",
+        "bodiless_index",
         "entries",
         "last_switch",
+        "places",
         "state",
     )
 
@@ -75,6 +80,8 @@ class Replay:
         self.base_index: Index = 0  # of the entry before the first of `entries`
         self.base_term: Term | None = 0  # its term; None while unknown
         self.entries: list[Entry] = []
+        self.bodiless_index: Index = 0
+        self.places = EntryPlaces()
         self.state = HardState()
 
     @property
@@ -87,7 +94,7 @@ class Replay:
         """Read a segment, which must continue the one before it."""
         reader = self._open(path, sequence, data)
         for offset, record_type, payload in reader.records():
-            reason = self._take(record_type, payload)
+            reason = self._take(record_type, payload, reader.header, offset)
             if reason:
                 raise CorruptLog(path, offset, self.next_index, reason)
         tail = reader.tail(is_last=is_last)
@@ -105,6 +112,14 @@ class Replay:
             self._unsealed = CorruptLog(path, reader.end, self.next_index, reason)
         self._path, self._reader = path, reader
         return reader, tail.ending
+
+    def drop_bodies(self, index: Index) -> None:
+        """Free the bodies of the commands up to `index`, as far as they are known to be committed."""
+        index = min(index, self.state.commit_index, self.next_index - 1)
+        start, end = max(0, self.bodiless_index - self.base_index), index - self.base_index
+        if start < end:
+            self.entries[start:end] = without_bodies(self.entries[start:end])
+            self.bodiless_index = index
 
     def _expect_no_successor(self, path: Path, sequence: int, reader: SegmentReader) -> None:
         if reader.seal is not None:
@@ -147,7 +162,7 @@ class Replay:
         # If the last turn was lost, the log ends before the commit index, which is only a hint.
         commit_index = min(self.state.commit_index, base_index + len(entries))
         state = self.state._replace(commit_index=commit_index)
-        return Recovered(state, base_index + 1, entries, base_term, snapshot)
+        return Recovered(state, base_index + 1, entries, base_term, snapshot, self.bodiless_index)
 
     def _open(self, path: Path, sequence: int, data: bytes) -> SegmentReader:
         header = decode_segment_header(data)
@@ -176,10 +191,10 @@ class Replay:
                 raise CorruptLog(path, 0, self.next_index, reason)
         return SegmentReader(data, header)
 
-    def _take(self, record_type: int, payload: bytes) -> str:
+    def _take(self, record_type: int, payload: bytes, segment: SegmentHeader, offset: int) -> str:
         """Apply one record. Return the reason if it does not fit, otherwise an empty string."""
         if record_type == RecordType.ENTRIES:
-            return self._take_entries(payload)
+            return self._take_entries(payload, segment, offset)
         if record_type == RecordType.HARD_STATE:
             state = decode_hard_state(payload)
             if state is None or not succeeds(self.state, state):
@@ -192,7 +207,7 @@ class Replay:
             return "" if decode_seal(payload) else f"a seal has {len(payload)} bytes"
         return f"a record has type {record_type}, which this program does not know"
 
-    def _take_entries(self, payload: bytes) -> str:
+    def _take_entries(self, payload: bytes, segment: SegmentHeader, offset: int) -> str:
         try:
             first_index, entries = decode_entries(payload)
         except CorruptEntries as error:
@@ -210,6 +225,7 @@ class Replay:
             terms = f"{entries[0][0]}..{entries[-1][0]}"
             return f"entries of terms {terms} follow term {before} in a log of term {self.state.term}"
         put_entries(self.entries, self.base_index + 1, first_index, entries)
+        self.places.note(first_index, self.next_index - 1, segment.sequence, segment.crc, offset)
         return ""
 
     def _take_mark(self, payload: bytes) -> str:

@@ -45,13 +45,13 @@ class Recovery:
         self.segments: deque[tuple[int, Index]] = deque()
         self.descriptor: Descriptor | None = None  # of the last segment; the log closes it
 
-    def run(self) -> tuple[Recovered, SegmentReader]:
+    def run(self, *, drops_bodies: bool = False) -> tuple[Recovered, SegmentReader]:
         """Return what is durable, and the reader of the last segment. Raises CorruptLog, CorruptSnapshot."""
         sequences = segment_sequences(self._disk, self._directory)
         if not sequences:
             raise CorruptLog(self._directory, 0, 1, "the log was begun once, and no segment of it is there")
         damaged = self._snapshots.load()
-        path, reader, ending = self._read_segments(sequences)
+        path, reader, ending = self._read_segments(sequences, drops_bodies)
         self._durable_end.check(path, reader, self.replay.next_index)
         recovered = self._joined(damaged)
         discard_drafts(self._disk, self._directory)  # from here on nothing is refused
@@ -63,7 +63,7 @@ class Recovery:
         self._sync(path)
         return recovered, reader
 
-    def _read_segments(self, sequences: list[int]) -> tuple[Path, SegmentReader, Ending]:
+    def _read_segments(self, sequences: list[int], drops_bodies: bool) -> tuple[Path, SegmentReader, Ending]:
         """Replay all segments. Return the last one's file, reader and ending."""
         files, disk, replay = self._disk.files, self._disk, self.replay
         for sequence, found in enumerate(sequences, sequences[0]):
@@ -78,6 +78,8 @@ class Recovery:
                 disk.call(path, files.forget_cached, self.descriptor)
             data = disk.call(path, files.read, path)
             reader, ending = replay.segment(path, sequence, data, is_last=is_last)
+            if drops_bodies and self.segments:
+                replay.drop_bodies(self.segments[-1][1] - 1)  # all but those of the last two segments
             self.segments.append((sequence, reader.header.first_index))
         return path, reader, ending
 

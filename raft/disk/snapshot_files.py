@@ -48,6 +48,7 @@ log = logging.getLogger("assent.snapshot")
 FORMAT_VERSION = 1
 CHUNK_BYTES = 256 << 10  # of every chunk but the last; about 0.2 ms of a turn
 DRAFT_NAME = "snapshot.tmp"
+SYNC_CHUNKS = 32  # a disk may be slower than the writer, and no sync is to wait for more than these
 
 _MAGIC = b"ASSENT\x1aS"
 # magic, version, chunk bytes, index, term, size, checksum, lengths of cluster id and configuration
@@ -145,7 +146,7 @@ class SnapshotWriter:
         self._descriptor: Descriptor = disk.attempt(self._path, disk.files.create, self._path)
 
     def append(self, data: bytes) -> None:
-        """Add the next bytes. Whole chunks are written, without a sync."""
+        """Add the next bytes. Whole chunks are written, and now and then synced."""
         chunk_bytes = self._header.chunk_bytes
         self.size_bytes += len(data)
         if not self._buffer and len(data) == chunk_bytes:
@@ -201,6 +202,8 @@ class SnapshotWriter:
         disk.attempt(self._path, disk.files.start_writeback, self._descriptor, self._end, length)
         self._chunks += 1
         self._end += length
+        if self._chunks % SYNC_CHUNKS == 0:
+            disk.attempt(self._path, disk.files.fdatasync, self._descriptor)
 
 
 def chunk_crc(meta: SnapshotMeta, number: int, data: bytes) -> int:

@@ -14,9 +14,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from raft.core.entries import EntryBatch, HardState, Index, Recovered, SnapshotMeta, Term
+from raft.core.entries import Entry, EntryBatch, HardState, Index, Recovered, SnapshotMeta, Term
 from raft.disk.deferred_deletion import DeferredDeletion
 from raft.disk.durable_end import DurableEnd
+from raft.disk.entry_places import EntryPlaces
 from raft.disk.file_system import Descriptor, FailStop, Files
 from raft.disk.log_rebuild import Replay, encode_mark, succeeds
 from raft.disk.preallocation import (
@@ -66,11 +67,19 @@ class WriteAheadLog(BaseStorage):
     """
 
     def __init__(
-        self, directory: Path, files: Files, identity: Identity, *, segment_bytes: int = DEFAULT_SEGMENT_BYTES
+        self,
+        directory: Path,
+        files: Files,
+        identity: Identity,
+        *,
+        segment_bytes: int = DEFAULT_SEGMENT_BYTES,
+        drops_bodies: bool = False,
     ) -> None:
+        """With `drops_bodies`, load() leaves the bodies of older commands for read_entries()."""
         assert 0 < segment_bytes <= MAX_SEGMENT_BYTES, f"segments of {segment_bytes} bytes"
         self._directory = directory
         self._identity = identity
+        self._drops_bodies = drops_bodies
         self._segment_bytes = segment_bytes
         self._first_fill_bytes = min(FIRST_FILL_BYTES, segment_bytes)
         self._slice_bytes = min(FILL_SLICE_BYTES, segment_bytes)
@@ -94,6 +103,7 @@ class WriteAheadLog(BaseStorage):
         self._last_index: Index = 0
         # Of each segment, in order: its sequence, and the index of the first entry written to it.
         self._segments: deque[tuple[int, Index]] = deque()
+        self._places = EntryPlaces()
         self._durable_end = DurableEnd(directory, self._disk)
         self._deletion = DeferredDeletion(directory, self._disk)
         self._snapshots = SnapshotDirectory(directory, self._disk, identity.cluster_id, self._deletion)
@@ -148,11 +158,12 @@ class WriteAheadLog(BaseStorage):
             self._preallocation,
         )
         try:
-            recovered, reader = recovery.run()
+            recovered, reader = recovery.run(drops_bodies=self._drops_bodies)
         finally:
             self._descriptor = recovery.descriptor
         replay, segment_count = recovery.replay, len(recovery.segments)
         self._segments, self._sequence = recovery.segments, reader.header.sequence
+        self._places = replay.places
         self._write_on(reader.writer(), reader.header.filled_bytes)
         if self._capacity - reader.end < self._first_fill_bytes:
             self._preallocation.fill(self._first_fill_bytes)  # the segment is full soon, and no turn may wait
@@ -185,7 +196,12 @@ class WriteAheadLog(BaseStorage):
                 self._add_state()
             is_long = batch.size_bytes > MAX_RECORD_BYTES
             for part in batch.in_parts(MAX_RECORD_BYTES) if is_long else (batch,):
-                self._add(_ENTRIES, stored_payload(part.encode()))
+                stored = stored_payload(part.encode())
+                writer = self._add(_ENTRIES, stored)
+                offset = writer.end - record_bytes(len(stored[0]))
+                self._places.note(
+                    part.first_index, part.last_index, self._sequence, writer.header_crc, offset
+                )
                 self._last_index = part.last_index
 
     def sync(self) -> None:
@@ -277,6 +293,12 @@ class WriteAheadLog(BaseStorage):
     def read_snapshot(self, index: Index, offset: int, size_bytes: int) -> bytes:
         return self._snapshots.read(index, offset, size_bytes)
 
+    def reads_entries(self) -> bool:
+        return True
+
+    def read_entries(self, first_index: Index, last_index: Index) -> list[Entry]:
+        return self._places.read(self._directory, self._disk.files, first_index, last_index)
+
     def read_draft(self, offset: int, size_bytes: int) -> bytes | None:
         return self._snapshots.read_draft(offset, size_bytes)
 
@@ -307,6 +329,7 @@ class WriteAheadLog(BaseStorage):
             return True
         if len(segments) > 1 and segments[1][1] <= index + 1:
             sequence, _ = segments.popleft()
+            self._places.forget(sequence)
             self._deletion.add(self._directory / segment_name(sequence), self._segment_bytes)
             return True
         if self._snapshots.release(keep_snapshots):
@@ -364,13 +387,14 @@ class WriteAheadLog(BaseStorage):
         self._add(_HARD_STATE, (encode_hard_state(self._state), 0))  # too short to be stuffed
         self._commit_unwritten = False
 
-    def _add(self, record_type: int, stored: tuple[bytes, int]) -> None:
+    def _add(self, record_type: int, stored: tuple[bytes, int]) -> SegmentWriter:
         """Encode one record after the others, in a new segment if this one is full."""
         writer = self._writer
         assert writer is not None, "load() comes before everything else"
         if writer.end + len(stored[0]) > self._check_room_at:
             writer = self._make_room(writer, record_bytes(len(stored[0])))
         self._pending += writer.encode(record_type, stored)
+        return writer
 
     def _make_room(self, writer: SegmentWriter, size_bytes: int) -> SegmentWriter:
         """Make room for a record that may not fit in this segment, or not before the next sync."""

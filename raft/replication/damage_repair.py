@@ -26,6 +26,10 @@ class DamageRepair:
         self._index: Index | None = None  # the damaged files end here; None until the segment is ended
         self.awaits_compaction = False  # the new snapshot is durable
 
+    def note_damage(self) -> None:
+        """Somebody else has found some."""
+        self._is_found = True
+
     def tend(self) -> None:
         """Call about once a second."""
         self._is_found = self._is_found or self._storage.find_damage()

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from raft.core import Core
 from raft.core.entries import Index
+from raft.replication.stored_bodies import StoredBodies
 from raft.snapshot_actor_messages import EntriesData, ReadEntries
 
 MAX_READERS: Final = 4  # a further one replaces the one that has been silent longest
@@ -28,10 +29,11 @@ class _Reader(NamedTuple):
 class LogExports:
     """Owned by the snapshot exports of one node, which pace the reads."""
 
-    __slots__ = ("_complete_at", "_core", "_readers")
+    __slots__ = ("_bodies", "_complete_at", "_core", "_readers")
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Core, bodies: StoredBodies) -> None:
         self._core = core
+        self._bodies = bodies
         self._readers: dict[bytes, _Reader] = {}  # the one that was heard last is last
         self._complete_at = -inf  # of the best copy; it outlives that copy's place among the readers
 
@@ -42,7 +44,8 @@ class LogExports:
         last_index = min(message.last_index, self._core.delivered_index, first_index + ANSWER_ENTRIES - 1)
         data = b""
         if log.first_index <= first_index <= last_index:
-            data = log.batch(first_index, last_index, ANSWER_BYTES)[0].encode()
+            batch = self._bodies.whole_if_intact(log.batch(first_index, last_index, ANSWER_BYTES)[0])
+            data = b"" if batch is None else batch.encode()
         return EntriesData(message.ticket, log.first_index, data)
 
     def _note(self, message: ReadEntries, now: float) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from math import inf
 
 from actors import Actor, Address, address_of
@@ -88,6 +89,7 @@ class ReplicationActor(Actor):
         self._noticed: set[int] = set()  # those of _tickets whose owner wants a notice at each stage
         self._admin_requests = AdminRequests(core, self.send_local)
         self._snapshot_manager = SnapshotManager(core, storage, self.send_local, self.hand_over)
+        self._bodies = self._snapshot_manager.bodies
         self._space = DiskSpace(storage, self.send_local, disk_reserve_bytes)
         self._health = SilentMembers()
         self._arrivals = ArrivalTimes(core.last_index, inf)
@@ -370,10 +372,18 @@ class ReplicationActor(Actor):
             self._admin_requests.note(ready)
 
     def _send(self, messages: Sequence[tuple[str, object]]) -> None:
+        bodiless_index = self._core.log.bodiless_index
         for node, message in messages:
+            if type(message) is AppendEntries and message.prev_index < bodiless_index:
+                batch = self._bodies.whole_if_intact(message.batch)
+                if batch is None:
+                    continue  # as if it were lost
+                message = replace(message, batch=batch)
             self.send(address_of(node, self.name), message)
 
     def _hand_over(self, batch: EntryBatch) -> None:
+        batch = self._bodies.whole(batch)
+        self._bodies.note_applied(batch)
         bodies = [body if kind == _COMMAND else None for _, kind, body in batch.entries]
         slices = self._tickets.take(batch.first_index, batch.last_index)
         if self._noticed:

@@ -21,6 +21,7 @@ from raft.actor_messages import Reason, Refused
 from raft.core import Core
 from raft.core.entries import Index, SnapshotMeta
 from raft.replication.log_export import LogExports
+from raft.replication.stored_bodies import StoredBodies
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     OpenSnapshot,
@@ -100,6 +101,7 @@ class SnapshotExports:
         send_local: Callable[[str, object], None],
         draft: Callable[[], Draft],
         begin_compaction: Callable[[], None],
+        bodies: StoredBodies,
     ) -> None:
         self._core = core
         self._storage = storage
@@ -108,7 +110,7 @@ class SnapshotExports:
         self._begin_compaction = begin_compaction  # called when a stream ends whose snapshot is outdated
         self._streams: dict[bytes, _Stream] = {}  # by the name that the client gave it
         self._reads: deque[ReadSnapshot | ReadEntries] = deque()
-        self.entries = LogExports(core)
+        self.entries = LogExports(core, bodies)
         # Streams that were closed for want of room, and whose clients hear that when they ask again.
         self._refused: deque[bytes] = deque(maxlen=MAX_STREAMS)
         self._next_read_at = 0.0

@@ -17,6 +17,7 @@ from raft.core.ready import Ready, SnapshotWork
 from raft.replication.damage_repair import DamageRepair
 from raft.replication.early_snapshots import LowLoadPolicy, LowSpacePolicy
 from raft.replication.snapshot_export import Draft, SnapshotExports
+from raft.replication.stored_bodies import StoredBodies
 from raft.snapshot_actor_messages import (
     SLICE_BYTES,
     IncomingSlice,
@@ -34,15 +35,17 @@ from raft.storage import BaseStorage, DiskFull
 # The pause between two slices of a snapshot that is being taken, and between two steps of a compaction. With
 # slices of 64 KiB this makes about 10 MiB a second, and leaves three quarters of the loop to the commands.
 PAUSE_SECONDS = 0.004
-# The turns of a busy node are longer than this pause, and its log might outgrow the snapshot. So several
-# slices are taken in one turn while the log has grown by more than half of what is written of the snapshot:
-# one for each 6 ms since the last turn, up to 1 MiB. They may take at most a quarter of that time, because a
-# slice takes longer where other programs use the processor. The same limits hold while a client waits for
-# the snapshot and the log stands still.
+# A large state is written faster, so that its snapshot takes about this long.
+SNAPSHOT_SECONDS = 30.0
+# The log of a busy node must not outgrow the snapshot. So more slices are taken while the log has grown by
+# more than half of what is written of the snapshot.
 MIN_SNAPSHOT_BYTES_PER_LOG_BYTE = 2
-SECONDS_PER_SLICE = 0.006
-MAX_SLICES_PER_TURN = 16
+# The slices of a turn take at most a quarter of the time since the last one: they are slower where other
+# programs use the processor.
+MAX_SLICES_PER_TURN = 64
 MAX_TIME_SHARE = 0.25
+# While a client waits for the snapshot and the log stands still, each turn takes this long, without a pause.
+HURRIED_TURN_SECONDS = 0.002
 # Freeing this many entries takes about a millisecond.
 COMPACTION_STEP_ENTRIES = 8192
 # Slices of an installed snapshot for the applier. Two of them fit in a turn, which then reads the sockets.
@@ -78,6 +81,7 @@ class SnapshotManager:
         self._compact_to: Index = 0  # the log is compacted up to here, step by step; 0: it is done
         self._damaged_index = storage.damaged_snapshot_index()
         self._repair = DamageRepair(core, storage)
+        self.bodies = StoredBodies(core, storage, self._repair.note_damage)
         self._is_fenced = False  # this node neither takes nor sends snapshots any more
         self._low_space = LowSpacePolicy(core)
         self._low_load = LowLoadPolicy()
@@ -88,6 +92,7 @@ class SnapshotManager:
             send_local,
             lambda: Draft(self._taking_index, self._written_bytes),
             self._begin_compaction,
+            self.bodies,
         )
 
     def take_if_due(self, *, is_load_low: bool = False) -> None:
@@ -124,7 +129,7 @@ class SnapshotManager:
         snapshots, low_space = self._core.snapshots, self._low_space
         self._waits_for_room = False
         snapshots.receiver.resume()
-        snapshots.is_short_of_room = is_low
+        snapshots.is_short_of_room, snapshots.free_bytes = is_low, free_bytes
         is_new = low_space.note(is_low=is_low, free_bytes=free_bytes, now=now, is_taking=self._is_taking)
         if not self._is_fenced:
             self._repair.tend()
@@ -150,20 +155,29 @@ class SnapshotManager:
 
     def _ask_for_slice(self, now: float) -> None:
         count, seconds = self._slices_due(now), (now - self._asked_at) * MAX_TIME_SHARE
-        log_bytes = self._core.snapshots.bytes_since_begun()
-        if log_bytes == self._log_bytes_when_asked and self.exports.is_awaited():
-            count = MAX_SLICES_PER_TURN  # a backup waits, and no write does
-        self._is_slice_due, self._asked_at, self._log_bytes_when_asked = False, now, log_bytes
+        if self._is_hurried():
+            count, seconds = MAX_SLICES_PER_TURN, HURRIED_TURN_SECONDS
+        self._is_slice_due, self._asked_at = False, now
+        self._log_bytes_when_asked = self._core.snapshots.bytes_since_begun()
         self._send_local("applier", NextSlice(self._taking_index, count, seconds))
 
-    def _slices_due(self, now: float) -> int:
-        """How many slices to take in this turn: one, unless the log grows too fast."""
+    def _is_hurried(self) -> bool:
+        """Whether a backup waits, and no write has come since the last slices."""
         log_bytes = self._core.snapshots.bytes_since_begun()
-        behind_bytes = MIN_SNAPSHOT_BYTES_PER_LOG_BYTE * log_bytes - self._written_bytes
-        if behind_bytes <= 0:
-            return 1
-        due = int((now - self._asked_at) / SECONDS_PER_SLICE)
-        return max(1, min(due, MAX_SLICES_PER_TURN, 1 + behind_bytes // SLICE_BYTES))
+        return log_bytes == self._log_bytes_when_asked and self.exports.is_awaited()
+
+    def _slices_due(self, now: float) -> int:
+        """How many slices to take in this turn: one, unless the state is large or the log grows too fast."""
+        snapshots, seconds = self._core.snapshots, now - self._asked_at
+        size_bytes = snapshots.log_bytes + (0 if snapshots.newest is None else snapshots.newest.size_bytes)
+        for_size = int(size_bytes / SLICE_BYTES * seconds / SNAPSHOT_SECONDS)
+        for_log = 1 + self._behind_bytes() // SLICE_BYTES
+        return max(1, min(max(for_size, for_log), MAX_SLICES_PER_TURN))
+
+    def _behind_bytes(self) -> int:
+        return (
+            MIN_SNAPSHOT_BYTES_PER_LOG_BYTE * self._core.snapshots.bytes_since_begun() - self._written_bytes
+        )
 
     def take_slice(self, message: SnapshotSlice, now: float) -> float | None:
         """Write a slice to disk. After the last one the snapshot is durable, and the log may be compacted.
@@ -184,7 +198,9 @@ class SnapshotManager:
             self._low_space.note_given_up(message.index)
             self._send_local("applier", SnapshotGivenUp(message.index))
             self.exports.refuse_waiting()
-        if self._is_slice_due and self._slices_due(now) > 1:
+        if self._is_slice_due and self._is_hurried():
+            self.due_at = now
+        elif self._is_slice_due and now - self._asked_at > PAUSE_SECONDS and self._slices_due(now) > 1:
             self._ask_for_slice(now)  # without a pause, since the last turn took long enough
         self._wake(now)
         return self._began_at if is_durable else None

@@ -257,7 +257,7 @@ def test_a_busy_node_finishes_its_snapshot_before_the_log_outgrows_it(turn_secon
 def test_a_turn_has_one_slice_as_long_as_the_log_does_not_outgrow_the_snapshot() -> None:
     """Turns are long as well where others have the processor: to do more in them would make them longer."""
     assert busy_snapshot(0.030, 500_000)[2] == SLICE_BYTES
-    assert busy_snapshot(0.001, 9_000_000)[2] == SLICE_BYTES  # and where there are turns enough
+    assert busy_snapshot(0.001, 4_000_000)[2] == SLICE_BYTES  # and where there are turns enough
     assert busy_snapshot(5.0, 100_000_000)[2] == MAX_SLICES_PER_TURN * SLICE_BYTES
 
 

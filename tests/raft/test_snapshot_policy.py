@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
+from raft.core.entries import SnapshotMeta
 from raft.replication.early_snapshots import (
     FIRST_PAUSE_SECONDS,
     LONGEST_DOUBTFUL_PAUSE_SECONDS,
@@ -204,3 +206,23 @@ def test_a_fenced_node_gives_nothing_up_for_room() -> None:
     assert not begun(bench)
     bench.wait()
     assert bench.core.log.first_index == 1
+
+
+@pytest.mark.parametrize(
+    ("grows", "free_bytes", "log_bytes", "is_load_low", "is_due"),
+    [
+        (False, 9000, 100, False, True),  # a limit that was given holds
+        (True, 9000, 999, False, False),
+        (True, 9000, 1000, False, True),
+        (True, 2999, 100, False, True),
+        (True, 9000, 125, True, True),
+        (True, 9000, 124, True, False),
+    ],
+)
+def test_the_log_may_grow_to_the_size_of_the_snapshot(grows, free_bytes, log_bytes, is_load_low, is_due):
+    core = Bench(interval=FAR).core
+    core.config = replace(core.config, max_log_bytes=100, log_grows_with_state=grows)
+    snapshots = core.snapshots
+    snapshots.newest = SnapshotMeta(1, 1, b"", 1000, 0)
+    snapshots.free_bytes, snapshots.log_bytes = free_bytes, log_bytes
+    assert snapshots.is_due(is_load_low=is_load_low) == is_due

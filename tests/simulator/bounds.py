@@ -9,9 +9,13 @@ from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.raft_config import RaftConfig
 from tests.simulator.swarm import Swarm
 
+# By the size of segments: no applied command stays in memory, or a few do.
+HELD_BYTES = {4096: 1, 8192: 1500}
+
 
 def bounds_of(config: RaftConfig, swarm: Swarm) -> RaftConfig:
     """What the swarm makes of the bounds of a core. The core reads them whenever it needs them."""
+    config = replace(config, max_held_bytes=HELD_BYTES.get(swarm.segment_bytes, config.max_held_bytes))
     if swarm.tiny_windows:
         config = replace(
             config,

@@ -193,7 +193,7 @@ class Cluster:
     def _build(self, node: SimulatedNode) -> None:
         swarm = self.swarm
         directory = DataDirectory(directory_of(node.name), f"{CLUSTER_ID:016x}", node.name, files=node.disk)
-        storage = directory.open_log(segment_bytes=swarm.segment_bytes)
+        storage = directory.open_log(segment_bytes=swarm.segment_bytes, drops_bodies=True)
         limits = replace(LIMITS, peer_frames=8, drain_frames=4) if swarm.tiny_queues else LIMITS
         node.system = build_system(
             settings_of(node.name, self._founders, swarm),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import EntryBatch, HardState, Index, Recovered, SnapshotMeta, Term
 from raft.state_machine import Restorer
-from raft.storage import Storage
+from raft.storage import Storage, completed
 
 if TYPE_CHECKING:
     from tests.simulator.cluster import SimulatedNode
@@ -69,7 +70,13 @@ class WatchedStorage:
 
     def load(self) -> Recovered:
         recovered = self._inner.load()
-        self._watcher.recovered(self._node, recovered)
+        count = max(0, recovered.bodiless_index - recovered.first_index + 1)
+        read = (
+            completed(self._inner).read_entries(recovered.first_index, recovered.bodiless_index)
+            if count
+            else []
+        )
+        self._watcher.recovered(self._node, replace(recovered, entries=read + recovered.entries[count:]))
         return recovered
 
     def append(self, hard_state: HardState | None, batch: EntryBatch | None) -> None:

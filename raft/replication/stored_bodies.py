@@ -1,0 +1,73 @@
+"""Keeps only the newest commands of the log in memory, and reads older ones from the storage when needed.
+
+The log of a large store is as large as the store. Its applied commands are needed only by a peer that lags
+and by a continuous backup, and after a start by the state machine. The core keeps term, kind and length of
+each entry, which is all that it looks at.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from raft.core import Core
+from raft.core.entries import EntryBatch, Index
+from raft.storage import BaseStorage, CorruptLog, StorageFailed, TooManyOpenFiles
+
+log = logging.getLogger("assent.replication")
+
+PARTS: Final = 64  # of what is held; one turn frees one of them
+ENTRY_BYTES: Final = 100  # what an entry takes in memory, beside its encoded bytes
+
+
+class StoredBodies:
+    """Owned by one replication actor."""
+
+    __slots__ = ("_bytes", "_core", "_ends", "_is_possible", "_on_damage", "_storage")
+
+    def __init__(self, core: Core, storage: BaseStorage, on_damage: Callable[[], None]) -> None:
+        self._core = core
+        self._storage = storage
+        self._on_damage = on_damage
+        self._is_possible = storage.reads_entries()
+        self._ends: deque[Index] = deque()  # the last index of each part
+        self._bytes = 0  # of the part that grows
+
+    def note_applied(self, batch: EntryBatch) -> None:
+        self._bytes += batch.size_bytes + ENTRY_BYTES * len(batch.entries)
+        parts, self._bytes = divmod(self._bytes, max(1, self._core.config.max_held_bytes // PARTS))
+        if parts and self._is_possible:
+            ends = self._ends
+            ends.extend([batch.last_index] * min(parts, PARTS + 1))
+            while len(ends) > PARTS:
+                self._core.log.drop_bodies(ends.popleft())
+
+    def whole(self, batch: EntryBatch) -> EntryBatch:
+        """Return the batch with all its bodies. Raises CorruptLog and StorageFailed."""
+        count = min(batch.last_index, self._core.log.bodiless_index) - batch.first_index + 1
+        if count <= 0:
+            return batch
+        known = batch.entries
+        read = self._storage.read_entries(batch.first_index, batch.first_index + count - 1)
+        # Equal index and term mean an equal entry (Raft §5.3).
+        assert [each[0] for each in read] == [each[0] for each in known[:count]], f"{batch} has changed"
+        return EntryBatch(batch.first_index, read + known[count:])
+
+    def whole_if_intact(self, batch: EntryBatch) -> EntryBatch | None:
+        """Like whole(), for entries that a snapshot can stand in for. Damaged ones are compacted away."""
+        snapshots = self._core.snapshots
+        if batch.first_index <= max(snapshots.damaged_index, self._core.log.snapshot_index):
+            return None
+        try:
+            return self.whole(batch)
+        except TooManyOpenFiles:
+            pass  # whoever needs them asks again
+        except (CorruptLog, StorageFailed) as error:
+            reason = str(error).removesuffix(f". {error.remedy}")
+            remedy = "check the disk, and let this node run: it replaces the file"
+            log.warning("event=damage_found reason=%r remedy=%r", reason, remedy)
+            snapshots.damaged_index = min(batch.last_index, self._core.log.bodiless_index)
+            self._on_damage()
+        return None
