@@ -28,6 +28,7 @@ ALARMS: Final = {
     "quorum_at_risk": 60.0,
     "space_low": 10.0,  # a snapshot that frees space may take less
     "quota_exceeded": 10.0,
+    "memory_low": 10.0,
     "fenced": 0.0,
     "divergence": 30.0,  # a third node decides within seconds which of two is wrong
     "refused": 10.0,
@@ -76,6 +77,7 @@ class View(NamedTuple):
     waiting: Mapping[str, str] = {}  # nodes that get no place without an operator, and why
     strangers: Mapping[str, int] = {}  # nodes among the seeds that have data of another cluster, with its id
     has_unconfirmed_users: bool = False
+    low_on_memory: Mapping[str, bool] = {}  # and whether puts are refused for that
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -87,6 +89,9 @@ def causes(view: View) -> dict[Key, str]:
     found = {("member_silent", each): f"nothing is heard from {each}" for each in missed}
     found |= {("divergence", each): f"the state of {each} differs" for each in view.differing}
     found |= {("space_low", each): f"the disk of {each} is nearly full" for each in view.low_on_space}
+    found |= {
+        ("memory_low", each): _memory_text(each, is_full) for each, is_full in view.low_on_memory.items()
+    }
     found |= {("node_waits", each): text for each, text in view.waiting.items()}
     for each, cluster_id in view.strangers.items():
         found["other_cluster", each] = f"{each} has data of another cluster, {cluster_id:016x}"
@@ -122,6 +127,10 @@ def causes(view: View) -> dict[Key, str]:
         texts = [f"the certificate {file} of {node} {_expiry_text(left)}" for left, file in sorted(ending)]
         found["certificate_expires", node] = "; ".join(texts)
     return found
+
+
+def _memory_text(node: str, is_full: bool) -> str:
+    return f"the memory of {node} is " + ("full, so puts are refused" if is_full else "nearly full")
 
 
 def _expiry_text(seconds: float) -> str:

@@ -1,6 +1,6 @@
 """The gateway of a node: beside serving clients, it speaks for its node to the other nodes.
 
-It announces the node's endpoints and its disk space, passes on news of the members, compares versions and
+It announces the node's endpoints, disk space and memory, passes on news of the members, compares versions and
 clocks, raises alarms, and hands leadership over before the node stops. Knows the members and the clock, and
 nothing of requests.
 """
@@ -16,6 +16,7 @@ from kvstore.gateway.alarm_list import Alarms, View, causes
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion, VersionApplied, drop_older_log
 from kvstore.gateway.gateway_actor import GatewayActor
+from kvstore.gateway.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.pending_requests import HANDOVER_TICKET
 from kvstore.gateway.session_names import SessionNames
@@ -33,6 +34,7 @@ from raft.actor_messages import (
     RoleChanged,
     SpaceChanged,
     StatesDiffer,
+    StateSize,
     TransferLeadership,
 )
 
@@ -62,6 +64,8 @@ class NodeGateway(GatewayActor):
         super().__init__(**others)
         self._hosts = hosts
         self._seeding = seeding
+        self._memory_judge = MemoryJudge()
+        self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
         self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
         self._handlers[Held] = self._on_held
         self._is_open = is_open
@@ -84,6 +88,7 @@ class NodeGateway(GatewayActor):
         hello = Hello(self.node, own.peer_endpoint, State.WELL, own.cluster_id, self._storage_id)
         self._member = Member(self, hello, self._seeding)
         super().on_start()
+        self._handlers[StateSize] = self._on_state_size
         self.membership.mends = self._member.mends
 
     # -- announcements and alarms ----------------------------------------------------------------------
@@ -93,6 +98,7 @@ class NodeGateway(GatewayActor):
         for peer in self._peers.audience():
             self.send(Address(peer, self.name), self._peers.own)
         self._announce_space()
+        self._judge_memory(repeats=True)
         self._call_seeds(now)
         self._look_for_alarms(now)
         if self._is_leader:
@@ -110,6 +116,21 @@ class NodeGateway(GatewayActor):
 
     def _announce_space(self) -> None:
         self._tell(self._peers.audience(), self._space_alarm.take_notice())
+
+    def _on_state_size(self, message: StateSize) -> None:
+        self._space_alarm.note_size(message)
+        self._judge_memory(repeats=False)
+
+    def _judge_memory(self, *, repeats: bool) -> None:
+        if (memory := self._overview.sources.memory) is None:
+            return
+        notice = self._memory_judge.judge(*memory())
+        if self._fence is not None:  # the others go on without this node
+            notice = MemoryNotice(is_low=False, is_full=False)
+        if notice != self._memory_notice or (repeats and notice.is_low):
+            self._memory_notice = notice
+            self._space_alarm.note_memory(self.node, notice, self.now())
+            self._tell(self._peers.audience(), notice)
 
     def _tell(self, nodes: list[str], message: object | None) -> None:
         """Sends a frame of its own: a node that does not know a message drops the whole frame."""
@@ -140,6 +161,7 @@ class NodeGateway(GatewayActor):
             fenced="" if self._fence is None else self._fence.reason,
             low_on_space=self._space_alarm.low_nodes(),
             exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
+            low_on_memory=self._space_alarm.low_on_memory(),
             is_open=self._is_open,
             has_keys=self._guard is not None,
             nearly_full=self._overview.nearly_full(now),
@@ -243,6 +265,9 @@ class NodeGateway(GatewayActor):
             self._version.hear(node, message)
             self._compare_clocks([node])
             self._raise_version()
+        elif type(message) is MemoryNotice:
+            if node in self.membership.configuration.members:
+                self._space_alarm.note_memory(node, message, self.now())
         elif type(message) is ClockReading:
             if self._clocks is not None and node in self._peers.audience():
                 self._tell([node], self._clocks.hear(node, message))

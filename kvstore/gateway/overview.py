@@ -56,6 +56,7 @@ class Sources:
     is_time_doubtful: Callable[[], bool] = lambda: False
     has_unconfirmed_users: Callable[[], bool] = lambda: False
     certificate_expiries: Callable[[], Mapping[str, float]] = dict  # Unix times, by file
+    memory: Callable[[], tuple[int, int, int]] | None = None  # bytes of the process, free, and of the store
 
 
 class Overview:

@@ -1,8 +1,9 @@
-"""Refuses writes that grow the store while a disk is nearly full or the quota is exceeded.
+"""Refuses writes that grow the store while a disk or a memory is nearly full, or the quota is exceeded.
 
 Knows operations, and takes the time as an argument; knows no files, connections or Raft. The alarm is on:
 - while one member is short of disk space, since its log must take what every other log takes. A fenced member
   does not count.
+- while the memory of one member is full.
 - while this node's store exceeds this node's quota.
 
 Only new writes are refused. A retry of a write that was applied before the alarm still gets its result. The
@@ -18,6 +19,7 @@ from itertools import groupby
 from typing import Final
 
 from kvstore import protocol
+from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.gateway.permission_queries import taken_apart
 from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
@@ -51,9 +53,10 @@ class SpaceAlarm:
         self._quota_bytes = quota_bytes  # 0: none
         self._is_quota_exceeded = False
         self._low: dict[str, float] = {}  # the nodes that are short of space, and when each said so last
+        self._memory: dict[str, tuple[bool, float]] = {}  # likewise for memory, and whether it is full
         self._notice: SpaceNotice | None = None  # for the other nodes
         self._is_silent = False  # the other nodes get no more news of this node's disk
-        self.is_on = False  # self._low is not empty, or the quota is exceeded
+        self.is_on = False
 
     def note(self, node: str, notice: SpaceNotice, now: float) -> None:
         """A member, or this node itself, reports its disk space."""
@@ -64,6 +67,21 @@ class SpaceAlarm:
         else:
             self._low.pop(node, None)
         self._update()
+
+    def note_memory(self, node: str, notice: MemoryNotice, now: float) -> None:
+        """A member, or this node itself, reports its memory."""
+        if notice.is_low:
+            self._memory[node] = notice.is_full, now
+        else:
+            self._memory.pop(node, None)
+        self._update()
+
+    def low_on_memory(self) -> dict[str, bool]:
+        """The nodes that are short of memory, and whether that refuses puts."""
+        return {node: is_full for node, (is_full, _) in self._memory.items()}
+
+    def _out_of_memory(self) -> list[str]:
+        return sorted(node for node, (is_full, _) in self._memory.items() if is_full)
 
     def note_size(self, size: StateSize) -> None:
         """The applier reports the size of the store."""
@@ -79,9 +97,12 @@ class SpaceAlarm:
 
     def sweep(self, members: Container[str], now: float) -> None:
         """Forgets the reports that expired, and those of nodes that are no members."""
-        for node, reported_at in list(self._low.items()):
-            if node != self._own_name and (now - reported_at > REPORT_EXPIRY_SECONDS or node not in members):
-                del self._low[node]
+
+        def holds(node: str, reported_at: float) -> bool:
+            return node == self._own_name or (now - reported_at <= REPORT_EXPIRY_SECONDS and node in members)
+
+        self._low = {node: at for node, at in self._low.items() if holds(node, at)}
+        self._memory = {node: report for node, report in self._memory.items() if holds(node, report[1])}
         self._update()
 
     def take_notice(self) -> SpaceNotice | None:
@@ -107,15 +128,21 @@ class SpaceAlarm:
         }
 
     def _update(self) -> None:
-        was_on, self.is_on = self.is_on, bool(self._low) or self._is_quota_exceeded
+        was_on, self.is_on = self.is_on, bool(self._low or self._is_quota_exceeded or self._out_of_memory())
         if self.is_on is not was_on:
             growth = "refused" if self.is_on else "allowed"
-            low = ",".join(self.low_nodes())
-            log.warning("growth=%s low=%s quota_exceeded=%s", growth, low, self._is_quota_exceeded)
+            low, full = ",".join(self.low_nodes()), ",".join(self._out_of_memory())
+            line = "growth=%s low=%s quota_exceeded=%s out_of_memory=%s"
+            log.warning(line, growth, low, self._is_quota_exceeded, full)
 
     def refusal(self) -> bytes:
         """The result of a write that would grow the store."""
         names = ", ".join(self.low_nodes())
+        if not names and (full := ", ".join(self._out_of_memory())):
+            text = (
+                f"space exceeded: too little memory on {full}: delete and compact, or add some; reads go on"
+            )
+            return error_result(protocol.SPACE_EXCEEDED, text)
         if not names:
             quota_mib = self._quota_bytes >> 20
             text = f"space exceeded: the store is above its quota of {quota_mib} MiB: delete; reads go on"

@@ -47,6 +47,13 @@ REMEDIES: Final = {
         "Make room on that disk, or delete keys and then discard their history:",
         "assent compact {revision} --log",
     ),
+    "memory_low": Remedy(
+        "bad",
+        "The memory of {subject} is nearly full",
+        "Puts are refused when it is full. Give the node more, or delete keys and then discard their "
+        "history:",
+        "assent compact {revision}",
+    ),
     "quota_exceeded": Remedy(
         "bad",
         "The store is above its quota: puts are refused",

@@ -42,6 +42,7 @@ from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
 from kvstore.gateway.membership_requests import ChangeVoters
+from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
@@ -75,6 +76,7 @@ from kvstore.process.memory import (
     stop_collecting,
     use_large_pages,
 )
+from kvstore.process.memory_limit import MemoryGauge
 from kvstore.process.signals import stopping_signals
 from kvstore.protocol.admin import split_address
 from kvstore.seeds.hello import Hello
@@ -170,6 +172,8 @@ class _Process(NamedTuple):
         """Reads the node's data, opens its ports and serves until it is told to stop."""
         stop_collecting()
         keep_freed_memory()
+        gauge = MemoryGauge(settings.memory_mib * MEBIBYTE)
+        settings = replace(settings, most_memory_mib=gauge.read().most_bytes // MEBIBYTE)
         self.manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
         origin = replace(
             origin_of(directory.founding, settings),
@@ -178,7 +182,7 @@ class _Process(NamedTuple):
             seeding=None if lives is None else lives.seeding(),
         )
         with ExitStack() as undo:  # the process may go on after damage was found
-            storage = directory.open_log()
+            storage = directory.open_log(drops_bodies=True)
             if lives is not None:
                 undo.callback(storage.abandon)
             system = build_system(
@@ -191,6 +195,7 @@ class _Process(NamedTuple):
                 rng=random.Random(secrets.randbits(64)),
                 origin=origin,
                 guard=self.guard,
+                gauge=gauge,
             )
             undo.pop_all()
         if lives is not None:
@@ -249,6 +254,7 @@ def build_system(
     fence: Fence | None = None,
     guard: NodeGuard | None = None,
     unix_time: Callable[[], float] | None = None,
+    gauge: MemoryGauge | None = None,
 ) -> System:
     """The actors and ports of one node, ready to run.
 
@@ -270,14 +276,13 @@ def build_system(
         # A node must listen to members that its own configuration does not have yet (dissertation 4.1).
         welcomes_strangers=True,
     )
-
     # In a turn, actors run in this order: gateway, replication, applier, and election last.
     recovered = storage.load()
     fence = fence if fence is not None else MemoryFence()
     clocks = None if unix_time is None else Clocks(unix_time, clock.now)
     replication = _make_replication(settings, origin, storage, recovered, rng, fence, clocks)
     applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard, clocks)
-    sources = _make_sources(applier, transport)
+    sources = _make_sources(applier, transport, gauge)
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
     applier.serve_channels(system.incarnation, sources)
@@ -300,7 +305,7 @@ def build_system(
     return system
 
 
-def _make_sources(applier: ChannelApplier, transport: Transport) -> Sources:
+def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:
     """Only real sockets have addresses. Over another transport, a connection counts as open for good."""
     most = transport.limits.client_connections
     sources = Sources(
@@ -312,6 +317,9 @@ def _make_sources(applier: ChannelApplier, transport: Transport) -> Sources:
         is_time_doubtful=applier.is_time_doubtful,
         has_unconfirmed_users=applier.has_unconfirmed_users,
     )
+    if gauge is not None:
+        applier.read_memory = gauge.read
+        sources.memory = lambda: (*gauge.read(), applier.stored_bytes())
     if isinstance(transport, ZeroMqTransport):
         sources.address_of = partial(transport.address_of, CLIENT_PORT)
         sources.is_open = partial(transport.is_open, CLIENT_PORT)
@@ -331,6 +339,7 @@ def _make_codec() -> Codec:
     for tag, relayed in enumerate((Forwarded, Returned, OpenChannels), FIRST_FREE_TAG + 20):
         codec.register(tag, relayed, remote=True)
     codec.register(FIRST_FREE_TAG + 8, Hello, remote=True)
+    codec.register(FIRST_FREE_TAG + 9, MemoryNotice, remote=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)
@@ -450,7 +459,7 @@ def _make_applier(
     raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
     household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
-    return ChannelApplier(
+    applier = ChannelApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,
         housekeeper=household,
@@ -463,6 +472,8 @@ def _make_applier(
         # A simulated node must not depend on the speed of its machine.
         processor_seconds=time.thread_time if isinstance(transport, ZeroMqTransport) else None,
     )
+    compactor.is_memory_low = applier.is_memory_low
+    return applier
 
 
 def _restore(

@@ -94,12 +94,15 @@ class NodeSettings:
     snapshot_interval_entries: int = 100_000
     trailing_entries: int = 10_000
     max_log_mib: int = 256
+    log_grows_with_state: bool = False  # true if max_log_mib was not given
     disk_reserve_mib: int = 64  # beside room for one more snapshot and segment; with less, growth is refused
     history_revisions: int = 100_000  # of the past, which are kept; 0: no bound
     history_mib: int = 64
     history_seconds: int = 0
     recent_history_mib: int = 0  # instead of history_mib, for the last minutes; 0 if that or a time was given
     quota_mib: int = 0  # of keys and values; 0: none
+    memory_mib: int = 0  # 0: only the limits of the container and the machine count
+    most_memory_mib: int = 1 << 30  # what the node could have when it started
     keys: Path | None = None  # the key file of the cluster; None: connections are not encrypted
     gateway_processes: int = 0  # has no effect: it is accepted because earlier versions had it
     etcd: str = ""  # host:port for clients of etcd; empty: they are not served
@@ -120,10 +123,15 @@ class NodeSettings:
 
     @property
     def raft_config(self) -> RaftConfig:
+        queue_bytes = min(64, max(8, self.most_memory_mib // 32)) * MEBIBYTE
         return RaftConfig(
+            max_uncommitted_bytes=queue_bytes,
+            max_unapplied_bytes=queue_bytes,
+            max_held_bytes=queue_bytes,
             snapshot_interval_entries=self.snapshot_interval_entries,
             trailing_entries=self.trailing_entries,
             max_log_bytes=self.max_log_mib * MEBIBYTE,
+            log_grows_with_state=self.log_grows_with_state,
             priority=self.priority,
         )
 
@@ -134,7 +142,9 @@ class NodeSettings:
 
     @property
     def history_policy(self) -> HistoryPolicy:
-        size_bytes, recent_bytes = self.history_mib * MEBIBYTE, self.recent_history_mib * MEBIBYTE
+        size_bytes = self.history_mib * MEBIBYTE
+        recent_mib = min(self.recent_history_mib, self.most_memory_mib // 4)
+        recent_bytes = recent_mib * MEBIBYTE if recent_mib > self.history_mib else 0
         return HistoryPolicy(self.history_revisions, size_bytes, self.history_seconds, recent_bytes)
 
     @property
@@ -412,6 +422,7 @@ _SETTINGS = (
     _Setting("history_revisions", _whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False),
     _Setting("history_mib", _whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
     _Setting("history_seconds", _whole_number(0, 10**9), "a whole number of seconds; 0: no bound", 0, False),
+    _Setting("memory_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
     _Setting("quota_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
     _Setting("keys", _key_file, "the key file of the cluster, which is the same on every node", None, False),
     _Setting("gateway_processes", _whole_number(0, 64), "a whole number, 0 to 64", 0, False),
@@ -436,6 +447,7 @@ VARIABLES = frozenset(setting.variable for setting in _SETTINGS)
 _FOR_A_SINGLE_NODE = frozenset(
     {
         *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
+        "memory_mib",
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
         *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),
@@ -500,6 +512,7 @@ def load_settings(
         raise SettingsError(problems)
     if all(sources[name] == "the default" for name in ("history_mib", "history_seconds")):
         values["recent_history_mib"] = RECENT_HISTORY_MIB
+    values["log_grows_with_state"] = sources["max_log_mib"] == "the default"
     return _settings(values)
 
 

@@ -23,9 +23,12 @@ from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.cluster_version import VersionApplied
 from kvstore.gateway.gateway_actor import Spent
+from kvstore.gateway.memory_alarm import reserve_of, warning_of
 from kvstore.gateway.metrics import total
 from kvstore.gateway.watchers import Watchers
+from kvstore.process.heap import LEAST_BYTES, Heap
 from kvstore.process.memory import YoungCollector
+from kvstore.process.memory_limit import Memory
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.users import Right
 from kvstore.protocol.watch import encode_users_note
@@ -38,12 +41,21 @@ from raft.applier.applier_actor import WATCH_PORT, ApplierActor
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreSnapshot
 from raft.state_machine import Frame, LongAnswer, Restorer
+from raft.storage import StorageError
 
 _RECORD_BYTES = 64  # a small record in a snapshot
 # A batch is costly if its processor time exceeds COSTLY_SECONDS plus USUAL_ENTRY_SECONDS for each entry.
 COSTLY_SECONDS = 0.002
 USUAL_ENTRY_SECONDS = 0.000_3
 SWEEP_SECONDS = 1.0  # between two looks for watchers that have gone
+
+
+class NoRoomForTwoStores(StorageError):
+    def __init__(self, directory: Path) -> None:
+        super().__init__(
+            f"the leader's snapshot is in {directory}, but the memory has no room for it beside the old "
+            f"store. Nothing is lost: start this node again, and it reads that snapshot alone."
+        )
 
 
 class StoreApplier(ApplierActor):
@@ -72,6 +84,9 @@ class StoreApplier(ApplierActor):
         self._directory = snapshots
         self._plane = machine.watch_plane
         self._collector = YoungCollector()
+        self._heap = Heap()
+        self.read_memory: Callable[[], Memory] | None = None
+        self._tidy = self._tidy_store
         self._other_commands = 0  # the store's `other_commands` at the last garbage collection
         # True while a client reads or watches here, or did since the last tick. Otherwise replication may
         # hold back committed entries, and apply them as one batch.
@@ -304,8 +319,32 @@ class StoreApplier(ApplierActor):
         return is_done
 
     def _restore_slice(self, handler: Callable[[Any], None], message: IncomingSlice | InstalledSlice) -> None:
-        handler(message)
+        """The new store grows beside the old one. If both do not fit, the snapshot is first let onto the
+        disk, from which the next start reads it alone."""
+        memory = None if self.read_memory is None else self.read_memory()
+        has_room = memory is None or memory.free_bytes > reserve_of(memory.most_bytes) // 2
+        if has_room or self._store.stored_bytes < LEAST_BYTES:
+            handler(message)
+        elif type(message) is IncomingSlice:
+            self._snapshots.drop_incoming()
+        else:
+            raise NoRoomForTwoStores(self._directory)
         self._collect_garbage()
+
+    def is_memory_low(self) -> bool:
+        memory = None if self.read_memory is None else self.read_memory()
+        return memory is not None and memory.free_bytes < warning_of(memory.most_bytes)
+
+    def stored_bytes(self) -> int:
+        return self._store.stored_bytes
+
+    def _note_restored(self, index: int) -> None:
+        super()._note_restored(index)
+        self._heap.note_replaced(self._store.stored_bytes)
+
+    def _tidy_store(self) -> bool:
+        is_freeing = self._store.tidy()
+        return self._heap.step(self._store.stored_bytes, is_freeing=is_freeing) or is_freeing
 
     def _collect_garbage(self) -> None:
         """Collects if applied commands and the snapshot that is being restored have made enough objects.

@@ -48,6 +48,7 @@ class Compactor:
         self._policy = policy
         self._span_seconds = RECENT_SECONDS if policy.recent_bytes else policy.seconds
         self._look = look
+        self.is_memory_low: Callable[[], bool] = lambda: False  # then `recent_bytes` does not count
         # (time, current revision), the oldest first. Only the first is older than the retention period.
         self._samples: deque[tuple[float, int]] = deque()
         self._proposed_revision = 0  # in the last command
@@ -72,6 +73,8 @@ class Compactor:
         by_size = self._by_size(kept, self._policy.size_bytes)
         by_time = self._by_time(kept, now_seconds)
         if self._policy.recent_bytes:
+            if by_size and self.is_memory_low():
+                return by_size
             return max(min(by_size, by_time), self._by_size(kept, self._policy.recent_bytes))
         return max(by_size, by_time)
 

@@ -88,11 +88,23 @@ def _hash(parts: list[object]) -> int:
     return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
+def _sharing(old: Store, growing: _GrowingStore) -> Callable[[Sequence[KeyValue]], None]:
+    """Records never change, so a node that lags needs memory only for those that it has missed."""
+
+    def take_versions(versions: Sequence[KeyValue]) -> None:
+        known = old._records.get
+        growing.take_versions([same if (same := known(each[0])) == each else each for each in versions])
+
+    return take_versions
+
+
 class StoreRestorer:
     """Implements raft's Restorer. Owned by the applier, until the snapshot is complete or given up."""
 
-    def __init__(self, sessions: Sessions, take_over: Callable[[State], None]) -> None:
-        """`sessions` are empty. `take_over` gets the new state."""
+    def __init__(
+        self, sessions: Sessions, take_over: Callable[[State], None], old: Store | None = None
+    ) -> None:
+        """`sessions` are empty. `take_over` gets the new state, which shares equal records with `old`."""
         self._sessions = sessions
         self._leases = Leases()
         self._users = Users()
@@ -103,7 +115,7 @@ class StoreRestorer:
             self._growing.begin,
             self._users.load,
             self._leases.load,
-            self._growing.take_versions,
+            self._growing.take_versions if old is None or not len(old) else _sharing(old, self._growing),
             sessions.load,
             self._growing.take_history,
         )

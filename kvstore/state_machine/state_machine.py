@@ -629,7 +629,7 @@ class StoreMachine(BaseStateMachine):
 
     def restorer(self) -> StoreRestorer:
         """Returns a restorer, which builds a new state beside the current one and replaces it at the end."""
-        return StoreRestorer(self._sessions.empty(), self._take_over)
+        return StoreRestorer(self._sessions.empty(), self._take_over, self._store)
 
     def _take_over(self, state: State) -> None:
         """Replaces the whole state. Watchers learn that they missed events, and ask for the history."""
@@ -668,16 +668,21 @@ class StoreMachine(BaseStateMachine):
 
     # -- memory that nobody needs any more -------------------------------------------------------------
 
-    def tidy(self) -> None:
-        """Frees some memory, also while nobody writes or reads. This does not change the state."""
-        self._free_memory(SWEEP_VERSIONS)
+    def tidy(self) -> bool:
+        """Frees some memory, also while nobody writes or reads. Returns whether more is to be freed."""
+        return self._free_memory(SWEEP_VERSIONS)
 
-    def _free_memory(self, versions: int) -> None:
+    @property
+    def stored_bytes(self) -> int:
+        """The size of keys, values and history."""
+        return self._store.data_bytes + self._store.history_bytes
+
+    def _free_memory(self, versions: int) -> bool:
         """Frees compacted versions, and a part of the state that a restored snapshot has replaced."""
-        if self._store.is_sweeping:
-            self._store.sweep(versions)
+        has_more = self._store.is_sweeping and self._store.sweep(versions)
         if self._disposal is not None and not self._disposal.step():
             self._disposal = None
+        return has_more or self._disposal is not None
 
     # -- for operators and tests -----------------------------------------------------------------------
 

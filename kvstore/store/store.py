@@ -416,11 +416,15 @@ class Store:
         """About how much memory a compaction at the current revision would free."""
         return self._versions.size_bytes + _PLACE_BYTES * len(self.history)
 
-    def sweep(self, limit: int) -> None:
-        """Frees about `limit` compacted versions at most, and none that a frozen view may still read."""
+    def sweep(self, limit: int) -> bool:
+        """Frees about `limit` compacted versions at most, and none that a frozen view may still read.
+
+        Returns whether more are left, and no reader holds any of them back.
+        """
         goal = min((reader.compact_revision for reader in self._readers), default=self.compact_revision)
         goal = min(goal, self.compact_revision, self.taken_revision)
         self.is_sweeping = self._compaction.sweep(limit, goal, self.compact_revision)
+        return self.is_sweeping and goal == self.compact_revision
 
     # -- as a whole ------------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from actors import ManualClock, MemoryClient, MemoryNetwork, System
 from kvstore import protocol
@@ -57,6 +58,7 @@ class MemoryCluster:
         **changes: int,
     ) -> None:
         self._records_history = records_history
+        self.gauges: dict[str, Any] = {}  # by node, for its next start: what tells of its memory
         self.dates: dict[str, float] = {}  # by node: the Unix time at which the clock was 0
         self._keys = keys
         self._changes = changes
@@ -113,6 +115,7 @@ class MemoryCluster:
             ),
             fence=self.fences[name],
             guard=guard,
+            gauge=self.gauges.get(name),
         )
 
     def crash(self, name: str) -> None:

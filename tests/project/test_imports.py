@@ -252,7 +252,7 @@ TABLE = {
         ),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client", "yaml"},
     ),
-    "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING | {"uvloop"}),
+    "kvstore/process": Room(("kvstore.process", "actors.host_lookup"), ANYTHING | {"psutil", "uvloop"}),
     "kvstore/node": Room(
         (
             "actors",

@@ -49,6 +49,7 @@ def test_each_alarm_has_a_cause() -> None:
         refused_by={"n5": "it knows n1 with another data directory"},
         fenced="a majority of the voters has another state",
         low_on_space=["n4"],
+        low_on_memory={"n4": True},
         exceeded_quota_bytes=64 << 20,
         is_open=True,
         nearly_full=[Bound("leases", "", 90, 100, "web", 85)],

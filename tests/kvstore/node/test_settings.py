@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,7 @@ def test_three_values_are_enough() -> None:
         cluster={f"n{number}": f"tcp://127.0.0.1:710{number}" for number in (1, 2, 3)},
         cluster_id=derive_cluster_id(settings.cluster),
         recent_history_mib=512,
+        log_grows_with_state=True,
     )
     assert (settings.heartbeat_interval_ms, settings.election_timeout_ms) == (50, 400)
 
@@ -550,3 +552,14 @@ def test_a_public_page_opens_nothing_else() -> None:
     assert not load_settings(public, {}).is_open
     assert refused({**public, "etcd": "0.0.0.0:2379"}).startswith("etcd: ")
     assert refused({**public, "client": "tcp://0.0.0.0:7001"}).startswith("client: ")
+
+
+def test_a_log_limit_that_was_given_holds_and_a_small_node_has_short_queues() -> None:
+    settings = load_settings(ENOUGH, {})
+    assert settings.raft_config.log_grows_with_state
+    assert not load_settings(ENOUGH, {"ASSENT_MAX_LOG_MIB": "256"}).raft_config.log_grows_with_state
+    small = replace(settings, most_memory_mib=512)
+    assert (small.raft_config.max_uncommitted_bytes, small.history_policy.recent_bytes) == (
+        16 << 20,
+        128 << 20,
+    )

@@ -282,3 +282,11 @@ def test_never_less_is_kept_than_the_bounds_say_and_no_command_is_refused(
                 for at, revision in store.revision_at
             )
             assert by_count or by_size or by_time
+
+
+def test_recent_history_gives_way_when_memory_is_low() -> None:
+    kept = KeptHistory(1000, 1, 300, is_sweeping=False)
+    compactor = Compactor(HistoryPolicy(size_bytes=100, recent_bytes=500), lambda: kept)
+    assert compactor.due_commands(0.0) == []
+    compactor.is_memory_low = lambda: True
+    assert len(compactor.due_commands(1.0)) == 1

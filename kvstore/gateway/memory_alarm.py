@@ -1,0 +1,67 @@
+"""Judges whether a node is short of memory: first for an alarm, and then so much that puts are refused.
+
+Pure: the figures come in as arguments. Python keeps the memory of small objects for later ones, so the system
+may see none of it come back after a delete. A store that has shrunk may therefore grow to its former size.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+MEBIBYTE: Final = 1 << 20
+RESERVE_BYTES: Final = 64 * MEBIBYTE  # for requests under way, snapshots and deletes
+
+
+@dataclass(slots=True)
+class MemoryNotice:
+    """gateway to the other nodes' gateways: each second while memory is low, and at once when it changes."""
+
+    is_low: bool
+    is_full: bool
+
+
+def reserve_of(most_bytes: int) -> int:
+    """Puts are refused when less than this is free, of all that a node can have."""
+    return max(most_bytes // 8, min(RESERVE_BYTES, most_bytes // 3))
+
+
+def warning_of(most_bytes: int) -> int:
+    """The alarm begins when less than this is free."""
+    return max(most_bytes // 4, reserve_of(most_bytes) * 3 // 2)
+
+
+class _Mark:
+    """One threshold of free memory."""
+
+    def __init__(self) -> None:
+        self.is_passed = False
+        self._stored_bytes: int | None = None  # the store's size when it was passed
+        self._floor_bytes: int | None = None  # with less free, what was deleted is not being used again
+
+    def judge(self, free_bytes: int, wanted_bytes: int, stored_bytes: int) -> None:
+        if free_bytes >= wanted_bytes + (0 if self._stored_bytes is None else wanted_bytes // 8):
+            self.is_passed, self._stored_bytes, self._floor_bytes = False, None, None
+        elif self._stored_bytes is None:
+            self.is_passed, self._stored_bytes = True, stored_bytes
+        elif (
+            self._floor_bytes is not None and free_bytes <= self._floor_bytes
+        ) or stored_bytes >= self._stored_bytes:
+            self.is_passed = True
+        elif stored_bytes <= self._stored_bytes - max(MEBIBYTE, self._stored_bytes // 10):
+            self.is_passed = False
+            if self._floor_bytes is None:
+                self._floor_bytes = min(wanted_bytes, free_bytes) // 2
+
+
+class MemoryJudge:
+    """Owned by the gateway."""
+
+    def __init__(self) -> None:
+        self._low, self._full = _Mark(), _Mark()
+
+    def judge(self, own_bytes: int, free_bytes: int, stored_bytes: int) -> MemoryNotice:
+        """`stored_bytes` is the size of keys, values and history."""
+        self._full.judge(free_bytes, reserve_of(own_bytes + free_bytes), stored_bytes)
+        self._low.judge(free_bytes, warning_of(own_bytes + free_bytes), stored_bytes)
+        return MemoryNotice(self._low.is_passed or self._full.is_passed, self._full.is_passed)

@@ -1,0 +1,111 @@
+"""A node that runs out of memory raises an alarm, and then the cluster refuses puts."""
+
+import pytest
+
+from kvstore import protocol
+from kvstore.gateway.memory_alarm import MemoryJudge
+from kvstore.node import store_applier
+from kvstore.process.memory_limit import Memory
+from tests.harness.memory_cluster import MemoryCluster
+
+MIB = 1 << 20
+
+
+def verdicts(*moments):
+    """Of a node with 1024 MiB, from its resident MiB and those of its store."""
+    judge = MemoryJudge()
+    notices = [judge.judge(own * MIB, (1024 - own) * MIB, stored * MIB) for own, stored in moments]
+    return " ".join("full" if each.is_full else "low" if each.is_low else "well" for each in notices)
+
+
+def test_the_alarm_comes_before_the_refusal_and_both_end_when_memory_returns():
+    moments = (700, 600), (780, 680), (900, 800), (890, 790), (860, 760), (300, 200)
+    assert verdicts(*moments) == "well low full full low well"
+
+
+def test_a_store_that_has_shrunk_may_grow_again_in_the_memory_that_python_keeps():
+    assert verdicts((780, 170), (900, 200), (900, 170), (900, 20), (900, 190), (900, 200)) == (
+        "low full low well low full"
+    )
+
+
+def test_puts_are_refused_again_if_they_do_not_fit_into_what_was_freed():
+    assert verdicts((900, 200), (900, 20), (930, 50), (965, 85)) == "full well well full"
+
+
+def test_an_empty_store_is_refused_while_others_have_the_memory():
+    assert verdicts((1000, 0), (1000, 0), (100, 0)) == "full full well"
+
+
+class Gauge:
+    free_mib = 900
+
+    def read(self):
+        return Memory((1024 - self.free_mib) * MIB, self.free_mib * MIB)
+
+
+def with_gauged_follower(**settings):
+    cluster, gauge = MemoryCluster(1, 3, priorities={"n3": 0}, **settings), Gauge()
+    cluster.gauges["n3"] = gauge
+    cluster.crash("n3")
+    cluster.start("n3")
+    return cluster, cluster.leader(), gauge
+
+
+def put(cluster, leader, key=b"k", value=b"v"):
+    return cluster.client(leader).call(protocol.WRITE, [protocol.put_body(0, 0, 0, key, value)])[0]
+
+
+def test_the_leader_refuses_puts_for_a_follower_until_that_is_gone():
+    cluster, leader, gauge = with_gauged_follower()
+    gauge.free_mib = 200
+    cluster.run(12.0)
+    assert [each[:3] for each in map(tuple, cluster.status(leader)["alarms"])] == [
+        ("memory_low", "n3", "the memory of n3 is nearly full")
+    ]
+    assert put(cluster, leader)[0] == protocol.OK
+    gauge.free_mib = 100
+    cluster.run(1.1)
+    refusal = put(cluster, leader)
+    assert refusal[0] == protocol.SPACE_EXCEEDED and "too little memory on n3" in str(refusal)
+    [deleted] = cluster.client(leader).call(protocol.WRITE, [protocol.delete_body(0, 0, 0, b"k")])
+    assert deleted[0] == protocol.OK
+    cluster.crash("n3")
+    cluster.run(7.0)
+    assert put(cluster, leader)[0] == protocol.OK
+
+
+def lagging():
+    cluster, leader, gauge = with_gauged_follower(snapshot_interval_entries=10, trailing_entries=0)
+    put(cluster, leader, b"old", bytes(1000))
+    cluster.run(1.0)
+    cluster.crash("n3")
+    cluster.run(2.0)
+    for _ in range(40):
+        put(cluster, leader, value=bytes(1000))
+    cluster.run(1.0)
+    cluster.start("n3")
+    return cluster, leader, gauge
+
+
+def test_a_snapshot_that_does_not_fit_beside_the_store_is_read_at_the_next_start(monkeypatch):
+    monkeypatch.setattr(store_applier, "LEAST_BYTES", 0)
+    cluster, leader, gauge = lagging()
+    gauge.free_mib = 10
+    with pytest.raises(store_applier.NoRoomForTwoStores, match="start this node again"):
+        cluster.run(3.0)
+    cluster.crash("n3")
+    cluster.start("n3")
+    cluster.run(2.0)
+    assert cluster.status("n3")["revision"] == cluster.status(leader)["revision"]
+
+
+def test_a_restored_store_shares_the_records_that_have_not_changed():
+    cluster = MemoryCluster(1, 1)
+    put(cluster, cluster.leader(), b"old", bytes(1000))
+    machine = cluster.systems["n1"]._by_name["applier"].actor._store
+    record, restorer = machine._store._records[b"old"], machine.restorer()
+    restorer.feed(b"".join(machine.snapshot()))
+    old = machine._store
+    restorer.finish()
+    assert machine._store is not old and machine._store._records[b"old"] is record
