@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (f502a5fe35f7).
+# `make manifests` has made this file from the chart in deploy/helm (dcf2f57f995b).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

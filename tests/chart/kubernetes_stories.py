@@ -33,6 +33,13 @@ WRONG_VALUES = {
     "etcd.enabled=true": "etcd.tlsSecret",
     "web.enabled=true": "web.proxyNetworks",
     "settings.seeds=elsewhere": "the chart decides",
+    "settings.etcd_tls_cert=/tls/other.crt": "the chart decides",
+    "settings.quota_mb=100": "quota_mb",
+    "settings.quota_mib=1Gi": "quota_mib",
+    "settings.election_timeout_ms=100": "three times",
+    "web.proxyNetworks={10.244/16}": "no network",
+    "web.proxyNetworks={10.244.0.5/16}": "its first address",
+    "backups.every=1h30m": "every",
     "archive.address=/archive": "address",
 }
 

@@ -13,7 +13,7 @@ import yaml
 
 from kvstore.cli import cli
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
-from kvstore.node.settings import VARIABLES, NodeSettings, load_settings
+from kvstore.node.settings import SETTING_NAMES, VARIABLES, NodeSettings, load_settings
 from tests.chart import manifests
 from tests.deploy.test_container import ENVIRONMENT
 from tests.project.tree import ROOT
@@ -22,6 +22,7 @@ OBJECTS = list(yaml.safe_load_all((manifests.PLAIN / "assent.yaml").read_text(en
 NAMED = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
 SERVICE, SET = NAMED["Service", "assent"], NAMED["StatefulSet", "assent"]
 [NODE] = SET["spec"]["template"]["spec"]["containers"]
+SCHEMA = json.loads((manifests.CHART / "values.schema.json").read_text(encoding="utf-8"))
 COMPOSE = yaml.safe_load((ROOT / "deploy/compose.yaml").read_text(encoding="utf-8"))["services"]
 
 
@@ -40,10 +41,10 @@ def environment_of(container: dict[str, Any], pod: str) -> dict[str, str]:
     return found
 
 
-def settings_of(pod: str, directory: Path) -> NodeSettings:
+def settings_of(pod: str, directory: Path, **given: object) -> NodeSettings:
     write_cluster_keys(directory / "cluster.key", ClusterKeys(new_pair()), overwrite=True)
     keys = {"ASSENT_NODE_KEYS": str(directory / "cluster.key")}
-    return load_settings({}, ENVIRONMENT | environment_of(NODE, pod) | keys)
+    return load_settings(given, ENVIRONMENT | environment_of(NODE, pod) | keys)
 
 
 def parse(words: list[str]) -> dict[str, Any]:
@@ -51,6 +52,14 @@ def parse(words: list[str]) -> dict[str, Any]:
     while isinstance(command, click.Group):
         command, words = command.get_command(click.Context(cli), words[0]), words[1:]
     return command.make_context("assent", words).params
+
+
+def is_taken(words: list[str]) -> bool:
+    try:
+        parse(words)
+    except click.BadParameter:
+        return False
+    return True
 
 
 @pytest.mark.parametrize("name", manifests.FILES)
@@ -75,13 +84,46 @@ def test_the_schema_knows_each_value_and_no_other() -> None:
         assert schema["additionalProperties"] is False
         assert values.keys() == schema["properties"].keys() - ({"global", "enabled"} - values.keys())
         for name, inner in schema["properties"].items():
-            if "properties" in inner:
+            if "properties" in inner and name != "settings":
                 compare(values[name], inner)
 
-    compare(
-        yaml.safe_load((manifests.CHART / "values.yaml").read_text(encoding="utf-8")),
-        json.loads((manifests.CHART / "values.schema.json").read_text(encoding="utf-8")),
-    )
+    compare(yaml.safe_load((manifests.CHART / "values.yaml").read_text(encoding="utf-8")), SCHEMA)
+
+
+def test_each_setting_is_checked_by_the_schema_or_decided_by_the_chart() -> None:
+    """A node ignores a variable that it does not know, so nothing else would notice a mistyped name."""
+    schema = SCHEMA["properties"]["settings"]
+    helpers = (manifests.CHART / "templates/_helpers.tpl").read_text(encoding="utf-8")
+    [line] = re.findall(r"\$own := .*", helpers)
+    decided = re.findall(r'"(\w+)"', line)
+    assert schema["additionalProperties"] is False
+    assert re.findall(r"\w+", " ".join(schema["patternProperties"])) == decided
+    assert sorted([*schema["properties"], *decided]) == sorted(SETTING_NAMES)
+
+
+def test_a_node_starts_with_the_extreme_settings_of_the_schema(tmp_path: Path) -> None:
+    rules = SCHEMA["properties"]["settings"]["properties"]
+    for bound in ("minimum", "maximum"):
+        given = {name: rule[bound] for name, rule in rules.items() if bound in rule}
+        settings = settings_of("assent-0", tmp_path, **given)
+        assert {name: getattr(settings, name) for name in given} == given
+
+
+@pytest.mark.parametrize("every", ["30m", "1d", "1h30m", "1.5h", "0s", "1w", "500ms"])
+def test_the_schema_takes_the_times_that_the_backup_takes(every: str) -> None:
+    pattern = SCHEMA["properties"]["backups"]["properties"]["every"]["pattern"]
+    assert bool(re.search(pattern, every)) == is_taken(["snapshot", "schedule", "s3://b/a", "--every", every])
+
+
+@pytest.mark.parametrize("rest", ["b", "b/", "b/a/c.snap", "/a", "b//a", "b/a?region=x", "key@b/a"])
+def test_the_schema_takes_the_addresses_that_the_archiver_takes(rest: str) -> None:
+    pattern, address = SCHEMA["definitions"]["address"]["pattern"], f"s3://{rest}"
+    assert bool(re.search(pattern, address)) == is_taken(["snapshot", "schedule", address])
+
+
+def test_the_notes_overwrite_no_key_file_of_another_cluster() -> None:
+    notes = (manifests.CHART / "templates/NOTES.txt").read_text(encoding="utf-8")
+    assert not re.search(r"> *(root|cluster)\.key", notes)
 
 
 def test_each_variable_of_a_node_in_the_chart_is_a_setting() -> None:

@@ -92,6 +92,24 @@ securityContext:
   secret: {secretName: {{ quote $secret }}, defaultMode: 0440, optional: true}
 {{- end }}
 
+{{/* Refuses an IPv4 address or network with which the web UI would not start. */}}
+{{- define "assent.checkNetwork" -}}
+{{- if not (contains ":" .) -}}
+{{- $byte := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" -}}
+{{- if not (regexMatch (printf "^(%s[.]){3}%s(/(3[0-2]|[12]?[0-9]))?$" $byte $byte) .) -}}
+{{- fail (printf "web.proxyNetworks has %s, which is no address and no network such as 10.244.0.0/16." .) -}}
+{{- end -}}
+{{- $parts := append (splitList "/" .) "32" -}}
+{{- $address := 0 -}}
+{{- range splitList "." (first $parts) }}{{ $address = add (mul $address 256) (atoi .) }}{{ end -}}
+{{- $size := 1 -}}
+{{- range until (int (sub 32 (atoi (index $parts 1)))) }}{{ $size = mul $size 2 }}{{ end -}}
+{{- if mod $address $size -}}
+{{- fail (printf "web.proxyNetworks has %s, but a network is written with its first address, such as 10.244.0.0/16." .) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* Refuses what the schema cannot know, or cannot explain. */}}
 {{- define "assent.checks" -}}
 {{- $name := include "assent.name" . -}}
@@ -113,10 +131,18 @@ securityContext:
 {{- if and .Values.web.enabled (not (and .Values.web.host .Values.web.proxyNetworks)) -}}
 {{- fail "web.enabled needs web.host, which browsers use, and web.proxyNetworks, where the ingress controller's pods are." -}}
 {{- end -}}
+{{- range .Values.web.proxyNetworks -}}
+{{- include "assent.checkNetwork" . -}}
+{{- end -}}
+{{- $heartbeat := int (.Values.settings.heartbeat_interval_ms | default 50) -}}
+{{- $election := int (.Values.settings.election_timeout_ms | default 400) -}}
+{{- if lt $election (mul 3 $heartbeat) -}}
+{{- fail (printf "settings.election_timeout_ms is %d, and must be at least three times heartbeat_interval_ms, which is %d." $election $heartbeat) -}}
+{{- end -}}
 {{- if hasKey .Values.users "root" -}}
 {{- fail "root is no first user: it has root.key, and with etcd.enabled a password." -}}
 {{- end -}}
-{{- $own := list "name" "data_dir" "cluster" "join" "seeds" "founders" "voters" "peer" "client" "watch" "keys" "http" "http_tls_cert" "http_tls_key" "http_public" "etcd" "insecure" "restore_from" "allow_empty_source" "encryption_key" -}}
+{{- $own := list "name" "data_dir" "cluster" "cluster_token" "join" "seeds" "founders" "voters" "peer" "client" "watch" "keys" "insecure" "http" "http_public" "http_tls_cert" "http_tls_key" "etcd" "etcd_tls_cert" "etcd_tls_key" "etcd_tls_client_ca" "restore_from" "allow_empty_source" "encryption_key" -}}
 {{- range $setting, $_ := .Values.settings -}}
 {{- if has $setting $own -}}
 {{- fail (printf "settings.%s is refused, because the chart decides this setting." $setting) -}}
