@@ -17,7 +17,8 @@ from raft.core.messages import FollowerAttended
 from raft.core.ready import Role
 
 # Announcing it at once would wake two followers for each lone put, just when its client is to be answered.
-TELL_DELAY_SECONDS: Final = 0.002
+# A client that puts again and again mostly has its next put there within this time.
+TELL_DELAY_SECONDS: Final = 0.01
 APPLY_DELAY_SECONDS: Final = 0.02
 MAX_APPLY_DELAY_ENTRIES: Final = 64  # a larger batch would save hardly more
 
