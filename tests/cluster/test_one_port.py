@@ -257,3 +257,13 @@ def test_a_client_leaves_a_node_that_hangs_behind_a_balancer(cluster, refusing):
             assert values(watch, 2) == [b"1", b"2"]
         finally:
             cluster.resume(near)
+
+
+def test_a_balancer_is_tried_again_though_addresses_out_of_reach_follow_it(cluster, refusing, silent):
+    """A key file has such a list, because clients add the members to it."""
+    with (
+        Balancer([silent, *cluster.endpoints]) as balancer,
+        Client([balancer.endpoint, refusing], keys=cluster.client_keys()) as client,
+    ):
+        assert client.get("/absent", timeout_seconds=WAIT_SECONDS) is None
+        assert client.counters["redials"]

@@ -128,6 +128,8 @@ def _look_further(
     reasons = threads.map(lambda endpoint: _why_silent(endpoint, seconds), silent)
     seen += threads.map(lambda endpoint: _ask(client, endpoint, seconds), others)
     why = dict(zip(silent, reasons))
+    advertised = {node.status.client_endpoint: node.status.node for node in seen if node.status is not None}
+    known = {endpoint: advertised[endpoint] for endpoint in silent if endpoint in advertised} | known
     seen = [
         node._replace(name=known.get(node.endpoint, node.name), why_silent=why.get(node.endpoint, ""))
         for node in seen

@@ -101,6 +101,11 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
             remedy = "Start it. If it runs, look at its log, its machine and the network."
             if not answering:
                 remedy = "Start the nodes, or name others with --endpoints."
+            elif node.name in answering:
+                remedy = (
+                    f"{node.name} answers by another way. If this machine is not meant to reach that "
+                    "address, name only those that work with --endpoints."
+                )
             yield CheckResult(
                 WARNING if answering else ERROR, "endpoints", f"{who} does not answer{why}", remedy
             )

@@ -164,6 +164,7 @@ def renew_endpoints(invocation: Invocation, files: tuple[Path, ...], given: tupl
     from kvstore.key_files import ClientKeys, KeyFileUnusable, read_keys, write_endpoints
 
     found = {file: read_keys(file) for file in files}
+    needed: list[str] = []
     if not given:
         if invocation.key_file is None:  # the files themselves may be enough to ask
             clients = (file for file, each in found.items() if isinstance(each, ClientKeys))
@@ -177,9 +178,20 @@ def renew_endpoints(invocation: Invocation, files: tuple[Path, ...], given: tupl
             ):
                 raise KeyFileUnusable(file, f"is for another cluster than {invocation.key_file}")
         given = _member_endpoints(invocation)
+        if any(set(each.endpoints) & set(invocation.endpoints) - set(given) for each in found.values()):
+            needed = _only_ways(invocation, given)
     for file in files:
-        write_endpoints(file, given)
-        click.echo(f"{file} has {','.join(given)}")
+        endpoints = (*(each for each in found[file].endpoints if each in needed), *given)
+        write_endpoints(file, endpoints)
+        click.echo(f"{file} has {','.join(endpoints)}")
+
+
+def _only_ways(invocation: Invocation, members: tuple[str, ...]) -> list[str]:
+    """Returns the endpoints that answer while those of the members do not: a load balancer, or a tunnel."""
+    with invocation.client((*invocation.endpoints, *members)) as client:
+        answers = client.status_all(timeout_seconds=invocation.timeout_seconds)
+    answering = [endpoint for endpoint, answer in answers.items() if answer is not None]
+    return answering if set(answering).isdisjoint(members) else []
 
 
 def _member_endpoints(invocation: Invocation) -> tuple[str, ...]:

@@ -144,6 +144,10 @@ def look(
         for endpoint in silent if answers[way] else [way] * bool(silent):
             del answers[endpoint]
     known |= by_name
+    # A key file has the members' endpoints, even if only a load balancer or a forwarded port is in reach.
+    for endpoint in {answer.client_endpoint for answer in answers.values() if answer} - strangers.keys():
+        if endpoint in answers and answers[endpoint] is None:
+            del answers[endpoint]
     rows = [_status_row(endpoint, known.get(endpoint), answer) for endpoint, answer in answers.items()]
     for row in rows:
         if row["endpoint"] in strangers:

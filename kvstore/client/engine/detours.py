@@ -159,10 +159,18 @@ class Detours:
         is_used = link.pending or any(each.pending for each in carried)
         own = self._links.configured
         # Among several endpoints, one that never answered is probably that of a node, and others are tried.
+        # But in a key file, a balancer is followed by the members' endpoints, which may all be out of reach.
+        is_only_hope = link.endpoint == own[0] and (len(own) == 1 or self._is_nobody_reached())
         may_be_balancer = (
-            link.endpoint in own and not link.is_advertised and (len(own) == 1 or link.node is not None)
+            link.endpoint in own and not link.is_advertised and (is_only_hope or link.node is not None)
         )
         return may_be_balancer and not (link.refused or is_used)
+
+    def _is_nobody_reached(self) -> bool:
+        """Tells whether all of the client's endpoints were tried, and no node has ever accepted it."""
+        own = self._links.all[: len(self._links.configured)]
+        is_tried = all(link.state is not LinkState.CLOSED or link.refused for link in own)
+        return self._links.cluster_id is None and is_tried and all(link.connected_at is None for link in own)
 
     def to_redial(self, now: float) -> Iterator[Link]:
         """Yields the links that may be to a load balancer, and have been of no use to this search."""
