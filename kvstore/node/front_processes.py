@@ -2,7 +2,7 @@
 
 If such a process ends, it is started again. It ends with the node, however that ends: its standard input is a
 pipe that only the node holds open. If the node has keys, the process gets one of its own in a file without a
-name, which nobody else can open.
+name, which nobody else can open. On Linux, the etcd proxy also inherits a door for private connections.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from types import TracebackType
 from typing import Final
 
+from actors import Transport, ZeroMqTransport
+from kvstore.gateway.gateway_actor import CLIENT_PORT
 from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.key_files import ClientKeys, ClusterKeys, client_keys_lines
 from kvstore.node.connection_permissions import NodeGuard
@@ -42,6 +44,7 @@ class SideProcess:
         settings: NodeSettings,
         guard: NodeGuard | None,
         key_of: Callable[[ClusterKeys], ClientKeys],
+        door: int | None = None,
     ) -> None:
         """`command` is a subcommand of `assent`. Flags that are None are left out, and True ones have no
         value."""
@@ -50,8 +53,10 @@ class SideProcess:
         self._guard = guard
         # Open until the node ends, because the thread that writes there outlives this object.
         self._key_file = None if guard is None else _nameless_file()
+        self._inherited = [each for each in (self._key_file, door) if each is not None]
         flags = {
             "beside": settings.name,
+            "door": door,
             "endpoints": settings.local_client,
             # Empty: none, whatever the environment says.
             "keys": "" if self._key_file is None else f"/dev/fd/{self._key_file}",
@@ -109,7 +114,7 @@ class SideProcess:
                 self._process = subprocess.Popen(
                     self._command,
                     stdin=self._lifeline,
-                    pass_fds=[] if self._key_file is None else [self._key_file],
+                    pass_fds=self._inherited,
                     process_group=0,
                 )
                 ended = f"code={self._process.wait()}"
@@ -137,7 +142,9 @@ def _nameless_file() -> int:
     return descriptor
 
 
-def etcd_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractContextManager[object]:
+def etcd_process(
+    settings: NodeSettings, guard: NodeGuard | None, transport: Transport | None = None
+) -> AbstractContextManager[object]:
     """Serves clients of etcd, if the node is configured to."""
     if not settings.etcd:
         return nullcontext()
@@ -147,7 +154,10 @@ def etcd_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractCon
         "tls-key": settings.etcd_tls_key,
         "tls-client-ca": settings.etcd_tls_client_ca,
     }
-    return SideProcess("etcd", flags, settings, guard, ClusterKeys.root_client)
+    door = None
+    if sys.platform == "linux" and isinstance(transport, ZeroMqTransport):
+        door = transport.open_door(CLIENT_PORT, settings.local_client.partition("://")[2])
+    return SideProcess("etcd", flags, settings, guard, ClusterKeys.root_client, door)
 
 
 def http_process(settings: NodeSettings, guard: NodeGuard | None) -> AbstractContextManager[object]:

@@ -185,11 +185,12 @@ class _Process(NamedTuple):
             storage = directory.open_log(drops_bodies=True)
             if lives is not None:
                 undo.callback(storage.abandon)
+            transport = undo.enter_context(closing(self.make_transport(self.limits, self.guard)))
             system = build_system(
                 settings,
                 storage,
                 fence=directory.fence(),
-                transport=undo.enter_context(closing(self.make_transport(self.limits, self.guard))),
+                transport=transport,
                 clock=SystemClock(),
                 unix_time=time.time,
                 rng=random.Random(secrets.randbits(64)),
@@ -211,7 +212,7 @@ class _Process(NamedTuple):
         if settings.insecure and self.guard is None:
             log.warning("insecure=true everyone who reaches these addresses can read and write all data")
         self.manager.tell_ready(system, f"serves clients at {settings.advertised_client}")
-        with etcd_process(settings, self.guard):
+        with etcd_process(settings, self.guard, transport):
             system.run()
 
 
