@@ -67,7 +67,7 @@ def test_a_watch_that_nobody_looked_at_for_long_was_not_silent(
             ]
             assert select.select([descriptor], [], [], 5.0)[0], "no heartbeat came"
             # As if an hour had passed since the client last looked at its sockets.
-            [subscriber] = engine.watches._subscribers.values()
+            [subscriber] = engine.watches._subscribers.all()
             [stream] = subscriber.streams.values()
             for timed, name in ((stream, "heard_at"), (engine, "looked_at"), (engine.watches, "_tick_at")):
                 setattr(timed, name, getattr(timed, name) - 3600.0)
