@@ -44,7 +44,8 @@ MIN_SNAPSHOT_BYTES_PER_LOG_BYTE = 2
 # programs use the processor.
 MAX_SLICES_PER_TURN = 64
 MAX_TIME_SHARE = 0.25
-# While a client waits for the snapshot and the log stands still, each turn takes this long, without a pause.
+# While a client waits for the snapshot and the log stands still, each turn takes this much, without a pause.
+HURRIED_SLICES = 16
 HURRIED_TURN_SECONDS = 0.002
 # Freeing this many entries takes about a millisecond.
 COMPACTION_STEP_ENTRIES = 8192
@@ -156,7 +157,7 @@ class SnapshotManager:
     def _ask_for_slice(self, now: float) -> None:
         count, seconds = self._slices_due(now), (now - self._asked_at) * MAX_TIME_SHARE
         if self._is_hurried():
-            count, seconds = MAX_SLICES_PER_TURN, HURRIED_TURN_SECONDS
+            count, seconds = HURRIED_SLICES, HURRIED_TURN_SECONDS
         self._is_slice_due, self._asked_at = False, now
         self._log_bytes_when_asked = self._core.snapshots.bytes_since_begun()
         self._send_local("applier", NextSlice(self._taking_index, count, seconds))

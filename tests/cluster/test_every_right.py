@@ -203,6 +203,7 @@ CLIENT: dict[str, tuple[Method, set[str]]] = {
         OPERATORS,
     ),
     "cluster.set_members": (lambda client: client.cluster.set_members({"n1": ""}), OPERATORS),
+    "cluster.want_voters": (lambda client: client.cluster.want_voters(3), OPERATORS),
     "cluster.move_leader": (lambda client: client.cluster.move_leader(), OPERATORS),
     "cluster.take_snapshot": (lambda client: client.cluster.take_snapshot(endpoint_of(client)), OPERATORS),
     "cluster.clients": (lambda client: client.cluster.clients(endpoint_of(client)), OPERATORS),

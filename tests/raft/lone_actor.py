@@ -56,6 +56,9 @@ class Surroundings:
     def ban_peers(self, nodes: frozenset[str]) -> None:
         self.happened.append(("ban", nodes))
 
+    def mute(self, nodes: Any) -> None:
+        """The tests with seeds have whole nodes."""
+
     def storage_of(self, node: str) -> int:
         return 0
 

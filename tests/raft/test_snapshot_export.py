@@ -22,7 +22,7 @@ from raft.replication.snapshot_export import (
     SLICES_WHILE_NO_WRITE,
     STREAM_SLICE_BYTES,
 )
-from raft.replication.snapshot_manager import MAX_SLICES_PER_TURN, PAUSE_SECONDS
+from raft.replication.snapshot_manager import HURRIED_SLICES, PAUSE_SECONDS
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     NextSlice,
@@ -125,10 +125,10 @@ def test_a_snapshot_is_taken_faster_while_a_client_waits_and_no_write_comes() ->
         [asked] = [each for each in reader.asked if isinstance(each, NextSlice)]
         return asked.count
 
-    assert slices_asked_after(0) == MAX_SLICES_PER_TURN
+    assert slices_asked_after(0) == HURRIED_SLICES
     reader.commit_more(1)
     assert slices_asked_after(1) == 1
-    assert slices_asked_after(2) == MAX_SLICES_PER_TURN
+    assert slices_asked_after(2) == HURRIED_SLICES
     reader.close()
     assert slices_asked_after(3) == 1
 

@@ -72,6 +72,7 @@ ADMIN_REQUESTS = (
     admin.SetMembers((("n1", ""), ("n2", ""), ("n3", "")), False),
     admin.UpdateMember("n1", "ipc:///memory/n1/peer", False),
     admin.Initialise(bytes(16)),
+    admin.WantVoters(3),
 )
 
 
