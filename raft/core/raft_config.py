@@ -38,11 +38,6 @@ class RaftConfig:
     # that snapshot. It is due at once when the log is larger than max_log_bytes.
     snapshot_interval_entries: int = 100_000
     max_log_bytes: int = 256 * MEBIBYTE
-    # If true, the log may also be as large as the newest snapshot, while the disk has ample room. Otherwise a
-    # state that is n times max_log_bytes is written n times as often as its log.
-    log_grows_with_state: bool = False
-    # The applied commands that stay in memory. Older ones are read from the storage, if it can do that.
-    max_held_bytes: int = 64 * MEBIBYTE
     # Entries before a snapshot that stay in the log, for peers that are only a little behind. Fewer stay if
     # they would take more than a quarter of max_log_bytes.
     trailing_entries: int = 10_000
@@ -56,6 +51,11 @@ class RaftConfig:
     # A number below 2**31 that differs between two runs of a node. It marks the read requests of this run, so
     # that it never accepts a late answer to an earlier run.
     incarnation: int = 0
+    # If true, the log may also be as large as the newest snapshot, while the disk has ample room. Otherwise a
+    # state that is n times max_log_bytes is written n times as often as its log.
+    log_grows_with_state: bool = False
+    # The applied commands that stay in memory. Older ones are read from the storage, if it can do that.
+    max_held_bytes: int = 64 * MEBIBYTE
 
     def __post_init__(self) -> None:
         for name in self.__slots__:

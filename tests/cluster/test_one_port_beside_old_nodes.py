@@ -22,6 +22,7 @@ def test_a_node_relays_only_to_nodes_that_know_channels(tmp_path):
     with cluster, socket.socket() as bound, Client(cluster.endpoints, **options) as free:
         bound.bind(("127.0.0.1", 0))
         refusing = f"tcp://127.0.0.1:{bound.getsockname()[1]}"
+        cluster.wait_until_caught_up("n3", 60)  # a program without bytecode starts later than the others
         free.cluster.move_leader("n3")
         assert free.status("node://n3").watch_id == 0  # a name works without a relay, too
         with (

@@ -13,7 +13,7 @@ import pytest
 from raft.core.entries import HardState, SnapshotMeta
 from raft.disk.log_rebuild import Replay, encode_mark
 from raft.disk.record import RecordType
-from raft.disk.segment import Identity, encode_hard_state
+from raft.disk.segment import Identity, SegmentHeader, encode_hard_state
 from tests.raft.network import batch, entries_of
 
 Record = tuple[int, bytes]
@@ -31,12 +31,15 @@ def mark(index: int, term: int, *, replaces_log: bool) -> Record:
     return RecordType.SNAPSHOT_MARK, encode_mark(index, term, replaces_log=replaces_log)
 
 
+SEGMENT = SegmentHeader(3, Identity("cluster", "n1"), 1, 1, 0, 0, 0)
+
+
 def replayed(records: Iterable[Record]) -> tuple[Replay, str]:
     """What is rebuilt of these, and the reason why the last of them cannot be."""
     replay, reason = Replay(Identity("cluster", "n1")), ""
     for record_type, payload in records:
         assert reason == "", "only the last one may be refused"
-        reason = replay._take(record_type, payload)
+        reason = replay._take(record_type, payload, SEGMENT, 0)
     return replay, reason
 
 

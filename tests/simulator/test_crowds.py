@@ -45,5 +45,6 @@ def test_what_is_held_and_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) 
         release(plane, stream)
 
     monkeypatch.setattr(WatchPlane, "_release", forgetful)
-    found = first_failure(range(1, SEEDS + 1), SECONDS, "crowded")
-    assert "is not reliable: nothing of revision" in found, found or "no seed failed"
+    # In some runs another oracle speaks first, of a bookmark.
+    reports = (first_failure([seed], SECONDS, "crowded") for seed in range(1, 20))
+    assert any("is not reliable: nothing of revision" in report for report in reports)

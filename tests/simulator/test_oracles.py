@@ -77,7 +77,8 @@ class Scene:
     def restart(self, snapshot: SnapshotMeta | None = None, forgotten: int = 0) -> None:
         """The leader starts again, and finds what it had without the newest ones."""
         core = self.leader.core
-        entries = core.log.slice(1, self.last - forgotten)
+        batch = EntryBatch(1, core.log.slice(1, self.last - forgotten))
+        entries = self.leader.system._by_name["replication"].actor._bodies.whole(batch).entries
         state = HardState(core.term, core.voted_for)
         self.oracles.recovered(self.leader, Recovered(state, 1, entries, 0, snapshot))
 
