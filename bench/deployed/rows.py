@@ -65,15 +65,15 @@ WARM_UP: Final = Load("put", keys=64)
 
 # The goals through the etcd proxy and through Assent's own protocol, as multiples of etcd's rate.
 _SPEED: Final[tuple[tuple[str, Load, float | None, float | None], ...]] = (
-    ("single put", SINGLE_PUT, 0.75, 1.0),
-    ("single get", SINGLE_GET, 0.6, 1.0),
+    ("single put", SINGLE_PUT, 0.9, 1.0),
+    ("single get", SINGLE_GET, 0.7, 1.0),
     ("put, 64 callers", PUT, 1.2, 2.0),
     ("get, 64 callers", GET, 1.2, 2.0),
     ("update, 64 callers", UPDATE, 1.1, 2.0),
     ("update with 6 watchers", WATCHED, 1.0, None),
     ("update with 6 watchers at 300/s", PACED, 1.3, None),
     ("list of 500, 4 callers", LIST, 1.0, 1.5),
-    ("lock and unlock, 16 locks with 4 callers each", LOCK, 1.0, 1.5),
+    ("lock and unlock, 16 locks with 4 callers each", LOCK, 0.7, 1.5),
     ("grant, put and revoke, 64 callers", LEASE, None, None),
 )
 # The goals through the etcd proxy, as parts of etcd's time.

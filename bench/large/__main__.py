@@ -33,6 +33,7 @@ UNITS = {
     "memory": "MiB",
     "memory for a byte": "bytes",
     "restart": "s",
+    "restart's processor time": "s",
     "backup": "s",
     "rebuild": "s",
     "deletion": "s",

@@ -39,7 +39,8 @@ def live(side: Side, shape: Shape, load: Path, directory: Path) -> dict[str, flo
 
     def note(name: str, value: float) -> None:
         figures[name] = value
-        say(f"{type(side).__name__}, {shape.keys} of {shape.name}: {name} {value:.2f}")
+        turns = f"; long turns so far: {side.long_turns()}" if isinstance(side, Assent) else ""
+        say(f"{type(side).__name__}, {shape.keys} of {shape.name}: {name} {value:.2f}{turns}")
 
     def put(count: int, callers: int) -> int:
         job = {"keys": shape.keys, "size": shape.value_bytes, "group": shape.puts_in_request}
@@ -61,6 +62,8 @@ def live(side: Side, shape: Shape, load: Path, directory: Path) -> dict[str, flo
     begun = time.monotonic()
     side.start(follower)
     note("restart", _seconds_until_level(side, follower, revision, begun))
+    if isinstance(side, Assent):
+        note("restart's processor time", side.cpu_seconds(follower))
     begun = time.monotonic()
     side.save(directory / "backup")
     note("backup", time.monotonic() - begun)
