@@ -249,9 +249,12 @@ class ProcessCluster:
     def _wait(self, what: str, timeout_seconds: float, ready: Callable[[], Any]) -> Any:
         deadline = time.monotonic() + timeout_seconds
         while time.monotonic() < deadline:
+            # Looked at first, because `ready` may be waiting for just that end.
+            has_ended = any(process.poll() is not None for process in self._processes.values())
             if answer := ready():
                 return answer
-            self._check_processes()
+            if has_ended:
+                self._check_processes()
             time.sleep(_POLL_SECONDS)
         raise ClusterFailed(f"waited {timeout_seconds} s for {what}, in vain; logs in {self.directory}")
 
