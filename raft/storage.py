@@ -346,7 +346,7 @@ class BaseStorage(Storage):
         return False
 
     def read_entries(self, first_index: Index, last_index: Index) -> list[Entry]:
-        """Return these entries, which are durable, committed, and not released by compact().
+        """Return these committed entries, which compact() has not released. Needed only if reads_entries().
 
         May raise CorruptLog or StorageFailed, and must go on working then: a snapshot replaces the entries.
         """

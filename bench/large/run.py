@@ -12,7 +12,7 @@ from bench.large.sides import PATIENCE_SECONDS, Assent, Side, work
 from tests.harness.process_cluster import ClusterFailed
 
 MEBIBYTE = 1 << 20
-KEPT_SHARE = 10  # one key in so many is not deleted
+KEPT_SHARE = 10  # a tenth of the keys survives the deletion
 SETTLE_SECONDS = 20.0  # for the memory to come back
 
 

@@ -1,4 +1,4 @@
-"""Judges whether a node is short of memory: first for an alarm, and then so much that puts are refused.
+"""Judges whether a node is short of memory. A shortage first raises an alarm, and a worse one refuses puts.
 
 Pure: the figures come in as arguments. Python keeps the memory of small objects for later ones, so the system
 may see none of it come back after a delete. A store that has shrunk may therefore grow to its former size.

@@ -39,7 +39,7 @@ WARN_AGAIN_SECONDS: Final = 60.0
 INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
 INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
 RESTORE_AGAIN_SECONDS: Final = 10.0
-OLD_MEMBER_ANNOUNCEMENTS: Final = 15  # a member that sends so many without a hello has release 0.3
+OLD_MEMBER_ANNOUNCEMENTS: Final = 15  # after this many without a hello, a member is taken for 0.3
 
 Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
 """Begins to restore for a cluster id, a storage id and members. The result is True if the directory has the
