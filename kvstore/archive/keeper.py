@@ -6,7 +6,6 @@ needless, and no later file makes such a file needed again. So several keepers m
 
 from __future__ import annotations
 
-import gc
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,7 +19,7 @@ from kvstore.archive.place import Place, no_scratch, not_kept, read_catalog, scr
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy, write_policy
 from kvstore.archive.rotation import merges, surplus
 from kvstore.backup.backup_file import reading
-from kvstore.backup.restorable_check import restored_in_memory
+from kvstore.backup.loading import restore_on_trial
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from raft.storage import CorruptSnapshot, UnknownFormat
@@ -112,9 +111,7 @@ class Keeper:
                 with copy.open("wb") as file:
                     seconds = self._client.lowlevel.timeout_seconds
                     saved = self._client.cluster.save_snapshot(file, timeout_seconds=seconds)
-                with reading(copy, _TRY_AGAIN) as reader:
-                    status = restored_in_memory(reader, copy, remedy=_TRY_AGAIN).status()
-                gc.collect()  # a store has cycles, and this process makes too few objects to collect soon
+                status = restore_on_trial(copy, remedy=_TRY_AGAIN)
                 origin, time_ms = status["origin"], status["history_time_ms"]
                 assert isinstance(origin, int) and isinstance(time_ms, int)
                 if not owner.admits(found := Owner(saved.cluster_id, origin)):

@@ -42,6 +42,14 @@ def load_backup(file: Path, *, quota_bytes: int = 0) -> Loaded:
     return Loaded(machine, SnapshotHeader(ETCD, CHUNK_BYTES, meta), tuple(warnings_of(content)))
 
 
+def restore_on_trial(file: Path, *, remedy: str) -> dict[str, object]:
+    """Restores a new backup in memory, and returns the status of its store. Raises as load_backup() does."""
+    with reading(file, remedy) as reader:
+        status = restored_in_memory(reader, file, remedy=remedy).status()
+    gc.collect()  # a store has cycles, and a process that takes backups makes too few objects to collect soon
+    return status
+
+
 @contextmanager
 def _without_collector() -> Iterator[None]:
     """The collector would walk a growing store again and again, and find nothing."""

@@ -18,9 +18,9 @@ from typing import Final, TypeVar
 from kvstore.archive.place import Place, upload_checked
 from kvstore.archive.rotation import Rotation
 from kvstore.archive.unpack import unpacked
-from kvstore.backup.backup_file import BackupRefused, reading
+from kvstore.backup.backup_file import BackupRefused
 from kvstore.backup.encryption import GIVE_THE_KEY, EncryptionKey, WrongKey
-from kvstore.backup.restorable_check import restored_in_memory
+from kvstore.backup.loading import restore_on_trial
 from kvstore.backup.restore import restore_node
 from raft.disk.file_system import OsFiles, failure_of
 
@@ -39,7 +39,10 @@ Saved = TypeVar("Saved")
 
 
 class SnapshotFolder:
-    """Owned by one command, which has exclusive use of the folder from __enter__() to __exit__()."""
+    """Owned by one command, which has exclusive use of the folder from __enter__() to __exit__().
+
+    It does not use a Place, which would copy each snapshot, and hide last-good.prom from other users.
+    """
 
     def __init__(self, path: Path, rotation: Rotation, key: EncryptionKey | None = None) -> None:
         self._key = key
@@ -73,7 +76,7 @@ class SnapshotFolder:
         untried, file = self._path / UNTRIED_NAME, self._path / _name(now, self._key)
         try:
             saved = save(untried)
-            _restore_on_trial(untried, self._key)
+            _check_restorable(untried, self._key)
             untried.rename(file)
             OsFiles().fsync_directory(self._path)
             for name in _surplus(os.listdir(self._path), self._rotation, now):
@@ -109,7 +112,7 @@ class SnapshotBucket:
         now, place = now.replace(microsecond=0), self._place
         with TemporaryDirectory(prefix="assent-backup-") as folder:
             saved = save(untried := Path(folder) / UNTRIED_NAME)
-            _restore_on_trial(untried, self._key)
+            _check_restorable(untried, self._key)
             upload_checked(place, _name(now, self._key), untried)
         for name in _surplus(place.sizes(), self._rotation, now):
             place.delete(name)
@@ -129,10 +132,10 @@ def _check_kind(where: object, names: Collection[str], key: EncryptionKey | None
         raise WrongKey(f"{where} has backups that are not encrypted: name a new directory or path")
 
 
-def _restore_on_trial(file: Path, key: EncryptionKey | None) -> None:
+def _check_restorable(file: Path, key: EncryptionKey | None) -> None:
     if key is not None:  # only in memory: a killed command would leave a directory with secrets
-        with unpacked(file, key) as plain, reading(plain) as reader:
-            restored_in_memory(reader, plain, remedy="The next try takes a new one.")
+        with unpacked(file, key) as plain:
+            restore_on_trial(plain, remedy="The next try takes a new one.")
         return
     with TemporaryDirectory(prefix="assent-trial-") as trial:
         restore_node(file, name="trial", data_dir=Path(trial) / "node", members=_TRIAL_MEMBERS)

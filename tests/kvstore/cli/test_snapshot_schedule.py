@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -93,6 +94,27 @@ def test_a_monitor_reads_when_the_last_good_one_was_taken(tmp_path: Path) -> Non
     *comments, line = (tmp_path / LAST_GOOD_NAME).read_text().splitlines()
     assert all(comment.startswith("# ") for comment in comments)
     assert line == f"assent_snapshot_last_good_timestamp_seconds {int(BEGIN.timestamp())}"
+
+
+def test_other_users_can_read_only_the_file_for_monitors(tmp_path: Path) -> None:
+    before = os.umask(0o022)
+    try:
+        with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+            file, _ = folder.take(save, BEGIN)
+    finally:
+        os.umask(before)
+    modes = {path.name: path.stat().st_mode & 0o777 for path in tmp_path.iterdir()}
+    assert modes == {file.name: 0o600, LAST_GOOD_NAME: 0o644}
+
+
+def test_a_snapshot_gets_its_name_without_a_second_copy(tmp_path: Path) -> None:
+    def save_and_look(untried: Path) -> os.stat_result:
+        save(untried)
+        return untried.stat()
+
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+        file, written = folder.take(save_and_look, BEGIN)
+    assert os.path.samestat(file.stat(), written)
 
 
 def test_two_commands_do_not_share_a_folder(tmp_path: Path) -> None:
@@ -202,6 +224,15 @@ def test_a_folder_that_is_not_there_is_not_made(tmp_path: Path) -> None:
     """The disk for the backups may not be mounted."""
     result = run(str(tmp_path / "disk"), "--once")
     assert result.exit_code == exit_codes.USAGE and not (tmp_path / "disk").exists()
+
+
+def test_an_encrypted_one_that_cannot_be_restored_gets_no_name(tmp_path: Path) -> None:
+    CliRunner().invoke(cli, ["snapshot", "new-key", key := str(tmp_path / "key")], obj=Source())
+    source = Source()
+    source.cluster = cluster_of(Nodes(CONTENT[:-3]))
+    result = run(str(tmp_path), "--once", "--encryption-key", key, source=source)
+    assert result.exit_code == exit_codes.CORRUPT and saved(tmp_path) == []
+    assert f"{tmp_path / UNTRIED_NAME} is whole" in result.stderr and "takes a new one" in result.stderr
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
