@@ -10,7 +10,7 @@ from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.fields import OPERATION
 from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import expire_body
-from kvstore.protocol.users import mark_and_body
+from kvstore.protocol.users import user_tag_and_body
 from kvstore.state_machine.history.doubtful_times import doubt_about
 from kvstore.state_machine.state_machine import StoreMachine
 
@@ -102,7 +102,7 @@ class AtRevision(Stop):
         """Returns as much of an entry as makes at most `left` revisions."""
         if body is None or (left and not body.startswith(codes.INTERNAL_BYTE)):
             return [body]
-        _, unmarked = mark_and_body(body)
+        _, unmarked = user_tag_and_body(body)
         command = decode_write(unmarked)
         if isinstance(command, bytes) or command[OPERATION] not in _MAY_WRITE:
             return [body]

@@ -16,7 +16,7 @@ from time import monotonic
 from typing import Any, Final
 
 from kvstore.client import AssentError, AsyncClient, Overloaded
-from kvstore.client.aio.acting_for_user import mark_of
+from kvstore.client.aio.acting_for_user import user_tag_of
 from kvstore.client.ops.call import Call
 from kvstore.etcd.callers import BYTE_COUNT, READ_COUNT, WRITE_COUNT, Callers
 from kvstore.etcd.method import Caller
@@ -58,7 +58,7 @@ class Turns:
             if len(self._shares) >= self._most_shares:
                 self._shares = {other: each for other, each in self._shares.items() if not each.is_idle}
                 self._most_shares = KEPT_CALLERS + 2 * len(self._shares)
-            share = self._shares[who] = Share(self, mark_of(caller.user) if caller.user else b"")
+            share = self._shares[who] = Share(self, user_tag_of(caller.user) if caller.user else b"")
         share.tally = self.callers.tallies[caller.user_name, caller.address]
         return share
 

@@ -60,7 +60,7 @@ from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET, error_result
 from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
-from kvstore.protocol.users import mark_and_body, mark_of_body
+from kvstore.protocol.users import user_tag_and_body, user_tag_of_body
 from kvstore.protocol_codes import CLIENTS, MARK
 from raft import Configuration
 from raft.actor_messages import (
@@ -313,13 +313,13 @@ class GatewayActor(Actor):
         Mostly that is one user. An etcd proxy of version 0.2 mixes them: such a frame stays whole and takes
         the turns of its connection, unless the rates of one of its users have to be metered.
         """
-        proxy, marks = frame.caller, set(map(mark_of_body, bodies))
+        proxy, marks = frame.caller, set(map(user_tag_of_body, bodies))
         if len(marks) == 1 or not has_marks(marks):
             frame.caller = self._callers.acting(proxy, marks.pop())
             self._take(frame, bodies, now)
             return
         parts, start = [], 0
-        for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, mark_of_body(body))):
+        for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, user_tag_of_body(body))):
             parts.append((part := frame.part(start, some := list(run)), some))
             part.caller, start = caller, start + len(some)
         is_metered = any(part.caller.tenant.throttle for part, _ in parts)
@@ -383,7 +383,7 @@ class GatewayActor(Actor):
         return False
 
     def _take_admin_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
-        mark, body = mark_and_body(body)
+        mark, body = user_tag_and_body(body)
         try:
             request = decode_admin(body)
         except protocol.MalformedFrame as error:
@@ -410,7 +410,7 @@ class GatewayActor(Actor):
             self._permissions.ask(ticket, mark, OPERATION, begin)
 
     def _take_snapshot_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
-        mark, body = mark_and_body(body)
+        mark, body = user_tag_and_body(body)
         try:
             request = decode_snapshot_request(body)
         except protocol.MalformedFrame as error:

@@ -16,7 +16,7 @@ from kvstore.protocol.clients import PathLoad, sum_paths
 from kvstore.protocol.key_paths import SEPARATOR
 from kvstore.protocol.operations import OPERATIONS, Keys
 from kvstore.protocol.unpacking import UNPACK_ERRORS
-from kvstore.protocol.users import mark_and_body
+from kvstore.protocol.users import user_tag_and_body
 from kvstore.protocol_codes import WATCH_HISTORY
 
 MOST_SAMPLES: Final = 256  # of one period
@@ -70,7 +70,7 @@ def _above(key: bytes) -> bytes:
 
 def key_of(body: bytes, is_write: bool) -> bytes:
     """Returns the first key that the start of a body names, or nothing."""
-    body = mark_and_body(body)[1]
+    body = user_tag_and_body(body)[1]
     unpacker = msgpack.Unpacker(max_buffer_size=KEPT_BYTES)
     try:
         unpacker.feed(body)

@@ -22,7 +22,7 @@ from kvstore.protocol import MalformedFrame, clients
 from kvstore.protocol.clients import MAX_CLIENTS, ClientLoad, Program, UserLoad, busiest_first
 from kvstore.protocol.limits import NO_USER, Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Right, mark_and_body
+from kvstore.protocol.users import Right, user_tag_and_body
 from kvstore.protocol_codes import BAD_REQUEST, OK, PERMISSION_DENIED
 
 LIMIT_ALARM: Final = "limit_near"
@@ -74,7 +74,7 @@ class Overview:
 
     def answer(self, node: str, caller: Caller, body: bytes, now: float) -> bytes | None:
         """Returns the result of a request, or None if it gets none."""
-        mark, body = mark_and_body(body)
+        mark, body = user_tag_and_body(body)
         number = int.from_bytes(mark[2:], "big")
         try:
             verb, arguments = clients.decode_verb(body)

@@ -23,7 +23,7 @@ from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
 from kvstore.protocol.operations import WRITES
-from kvstore.protocol.users import mark_and_body
+from kvstore.protocol.users import user_tag_and_body
 from raft.actor_messages import StateSize
 
 log = logging.getLogger("assent.space")
@@ -161,7 +161,7 @@ class SpaceAlarm:
 
 def _read_instead_of(body: bytes, refusal: bytes) -> bytes:
     """The read has the mark of the write, because only its user may read the results of a session."""
-    mark, body = mark_and_body(body)
+    mark, body = user_tag_and_body(body)
     command = decode_write(body)
     if isinstance(command, bytes):
         return mark + protocol.remembered_body(0, 0, command)
@@ -191,7 +191,7 @@ def runs(
 
 
 def _is_allowed(body: bytes) -> bool:
-    command = decode_write(mark_and_body(body)[1])
+    command = decode_write(user_tag_and_body(body)[1])
     if not isinstance(command, list):
         return False
     command = unwrapped(command)

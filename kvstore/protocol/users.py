@@ -1,4 +1,4 @@
-"""Users, their rights and their keys: their encoding in commands and answers, and the mark of a body.
+"""Users, their rights and their keys: their encoding in commands and answers, and the user tag of a body.
 
 Knows msgpack and the numbers of the protocol. Encoders trust their caller. The end of this file checks what
 clients send, for `command_decoding.py`: errors depend on the bytes alone.
@@ -135,27 +135,27 @@ def users_body(name: str = "") -> bytes:
 
 
 def may_body(right: Right) -> bytes:
-    """The gateway's own read, which still needs a mark: may the user do what this right allows?"""
+    """The gateway's own read, which still needs a user tag: may the user do what this right allows?"""
     return INTERNAL_BYTE + _pack((MAY, *right))
 
 
-def mark_of(number: int) -> bytes:
+def user_tag_of(number: int) -> bytes:
     """Returns the prefix for a body that is to be checked against the rights of this user or key."""
     return MARK + number.to_bytes(8, "big")
 
 
-# For bodies that are known to have a mark. They are mapped over whole batches, so they call no Python code.
-mark_of_body: Final = itemgetter(slice(MARK_BYTES))
-without_mark: Final = itemgetter(slice(MARK_BYTES, None))
+# For bodies that are known to have a tag. They are mapped over whole batches, so they call no Python code.
+user_tag_of_body: Final = itemgetter(slice(MARK_BYTES))
+without_user_tag: Final = itemgetter(slice(MARK_BYTES, None))
 
 
-def mark_and_body(body: bytes) -> tuple[bytes, bytes]:
-    """Returns the mark of a body, which may be empty, and the body without it."""
+def user_tag_and_body(body: bytes) -> tuple[bytes, bytes]:
+    """Returns the user tag of a body, which may be empty, and the body without it."""
     return (body[:MARK_BYTES], body[MARK_BYTES:]) if body.startswith(MARK) else (b"", body)
 
 
-def split_mark(body: bytes) -> tuple[int, bytes]:
-    """Returns the number of a marked body and the body itself; 0 if it has no mark."""
+def split_user_tag(body: bytes) -> tuple[int, bytes]:
+    """Returns the number of a tagged body and the body itself; 0 if it has no tag."""
     if body[:2] != MARK:
         return 0, body
     return int.from_bytes(body[2:MARK_BYTES], "big"), body[MARK_BYTES:]

@@ -17,7 +17,7 @@ from msgpack import Packer, unpackb
 
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, OK, PUT, UNPACK_ERRORS
 from kvstore.protocol.fields import VALUE
-from kvstore.protocol.users import mark_of_body
+from kvstore.protocol.users import user_tag_of_body
 from kvstore.protocol_codes import MARK_BYTES
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.users import Users
@@ -95,7 +95,7 @@ def decode_puts(bodies: Sequence[bytes]) -> Puts | None:
 def are_allowed(users: Users, sessions: Sessions, bodies: Sequence[bytes], puts: Puts) -> bool:
     """Tells whether each put of a marked run is in a session of its user, who may write the key."""
     begin = 0
-    for mark, run in groupby(map(mark_of_body, bodies)):
+    for mark, run in groupby(map(user_tag_of_body, bodies)):
         end = begin + len([*run])
         rights = users.rights_of_mark(mark)
         if rights is None:

@@ -29,7 +29,7 @@ from kvstore.protocol.fields import DELETE_RANGE_END, FIRST_ARGUMENT, OPERATION,
 from kvstore.protocol.limits import MOST_LISTED, Bound
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.revision_errors import compacted, future_revision
-from kvstore.protocol.users import mark_of_body, split_mark, without_mark
+from kvstore.protocol.users import split_user_tag, user_tag_of_body, without_user_tag
 from kvstore.protocol_codes import (
     AGE_KEPT,
     BEGIN_HISTORY,
@@ -310,7 +310,7 @@ class StoreMachine(BaseStateMachine):
         run = leading_puts(bodies, mark_bytes)
         if not run:
             return []
-        puts = decode_puts([*map(without_mark, run)] if mark_bytes else run)
+        puts = decode_puts([*map(without_user_tag, run)] if mark_bytes else run)
         quotas = self._store.quotas
         if (
             puts is None
@@ -323,7 +323,7 @@ class StoreMachine(BaseStateMachine):
             self._store, self._sessions, run, puts, self._unasked_bytes, put_bytes
         )
         if self.history.is_recorded:
-            marks = map(mark_of_body, run[: len(results)]) if mark_bytes else None
+            marks = map(user_tag_of_body, run[: len(results)]) if mark_bytes else None
             self.history.sign_puts(marks, puts.session_ids[: len(results)])
         self._unasked_bytes -= touched_bytes
         self._result_bytes += sum(map(len, results))
@@ -469,7 +469,7 @@ class StoreMachine(BaseStateMachine):
         )
         result = execute(command)
         if self.notes is not None and not is_own:
-            writer = split_mark(self._mark)[0] if owner else 0
+            writer = split_user_tag(self._mark)[0] if owner else 0
             self.notes.append((self._leases.index, writer, command[OPERATION:], result))
         return result
 

@@ -15,7 +15,16 @@ import msgpack
 
 from kvstore.protocol.limits import NO_USER
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Limits, Right, User, UserKey, decode_user, mark_of, split_mark, user_item
+from kvstore.protocol.users import (
+    Limits,
+    Right,
+    User,
+    UserKey,
+    decode_user,
+    split_user_tag,
+    user_item,
+    user_tag_of,
+)
 from kvstore.protocol_codes import (
     ADD_KEY,
     ADD_USER,
@@ -94,7 +103,7 @@ class Users:
 
     def rights_of(self, number: int) -> Rights | None:
         """Returns what a user may do. `number` names the user or one of its keys; None: no such user."""
-        return self.rights_of_mark(mark_of(number))
+        return self.rights_of_mark(user_tag_of(number))
 
     def rights_of_mark(self, mark: bytes) -> Rights | None:
         """Does rights_of() for the number in the mark of a body.
@@ -103,7 +112,7 @@ class Users:
         """
         rights = self.known.get(mark)
         if rights is None:
-            number = split_mark(mark)[0]
+            number = split_user_tag(mark)[0]
             if number in self._names:
                 if self._known_count >= MAX_KNOWN:
                     self.known.clear()

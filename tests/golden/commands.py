@@ -11,7 +11,7 @@ from collections.abc import Callable
 from kvstore import protocol, protocol_codes
 from kvstore.protocol import archives, history, leases, limits
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from tests.kvstore.state_machine.machine_log import TO_VERSION_3, Log
 
 DATE_MS = 1_800_000_000_000
@@ -155,7 +155,7 @@ def _users(log: Log, apply: Callable[[bytes | None], object]) -> None:
         (protocol_codes.ADD_KEY, "web", b"host", b"k" * 32),
     ):
         apply(user_body(0, 0, 0, action, name, *arguments))
-    mark = mark_of(log.machine.applied_index)
+    mark = user_tag_of(log.machine.applied_index)
     apply(mark + protocol.open_session_body(b"nonce of a user."))
     session = log.machine.applied_index
     for body in (
@@ -169,7 +169,7 @@ def _users(log: Log, apply: Callable[[bytes | None], object]) -> None:
         transaction_body(session, 7, 1, b"", encode_list([(_RANGE, b"leased", b"", 0, 0, 0)]), b""),
     ):
         apply(mark + body)
-    apply(mark_of(5) + protocol.put_body(0, 0, 0, b"/app/web/a", b"of a key that never was"))
+    apply(user_tag_of(5) + protocol.put_body(0, 0, 0, b"/app/web/a", b"of a key that never was"))
 
 
 def _leases(log: Log) -> list[bytes]:

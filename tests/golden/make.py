@@ -24,7 +24,7 @@ from kvstore.key_files import write_encryption_key
 from kvstore.protocol import history, leases
 from kvstore.protocol.command_decoding import decode_write, unwrapped
 from kvstore.protocol.operations import WRITES
-from kvstore.protocol.users import mark_of, split_mark, user_body, users_body
+from kvstore.protocol.users import split_user_tag, user_body, user_tag_of, users_body
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION as STATE_VERSION
 from raft.core.entries import EntryBatch, HardState
 from raft.core.membership import Configuration
@@ -210,7 +210,7 @@ def make_restored(target: Path) -> dict[str, object]:
 
 def operation_of(body: bytes) -> str:
     """Its name in lower case."""
-    command = decode_write(split_mark(body)[1])
+    command = decode_write(split_user_tag(body)[1])
     if isinstance(command, bytes):
         return "unreadable"
     return WRITES[unwrapped(command)[3]].name
@@ -242,7 +242,7 @@ def make_state(target: Path) -> dict[str, object]:
         (protocol_codes.ADD_KEY, "all", b"host", b"k" * 32),
     ):
         log.apply(user_body(0, 0, 0, action, name, *arguments))
-    mark = mark_of(log.machine.applied_index)
+    mark = user_tag_of(log.machine.applied_index)
     first = log.open_session(b"nonce of session")
     log.put(b"a", b"1")
     log.apply(history.begin_body(commands.DATE_MS), history.name_body(first, "root", "billing", "web1"))

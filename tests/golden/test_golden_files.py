@@ -23,7 +23,7 @@ from kvstore.protocol import command_decoding as operations
 from kvstore.protocol import leases as protocol_lease
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.operations import READS, WRITES
-from kvstore.protocol.users import split_mark, users_body
+from kvstore.protocol.users import split_user_tag, users_body
 from kvstore.state_machine import snapshot_format
 from raft.core.entries import EntryBatch, HardState
 from raft.core.membership import Configuration
@@ -260,7 +260,7 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         content = described(name)
         data = DataDirectory(a_copy(name, tmp_path), content["cluster_id"], content["node_id"])
         disk = data.open_log()
-        bodies = [split_mark(body)[1] for _, kind, body in disk.load().entries if kind == 1 and body]
+        bodies = [split_user_tag(body)[1] for _, kind, body in disk.load().entries if kind == 1 and body]
         commands = [decode_write(body) for body in bodies]
         found |= {command[3] for command in commands if not isinstance(command, bytes)}
         disk.close()

@@ -308,9 +308,9 @@ def _configuration(configuration: Configuration) -> dict[str, Any]:
 
 def _command(body: bytes, values: bool) -> dict[str, Any]:
     from kvstore.protocol.command_decoding import decode_write
-    from kvstore.protocol.users import split_mark
+    from kvstore.protocol.users import split_user_tag
 
-    writer, unmarked = split_mark(body)
+    writer, unmarked = split_user_tag(body)
     command = decode_write(unmarked)
     row: dict[str, Any] = {"operation": "unreadable", "bytes": len(body)}
     row |= {"writer": writer} if writer else {}  # the number of its key; root's has none

@@ -8,7 +8,7 @@ from __future__ import annotations
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.leases import AsyncLeaseKeeper
 from kvstore.client.ops.call import ABOUT_NODES, Call
-from kvstore.protocol.users import mark_of as mark_of
+from kvstore.protocol.users import user_tag_of as user_tag_of
 
 
 class ActingClient(AsyncClient):
@@ -24,7 +24,7 @@ class ActingClient(AsyncClient):
         """`number` identifies the user."""
         client._lease_keeper = client._lease_keeper or AsyncLeaseKeeper(client)
         self.__dict__ = client.__dict__
-        self._mark = mark_of(number)
+        self._mark = user_tag_of(number)
 
     def _submit(self, call: Call, timeout_seconds: float | None) -> None:
         if call.kind not in ABOUT_NODES:

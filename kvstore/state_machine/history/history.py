@@ -18,7 +18,7 @@ from kvstore.protocol.fields import MOD_REVISION, VERSION
 from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, DEFAULT_KEPT_BYTES, Author
 from kvstore.protocol.limits import NO_USER
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import split_mark
+from kvstore.protocol.users import split_user_tag
 from kvstore.protocol_codes import (
     KEEP_HISTORY,
     LEASE_EXPIRE,
@@ -121,7 +121,7 @@ class History:
         if author is None:
             if len(self._by_mark) >= _MOST_CACHED:
                 self._by_mark.clear()
-            user, key = self._users.names_of(split_mark(mark)[0])
+            user, key = self._users.names_of(split_user_tag(mark)[0])
             author = self._by_mark[mark] = Author(user=user, key=key)
         return author
 

@@ -8,7 +8,7 @@ from kvstore.archive.errors import DamagedArchive, NoSuchMoment, WrongArchive
 from kvstore.archive.piece import block_of, decode_piece, encode_piece
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import moment_of, store_at
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.protocol_codes import ADD_KEY, ADD_USER, CLUSTER_VERSION, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
 from raft.core.entries import EntryBatch
 from tests.kvstore.archive.world import HOUR, World, records
@@ -150,7 +150,7 @@ def test_later_removals_hold_also_from_within_a_gap_and_refused_ones_do_not():
     revision = world.machine.revision
     world.work()
     world.write(change(REMOVE_USER, "again"), change(ADD_USER, "again"), change(SET_PASSWORD, "weak", b"x"))
-    world.write(mark_of(world.machine.users.named("web")[0].number) + change(REMOVE_USER, "safe"))
+    world.write(user_tag_of(world.machine.users.named("web")[0].number) + change(REMOVE_USER, "safe"))
     world.save()
     world.write(change(REMOVE_USER, "gone"), change(REMOVE_KEY, "web", b"old"))
     world.first_index = len(world.log)

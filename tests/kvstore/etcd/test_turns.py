@@ -12,7 +12,7 @@ from kvstore.client.ops.kv import put_call
 from kvstore.etcd import turns
 from kvstore.etcd.method import Caller
 from kvstore.etcd.turns import SHARED_SECONDS, UNIT_BYTES, WINDOW_ALONE, WINDOW_SHARED, Turns
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import user_tag_of
 
 
 class Cluster:
@@ -35,7 +35,7 @@ class Cluster:
         return [share.ask(put_call(b"%d" % each, b"", False), None, answer_bytes) for each in range(count)]
 
     def of(self, user):
-        return [call for call in self.calls if call.mark == mark_of(user)]
+        return [call for call in self.calls if call.mark == user_tag_of(user)]
 
     async def end(self, calls, error=None):
         for call in calls:

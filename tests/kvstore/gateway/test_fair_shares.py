@@ -14,7 +14,7 @@ from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
 from kvstore.protocol import Refusal, put_body
 from kvstore.protocol.leases import keepalive_body
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import user_tag_of
 from kvstore.protocol_codes import LIMIT_TEXT
 from raft.actor_messages import Applied, Propose, Read
 from tests.kvstore.gateway.lone_gateway import FOLLOWS, OK, Node
@@ -102,8 +102,8 @@ def test_a_quiet_user_is_quick_beside_a_flood_and_the_loud_one_keeps_its_rate(de
     both = leader.rates({LOUD: 3000, QUIET: 1})
     assert 1 / both[QUIET] < 5 * (delay_seconds + leader.write_seconds)
     assert both[LOUD] > 0.75 * alone and alone > 0.85 / leader.write_seconds
-    own = [body for body in leader.proposed if body.startswith(mark_of(LOUD))]
-    assert own == [mark_of(LOUD) + put_body(0, 0, 0, b"%d" % number, b"") for number in range(len(own))]
+    own = [body for body in leader.proposed if body.startswith(user_tag_of(LOUD))]
+    assert own == [user_tag_of(LOUD) + put_body(0, 0, 0, b"%d" % number, b"") for number in range(len(own))]
 
 
 def test_a_lone_burst_is_proposed_at_once() -> None:
@@ -137,7 +137,7 @@ def test_a_user_with_costly_writes_gets_fewer_of_them() -> None:
 def test_a_renewal_waits_for_no_turn_even_inside_a_frame_of_the_flood() -> None:
     leader, put = flooded(), put_body(0, 0, 0, b"late", b"")
     leader.send(LOUD, [put, keepalive_body([5]), put])
-    assert leader.proposed == [mark_of(LOUD) + keepalive_body([5])]
+    assert leader.proposed == [user_tag_of(LOUD) + keepalive_body([5])]
 
 
 def test_writes_that_wait_are_known_not_to_be_applied() -> None:
@@ -177,18 +177,20 @@ def test_a_user_gets_its_rate_in_order_and_a_change_holds_at_once() -> None:
     assert 90 < rates[LOUD] < 110 and rates[QUIET] > 300 and not leader.refusals
     leader.around.tell(USERS)
     leader.collect()
-    own = [body for body in leader.proposed if body.startswith(mark_of(LOUD))]
+    own = [body for body in leader.proposed if body.startswith(user_tag_of(LOUD))]
     count = leader.sent_count[LOUD]
-    assert own == [mark_of(LOUD) + put_body(0, 0, 0, b"%d" % number, b"") for number in range(count)]
+    assert own == [user_tag_of(LOUD) + put_body(0, 0, 0, b"%d" % number, b"") for number in range(count)]
 
 
 def test_writes_that_cannot_be_in_time_are_refused_at_once_and_so_are_those_of_a_proxy() -> None:
     leader = limited(10)
     leader.put(LOUD, 100, timeout_ms=2400)
-    leader.send(0, [mark_of(11) + put_body(0, 0, 0, b"a", b""), mark_of(13) + put_body(0, 0, 0, b"b", b"")])
+    leader.send(
+        0, [user_tag_of(11) + put_body(0, 0, 0, b"a", b""), user_tag_of(13) + put_body(0, 0, 0, b"b", b"")]
+    )
     late, of_proxy = leader.refusals
     assert late.request_count in (70, 71) and "loud may send 10 requests a second" in late.message
-    assert of_proxy[:3] == (1, 1, protocol.OVERLOADED) and leader.proposed[-1].startswith(mark_of(13))
+    assert of_proxy[:3] == (1, 1, protocol.OVERLOADED) and leader.proposed[-1].startswith(user_tag_of(13))
 
 
 def test_the_bytes_of_answers_count() -> None:
@@ -200,7 +202,7 @@ def test_the_bytes_of_answers_count() -> None:
     assert "1000 bytes a second" in leader.refusals.pop().message
     leader.around.seconds += 2.1
     leader.send(LOUD, [b"read"], kind=protocol.READ)
-    assert leader.sent(Read).bodies == [mark_of(LOUD) + b"read"]
+    assert leader.sent(Read).bodies == [user_tag_of(LOUD) + b"read"]
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -16,7 +16,7 @@ from kvstore.protocol import put_body, remembered_body
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
 from kvstore.protocol.leases import keepalive_body
 from kvstore.protocol.snapshot_requests import Close, Open, encode_snapshot_request
-from kvstore.protocol.users import mark_of, may_body
+from kvstore.protocol.users import may_body, user_tag_of
 from raft.actor_messages import (
     Applied,
     LocalRead,
@@ -42,27 +42,27 @@ def users_answer(revision: int) -> bytes:
 def test_bodies_of_a_user_are_marked_and_root_s_are_not() -> None:
     node = Node()
     node.ask(WEB, protocol.WRITE, PUT, PUT)
-    assert node.sent(Propose).bodies == [mark_of(WEB) + PUT] * 2
+    assert node.sent(Propose).bodies == [user_tag_of(WEB) + PUT] * 2
     node.ask(WEB, protocol.READ, b"read")
-    assert node.sent(Read).bodies == [mark_of(WEB) + b"read"]
+    assert node.sent(Read).bodies == [user_tag_of(WEB) + b"read"]
     node.ask(WEB, protocol.STALE_READ, b"read")
-    assert node.sent(LocalRead).bodies == [mark_of(WEB) + b"read"]
+    assert node.sent(LocalRead).bodies == [user_tag_of(WEB) + b"read"]
     node.ask(0, protocol.WRITE, PUT)
     assert node.sent(Propose).bodies == [PUT]
 
 
 def test_root_acts_for_a_user_and_a_user_for_nobody_else() -> None:
     node = Node()
-    node.ask(0, protocol.WRITE, mark_of(99) + PUT)
-    assert node.sent(Propose).bodies == [mark_of(99) + PUT]
-    for forged in (mark_of(0) + PUT, mark_of(99) + PUT, mark_of(WEB) + PUT):
+    node.ask(0, protocol.WRITE, user_tag_of(99) + PUT)
+    assert node.sent(Propose).bodies == [user_tag_of(99) + PUT]
+    for forged in (user_tag_of(0) + PUT, user_tag_of(99) + PUT, user_tag_of(WEB) + PUT):
         node.ask(WEB, protocol.WRITE, forged, PUT)
-        assert node.sent(Propose).bodies == [mark_of(WEB), mark_of(WEB) + PUT]  # without a command
+        assert node.sent(Propose).bodies == [user_tag_of(WEB), user_tag_of(WEB) + PUT]  # without a command
 
 
 def test_without_a_user_no_marked_write_comes_into_the_log() -> None:
     for node in (Node(known=None), Node(known=None, has_guard=False)):
-        node.ask(0, protocol.WRITE, PUT, mark_of(99) + PUT)
+        node.ask(0, protocol.WRITE, PUT, user_tag_of(99) + PUT)
         assert node.answers() == [protocol_codes.OVERLOADED]
 
 
@@ -75,16 +75,16 @@ def test_a_node_without_keys_takes_connections_as_they_are() -> None:
 @pytest.mark.parametrize("number", [0, WEB])
 def test_renewals_are_gathered_whoever_they_are_from(number: int) -> None:
     node = Node()
-    mark = mark_of(number) if number else b""
+    mark = user_tag_of(number) if number else b""
     node.ask(number, protocol.WRITE, keepalive_body([1]))
     assert node.sent(Propose).bodies == [mark + keepalive_body([1])]
     node.ask(number, protocol.WRITE, keepalive_body([2]))
-    node.ask(0, protocol.WRITE, mark_of(99) + keepalive_body([3]))
+    node.ask(0, protocol.WRITE, user_tag_of(99) + keepalive_body([3]))
     assert node.around.take(Propose) == []
     node.around.seconds += GATHER_SECONDS
     node.around.actor.on_deadline()
     node.around.end_turn()
-    assert node.sent(Propose).bodies == [mark + keepalive_body([2]), mark_of(99) + keepalive_body([3])]
+    assert node.sent(Propose).bodies == [mark + keepalive_body([2]), user_tag_of(99) + keepalive_body([3])]
 
 
 def test_at_low_space_the_result_of_a_session_is_asked_for_its_user() -> None:
@@ -100,8 +100,8 @@ def test_at_low_space_the_result_of_a_session_is_asked_for_its_user() -> None:
     }
     refusal = node.around.actor._space_alarm.refusal()  # type: ignore[attr-defined]
     assert happened == {
-        Propose: [mark_of(WEB) + delete],
-        Read: [mark_of(WEB) + remembered_body(1, 1, refusal)],
+        Propose: [user_tag_of(WEB) + delete],
+        Read: [user_tag_of(WEB) + remembered_body(1, 1, refusal)],
     }
 
 
@@ -110,7 +110,7 @@ def test_an_operator_s_request_begins_once_the_user_is_known_to_have_the_right()
     for request in (MoveLeader("b"), ListMembers()):
         node.ask(WEB, protocol.ADMIN, encode_admin(request))
         question = node.sent(Read)
-        assert question.bodies == [mark_of(WEB) + may_body(OPERATION)]
+        assert question.bodies == [user_tag_of(WEB) + may_body(OPERATION)]
         [ticket] = question.tickets
         node.around.tell(Applied([(ticket, 0, 1, DENIED)]), actor="applier")
         assert node.answers() == [msgpack.unpackb(DENIED)]
@@ -148,7 +148,7 @@ def test_a_snapshot_is_for_users_who_may_read_everything() -> None:
     node = Node()
     node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Open(bytes(16))))
     question = node.sent(Read)
-    assert question.bodies == [mark_of(WEB) + may_body(READS_ALL)]
+    assert question.bodies == [user_tag_of(WEB) + may_body(READS_ALL)]
     node.around.tell(Applied([(question.tickets[0], 0, 1, OK)]), actor="applier")
     assert node.sent(OpenSnapshot) == OpenSnapshot(question.tickets[0], bytes(16))
     node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Close(bytes(16))))

@@ -10,7 +10,7 @@ from kvstore import protocol, protocol_codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol.leases import grant_body, revoke_body
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from raft.actor_messages import Applied, Committed
@@ -85,10 +85,10 @@ def test_what_operators_and_administrators_did_is_written_once(caplog: pytest.Lo
     node.apply(
         change(protocol_codes.GRANT, "web", *admin), change(protocol_codes.ADD_KEY, "web", b"host-a", KEY)
     )
-    node.apply(grant_body(0, 0, 0, 60, 5), mark_of(3) + grant_body(0, 0, 0, 60, 6))
-    node.apply(mark_of(3) + revoke_body(0, 0, 0, 6))  # its own
-    node.apply(mark_of(3) + revoke_body(0, 0, 0, 5))
-    node.apply(mark_of(1) + change(protocol_codes.SET_PASSWORD, "web", b"$2b$secret"))  # root, for web
+    node.apply(grant_body(0, 0, 0, 60, 5), user_tag_of(3) + grant_body(0, 0, 0, 60, 6))
+    node.apply(user_tag_of(3) + revoke_body(0, 0, 0, 6))  # its own
+    node.apply(user_tag_of(3) + revoke_body(0, 0, 0, 5))
+    node.apply(user_tag_of(1) + change(protocol_codes.SET_PASSWORD, "web", b"$2b$secret"))  # root, for web
     node.apply(change(protocol_codes.ADD_USER, "web"), protocol.compact_body(0, 0, 0, 99))  # both are refused
     node.apply(protocol.put_body(0, 0, 0, b"k", b"v"), protocol.compact_body(0, 0, 0, 2))
     assert audited(caplog) == [

@@ -16,7 +16,7 @@ from kvstore.protocol import MalformedFrame, clients
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import user_tag_of
 from kvstore.protocol.watch import stream_topic
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 
@@ -26,7 +26,7 @@ def bodies_with(key: bytes) -> list[tuple[bytes, bool]]:
     compare = encode_list([(3, 0, key, b"", 70_000)])
     return [
         (protocol.put_body(2**40, 300, 299, key, bytes(2000)), True),
-        (mark_of(7) + protocol.delete_body(1, 2, 1, key), True),
+        (user_tag_of(7) + protocol.delete_body(1, 2, 1, key), True),
         (transaction_body(1, 2, 1, compare, put, b""), True),
         (transaction_body(1, 2, 1, b"", put, b""), True),
         (read_transaction_body(compare, b"", b""), False),

@@ -12,7 +12,7 @@ from kvstore import protocol, protocol_codes
 from kvstore.key_files import ClusterKeys, key_text, pair_of
 from kvstore.protocol import Refusal, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body, keepalive_body, revoke_body, time_to_live_body
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from tests.harness.memory_cluster import STEP_SECONDS, Caller, MemoryCluster
 from tests.kvstore.node.admin_requests import ADMIN_REQUESTS
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, core_of, machine_of
@@ -154,15 +154,17 @@ def test_a_user_who_marks_its_requests_acts_for_nobody(cluster: MemoryCluster) -
     numbers = machine_of(cluster, cluster.leader()).users.public_keys()
     put, get = protocol.put_body(0, 0, 0, b"/b", b"v"), protocol.range_body(b"/b")
     for number in (0, numbers[WEB], numbers[OTHER]):
-        assert codes_of(leader_of(cluster, WEB), protocol.WRITE, mark_of(number) + put) == [
+        assert codes_of(leader_of(cluster, WEB), protocol.WRITE, user_tag_of(number) + put) == [
             protocol_codes.BAD_REQUEST
         ]
-        assert codes_of(leader_of(cluster, WEB), protocol.READ, mark_of(number) + get) == [
+        assert codes_of(leader_of(cluster, WEB), protocol.READ, user_tag_of(number) + get) == [
             protocol_codes.BAD_REQUEST
         ]
     root = cluster.client(cluster.leader())
-    assert codes_of(root, protocol.WRITE, mark_of(numbers[WEB]) + put) == [protocol_codes.PERMISSION_DENIED]
-    assert codes_of(root, protocol.READ, mark_of(numbers[OTHER]) + get) == [protocol_codes.OK]
+    assert codes_of(root, protocol.WRITE, user_tag_of(numbers[WEB]) + put) == [
+        protocol_codes.PERMISSION_DENIED
+    ]
+    assert codes_of(root, protocol.READ, user_tag_of(numbers[OTHER]) + get) == [protocol_codes.OK]
 
 
 @pytest.mark.slow

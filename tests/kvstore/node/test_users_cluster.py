@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, machine_of, make, write
 
@@ -24,7 +24,7 @@ def add_user(cluster: MemoryCluster) -> bytes:
         ],
     )
     assert added[0] == granted[0] == protocol.OK and isinstance(added[2], int)
-    return mark_of(added[2])
+    return user_tag_of(added[2])
 
 
 @pytest.mark.parametrize("seed", range(2))

@@ -15,7 +15,7 @@ import msgpack
 from kvstore import protocol
 from kvstore import protocol_codes as codes
 from kvstore.protocol.key_paths import below, tree_range
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import user_tag_of
 from kvstore.state_machine.query_budget import QueryBudget
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
@@ -269,7 +269,7 @@ def check_log(pair: HistoryPair, read: list[Any], number: int = 0) -> None:
     model, rows, place = pair.model, [], read[4:6]
     is_tree = bool(read[3] & codes.TREE_ONLY)
     while place is not None:
-        body = (mark_of(number) if number else b"") + msgpack.packb([*read[:4], *place, *read[6:]])
+        body = (user_tag_of(number) if number else b"") + msgpack.packb([*read[:4], *place, *read[6:]])
         result = msgpack.unpackb(pair.machine.query([body])[0])
         if not model.may_read(number, *read[1:3], is_tree=is_tree):
             assert result[0] == codes.PERMISSION_DENIED
@@ -335,7 +335,7 @@ def disturbed_log(pair: HistoryPair, chance: Random) -> None:
 def change(pair: HistoryPair, chance: Random) -> None:
     revision, pair.number = pair.some_revision(chance), pair.some_number(chance)
     expected = pair.model.query([codes.CHANGE, revision, b""], pair.number)
-    mark, rows, from_key, more = mark_of(pair.number) if pair.number else b"", [], b"", True
+    mark, rows, from_key, more = user_tag_of(pair.number) if pair.number else b"", [], b"", True
     while more and expected[0] == codes.OK:
         [given] = pair.machine.query([mark + msgpack.packb([codes.CHANGE, revision, from_key])])
         *head, more, page, stamp = msgpack.unpackb(given)

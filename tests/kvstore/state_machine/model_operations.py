@@ -18,7 +18,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.protocol import IGNORE_LEASE, IGNORE_VALUE, PREV_KV, PUT, RANGE, TXN
-from kvstore.protocol.users import mark_of
+from kvstore.protocol.users import user_tag_of
 from kvstore.protocol_codes import INTERNAL_BYTE
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.state_machine import StoreMachine
@@ -75,7 +75,7 @@ class Pair:
         return result
 
     def _mark(self) -> bytes:
-        return mark_of(self.number) if self.number else b""
+        return user_tag_of(self.number) if self.number else b""
 
     def _compare(self, asked: object, given: bytes | None, expected: Result | None) -> Result | None:
         self.story.append((self.number, asked) if self.number else asked)

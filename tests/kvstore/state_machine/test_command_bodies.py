@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kvstore import protocol, protocol_codes
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.watch_plane import WatchPlane
 from tests.kvstore.state_machine.machine_log import Log
@@ -277,7 +277,7 @@ ALMOST_CHANGES = st.tuples(
     st.sampled_from([b"web", b"role"]),
     st.lists(ITEMS | st.sampled_from([b"web", 1, 2]), max_size=4),
 ).map(lambda parts: msgpack.packb([0, 0, 0, protocol_codes.CHANGE_USER, *parts[:2], *parts[2]]))
-MARKS = st.sampled_from([b"", b"", mark_of(2), mark_of(3), mark_of(4), mark_of(2)[:5]])
+MARKS = st.sampled_from([b"", b"", user_tag_of(2), user_tag_of(3), user_tag_of(4), user_tag_of(2)[:5]])
 
 
 @pytest.mark.slow

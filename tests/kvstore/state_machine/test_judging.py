@@ -9,7 +9,7 @@ import pytest
 from kvstore import protocol, protocol_codes
 from kvstore.protocol import history, leases
 from kvstore.protocol.command_decoding import _READ_CHECKS, _WRITE_CHECKS
-from kvstore.protocol.users import mark_of, user_body, users_body
+from kvstore.protocol.users import user_body, user_tag_of, users_body
 from kvstore.protocol_codes import (
     LEASE_KEYS,
     OK,
@@ -29,7 +29,7 @@ class World:
     def __init__(self) -> None:
         self.log = UserLog()
         self.log.apply(*history.version_bodies(4, 1000))
-        mark = mark_of(self.log.add("stranger"))
+        mark = user_tag_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
         self.log.put(b"/b", lease=FOREIGN_LEASE)
@@ -40,12 +40,12 @@ class World:
             self.sessions[name] = self.write(name, protocol.open_session_body(b"%016d" % number))[2]
 
     def write(self, name: str, body: bytes) -> list[Any]:
-        [result] = self.log.apply(mark_of(self.users[name]) + body)
+        [result] = self.log.apply(user_tag_of(self.users[name]) + body)
         found: list[Any] = result
         return found
 
     def read(self, name: str, body: bytes) -> list[Any]:
-        return self.log.ask(mark_of(self.users[name]) + body)
+        return self.log.ask(user_tag_of(self.users[name]) + body)
 
 
 def test_the_table_has_every_operation() -> None:
@@ -114,7 +114,7 @@ def test_root_acts_for_a_user_in_its_own_session_and_no_key_can() -> None:
         put = protocol.put_body(session, first, 1, b"/app/a", b"")
         assert world.write(name, put)[0] == code
         assert world.read(name, protocol.remembered_body(session, 1, b"\x91\x00"))[0] == code
-        mark = mark_of(world.users[name])
+        mark = user_tag_of(world.users[name])
         puts = [mark + protocol.put_body(session, first + more, 1, b"/app/a", b"") for more in range(1, 30)]
         assert {result[0] for result in world.log.apply(*puts)} == {code}
 
@@ -143,7 +143,7 @@ def test_a_lease_shows_its_owner_only_the_keys_that_it_may_read() -> None:
 
 def test_many_puts_in_the_session_of_another_user_are_refused_too() -> None:
     world = World()
-    mark = mark_of(world.users["steward"])
+    mark = user_tag_of(world.users["steward"])
     for session, code in (
         (world.sessions["owner"], protocol.SESSION_EXPIRED),
         (world.sessions["steward"], OK),
@@ -168,7 +168,7 @@ def test_a_user_that_is_added_again_has_no_sessions_and_leases_of_before() -> No
 def test_a_removal_holds_for_every_write_behind_it() -> None:
     """Also for those that are applied together with it."""
     world = World()
-    mark, session = mark_of(world.users["owner"]), world.sessions["owner"]
+    mark, session = user_tag_of(world.users["owner"]), world.sessions["owner"]
     puts = [mark + protocol.put_body(session, number, 1, b"/app/a", b"") for number in range(1, 121)]
     revoke = user_body(0, 0, 0, protocol_codes.REVOKE, "owner", WRITES, *APP)
     remove = user_body(0, 0, 0, protocol_codes.REMOVE_USER, "owner")
@@ -233,17 +233,17 @@ def test_passwords_are_shown_only_to_those_who_may_change_them() -> None:
 def test_a_broken_mark_is_refused() -> None:
     world = World()
     put = protocol.put_body(0, 0, 0, b"/b", b"")
-    owner, admin = mark_of(world.users["owner"]), mark_of(world.users["admin"])
+    owner, admin = user_tag_of(world.users["owner"]), user_tag_of(world.users["admin"])
     tick = leases.tick_body(9000, 1)
     before = world.log.machine.digest()
     for body in (
         *(owner[:length] for length in range(2, 11)),
         owner + admin + put,
-        owner + mark_of(0) + put,
+        owner + user_tag_of(0) + put,
         owner + tick,
         admin + tick,
-        mark_of(0) + put,
-        mark_of(1 << 63) + put,
+        user_tag_of(0) + put,
+        user_tag_of(1 << 63) + put,
         admin + admin,
     ):
         assert world.log.apply(body)[0][0] in (protocol.BAD_REQUEST, PERMISSION_DENIED)
@@ -253,5 +253,5 @@ def test_a_broken_mark_is_refused() -> None:
 
 def test_without_users_a_mark_is_malformed_as_it_was_for_older_nodes() -> None:
     log = UserLog()
-    body = mark_of(5) + protocol.put_body(0, 0, 0, b"a", b"")
+    body = user_tag_of(5) + protocol.put_body(0, 0, 0, b"a", b"")
     assert log.apply(body)[0][0] == log.ask(body)[0] == protocol.BAD_REQUEST

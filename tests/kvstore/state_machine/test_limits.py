@@ -15,7 +15,7 @@ from kvstore.errors import QuotaExceeded, TooManyLeases, error_of_result
 from kvstore.protocol import leases, limits, put_body
 from kvstore.protocol.key_paths import is_at_or_below
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
-from kvstore.protocol.users import mark_of, users_body
+from kvstore.protocol.users import user_tag_of, users_body
 from kvstore.protocol_codes import OK, SET_LIMIT, UPGRADE_NEEDED
 from kvstore.state_machine import lease_commands, quotas
 from kvstore.state_machine.chores import Chores
@@ -69,7 +69,7 @@ def test_before_version_3_a_new_command_changes_as_little_as_on_a_node_that_does
 
 def test_before_version_3_a_removal_succeeds_and_a_user_without_the_right_is_told_so() -> None:
     log = UserLog()
-    mark = mark_of(log.add("web"))
+    mark = user_tag_of(log.add("web"))
     removal, refusal = log.apply(quota(b"/a"), mark + quota(b"/a", 5))
     assert (removal[:3], refusal[0]) == ([OK, 1, 0], codes.PERMISSION_DENIED)
 
@@ -158,7 +158,7 @@ def test_the_keys_of_a_large_path_are_counted_in_portions(monkeypatch: pytest.Mo
 
 def test_a_user_sees_only_the_quotas_of_what_it_may_read() -> None:
     log = switched()
-    mark = mark_of(log.add("web", (codes.READS, *APP)))
+    mark = user_tag_of(log.add("web", (codes.READS, *APP)))
     log.apply(*(quota(path, 9) for path in (b"", b"/app", b"/app/x", b"/secret")))
     assert [row[0] for row in log.ask(mark + limits.quotas_body())[2]] == [b"/app", b"/app/x"]
 
@@ -166,7 +166,7 @@ def test_a_user_sees_only_the_quotas_of_what_it_may_read() -> None:
 def test_only_a_writer_is_also_told_of_the_quotas_above_its_path() -> None:
     log = switched()
     rights = {"reader": codes.READS, "writer": codes.READS | codes.WRITES}
-    reader, writer = (mark_of(log.add(name, (may, *APP))) for name, may in rights.items())
+    reader, writer = (user_tag_of(log.add(name, (may, *APP))) for name, may in rights.items())
     log.apply(*(quota(path, 9) for path in (b"", b"/ap", b"/app", b"/app-x", b"/secret")))
     assert len(log.ask(reader + limits.quotas_body())) == 3
     lists = log.ask(writer + limits.quotas_body())[2:]
@@ -210,7 +210,7 @@ def test_one_user_may_fill_the_leases_and_a_reserve_stays_for_others(monkeypatch
     monkeypatch.setattr(lease_commands, "MAX_LEASES", 100)
     monkeypatch.setattr(lease_commands, "RESERVED_LEASES", 24)
     log = UserLog()
-    guest, second, web = (mark_of(log.add(name)) for name in ("guest", "second", "web"))
+    guest, second, web = (user_tag_of(log.add(name)) for name in ("guest", "second", "web"))
     assert granted(log, guest, 149) == 100
     assert granted(log, web, 1) == 0, "as on a node of 0.2"
     log.apply(SWITCH)
@@ -223,7 +223,7 @@ def test_one_user_may_fill_the_leases_and_a_reserve_stays_for_others(monkeypatch
 
 def test_a_limit_of_leases_holds_until_it_or_its_user_is_removed() -> None:
     log = switched()
-    web = mark_of(log.add("web"))
+    web = user_tag_of(log.add("web"))
     assert [log.change(SET_LIMIT, "web", LEASES, 3)[3] for _ in range(2)] == [1, 0]
     log = restored(log)
     assert log.ask(users_body())[5] == [["web", 0, 0, 3, 0]]
@@ -241,7 +241,7 @@ def test_a_limit_of_leases_holds_until_it_or_its_user_is_removed() -> None:
 
 def test_the_leases_of_a_removed_user_end_and_no_later_one_with_the_same_id() -> None:
     log = UserLog()
-    web = mark_of(log.add("web", (codes.WRITES, *APP)))
+    web = user_tag_of(log.add("web", (codes.WRITES, *APP)))
     log.apply(web + leases.grant_body(0, 0, 0, 60, 7), web + put_body(0, 0, 0, b"/app/l", b"", lease=7))
     granted(log, web, 700)
     log.apply(leases.grant_body(0, 0, 0, 60, 1), leases.tick_body(1, log.machine.applied_index + 1))
@@ -257,12 +257,12 @@ def test_the_leases_of_a_removed_user_end_and_no_later_one_with_the_same_id() ->
 
 def test_the_owner_of_a_lease_is_told_to_those_who_may_read_one_of_its_keys() -> None:
     log = UserLog()
-    web, other = (mark_of(log.add(name, (3, *APP))) for name in ("web", "other"))
+    web, other = (user_tag_of(log.add(name, (3, *APP))) for name in ("web", "other"))
     log.apply(*(mark + leases.grant_body(0, 0, 0, 60, n) for n, mark in enumerate((b"", web, web, other), 1)))
     log.put(b"/app/lock", lease=2)
     log.put(b"/secret", lease=3)
     assert log.ask(limits.lease_owners_body())[2] == [["root", [1]], ["web", [2, 3]], ["other", [4]]]
-    key = mark_of(log.change(codes.ADD_KEY, "other", b"main", b"k" * 32)[2])
+    key = user_tag_of(log.change(codes.ADD_KEY, "other", b"main", b"k" * 32)[2])
     assert log.ask(key + limits.lease_owners_body(range(1, 6)))[2] == [["web", [2]], ["other", [4]]]
 
 

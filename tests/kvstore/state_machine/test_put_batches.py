@@ -11,7 +11,7 @@ import pytest
 from kvstore import protocol, protocol_codes
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, put_body
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES, decode_write
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine import put_batches
 from kvstore.state_machine.put_batches import FEW_PUTS, decode_puts
 from kvstore.state_machine.sessions import Sessions
@@ -121,7 +121,7 @@ def with_users(log: Log) -> tuple[list[int], list[bytes]]:
         "other": [(b"k", b"\x00")],
     }.items():
         log.apply(user_body(0, 0, 0, protocol_codes.ADD_USER, name))
-        marks.append(mark_of(log.machine.applied_index))
+        marks.append(user_tag_of(log.machine.applied_index))
         for right in rights:
             log.apply(
                 user_body(

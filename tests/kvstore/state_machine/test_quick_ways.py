@@ -14,7 +14,7 @@ from kvstore.protocol import open_session_body, put_body, transaction_encoding
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine import reads, state_machine, updates
 from kvstore.store.fast_sorted_inserts import keys_between
 from tests.kvstore.state_machine.machine_log import Log
@@ -35,7 +35,7 @@ def with_a_user() -> tuple[Log, bytes, list[int]]:
         *(user_body(0, 0, 0, codes.GRANT, "web", allows, codes.TREE, path, b"") for allows, path in rights),
         user_body(0, 0, 0, codes.ADD_KEY, "web", b"1", b"k" * 32),
     )
-    mark = mark_of(log.machine.applied_index)
+    mark = user_tag_of(log.machine.applied_index)
     log.apply(mark + grant_body(0, 0, 0, 60, 1), grant_body(0, 0, 0, 60, 2))
     [[_, _, own]] = log.apply(mark + open_session_body(b"w" * 16))
     return log, mark, [own, log.open_session()]

@@ -13,7 +13,7 @@ from kvstore import protocol_codes as codes
 from kvstore.protocol import IGNORE_VALUE, MAX_PUT_BYTES, PREV_KV, put_body
 from kvstore.protocol.history import name_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
-from kvstore.protocol.users import mark_of, user_body
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.protocol.watch import stream_topic
 from kvstore.protocol_codes import (
     ADD_KEY,
@@ -129,7 +129,7 @@ def test_the_time_is_asked_for_behind_what_a_user_may_not_do() -> None:
     log = Log()
     foreign = log.open_session()
     log.apply(user_body(0, 0, 0, ADD_USER, "web"), user_body(0, 0, 0, ADD_KEY, "web", b"1", b"k" * 32))
-    mark = mark_of(log.machine.applied_index)
+    mark = user_tag_of(log.machine.applied_index)
     for session, sequence in ((foreign, 1), (0, 0)):
         body = mark + transaction_body(
             session, sequence, 0, b"", b"", encode_list([(protocol.DELETE, b"k", b"", 0)])

@@ -15,7 +15,7 @@ from kvstore.client.engine.watch import ClusterWatch, TreeWatch
 from kvstore.client.engine.watches import Phase, Watch, Watches
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
-from kvstore.protocol.users import Right, mark_of, user_body
+from kvstore.protocol.users import Right, user_body, user_tag_of
 from kvstore.protocol.watch import is_tree_topic, parse_stream_topic, stream_topic
 from kvstore.protocol_codes import (
     ADD_USER,
@@ -253,7 +253,7 @@ class JudgedDesk(WatchDesk):
         )
 
     def query(self, name: str, body: bytes) -> bytes:
-        return super().query(name, mark_of(self.number) + body)
+        return super().query(name, user_tag_of(self.number) + body)
 
     def watch_tree(self, path: str) -> TreeWatch:
         watch = TreeWatch(path, 0, progress=False)
