@@ -24,18 +24,24 @@ HANDLE_BYTES: Final = HANDLE.size
 # The most topics of one connection. libzmq keeps each of them in memory.
 MOST_TOPICS: Final = 16_384
 MOST_TOPIC_BYTES: Final = 32 << 20  # of all connections of one key, unless it may do everything
+# libzmq keeps a refused topic, too, until it is withdrawn or its connection ends. A key with more of them
+# than this loses its connections. It is then barred for a while, because a SUB socket would send them all
+# again.
+MOST_REFUSED_BYTES: Final = 4 << 20
+BARRED_SECONDS: Final = 300
+_REFUSED_EXTRA_BYTES: Final = 64  # for each topic, so that short ones are not free
 # When rights shrink, this many topics are judged at once, in about 15 milliseconds.
 MOST_JUDGED_TOPICS: Final = 2048
 
 
 class NoRoom(Exception):
-    """This key has reached its limit of connections. Its client tries again by itself."""
+    """This key has reached its limit of connections, or is barred. Its client tries again by itself."""
 
 
 class KeyedConnection:
     """An open connection that has sent a frame; owned by its KeyedConnections."""
 
-    __slots__ = ("descriptor", "handle", "key_number", "topics", "user_id")
+    __slots__ = ("descriptor", "handle", "key_number", "refused", "topics", "user_id")
 
     def __init__(self, user_id: str, key_number: int, handle: bytes, descriptor: int) -> None:
         self.user_id = user_id
@@ -43,6 +49,7 @@ class KeyedConnection:
         self.handle = handle
         self.descriptor = descriptor
         self.topics: set[bytes] = set()  # for a subscriber: the topics that it was granted
+        self.refused: set[bytes] = set()  # and the others that it has not withdrawn
 
 
 class KeyedConnections:
@@ -53,6 +60,7 @@ class KeyedConnections:
     """
 
     __slots__ = (
+        "_barred_until",
         "_by_descriptor",
         "_extents",
         "_guard",
@@ -61,6 +69,7 @@ class KeyedConnections:
         "_next_number",
         "_opened",
         "_port",
+        "_refused_bytes",
         "_shares",
         "_silent",
         "_subscribers",
@@ -68,6 +77,7 @@ class KeyedConnections:
         "_trusted_from",
         "by_user_id",
         "handles",
+        "late_bytes",
         "left_topics",
     )
 
@@ -92,6 +102,11 @@ class KeyedConnections:
         # By key that has topics: its extent at the last judge_again(), or when it subscribed first.
         self._extents: dict[int, Extent] = {}
         self._topic_bytes: Counter[int] = Counter()  # by key: of the topics of its open connections
+        self._refused_bytes: Counter[int] = Counter()  # the same for refused topics
+        # The same for topics that were read after their connection had ended, perhaps cut in a jam. The
+        # owner clears this whenever it has read all frames.
+        self.late_bytes: Counter[int] = Counter()
+        self._barred_until: dict[int, float] = {}  # by key
         self.left_topics: list[bytes] = []  # of connections that ended; still counted in `_subscribers`
 
     def open(self, descriptor: int) -> None:
@@ -118,6 +133,8 @@ class KeyedConnections:
             key_number = self._guard.admit(self._port, public_key, asked_at)
         if key_number is None:
             return None
+        if self._is_barred(key_number, asked_at):
+            raise NoRoom(f"key={key_number} reason='it kept too many refused subscriptions'")
         if key_number != EVERYTHING and not self._has_room(key_number):
             raise NoRoom(f"key={key_number} most={self._most_of_key}")
         self._key_numbers[public_key] = key_number
@@ -224,6 +241,7 @@ class KeyedConnections:
             self._shares[connection.key_number] -= 1
             self.left_topics += connection.topics
             self._topic_bytes[connection.key_number] -= sum(map(topic_cost, connection.topics))
+            self._refused_bytes[connection.key_number] -= sum(map(_refused_cost, connection.refused))
 
     # Subscriptions.
 
@@ -244,12 +262,42 @@ class KeyedConnections:
             self._topic_bytes[connection.key_number] += topic_cost(topic)
             if connection.key_number not in self._extents:
                 self._extents[connection.key_number] = self._guard.extent_of(connection.key_number)
+            self._forget_refused(connection, topic)
             connection.topics.add(topic)
             self._subscribers[topic] = self._subscribers.get(topic, 0) + 1
         return True
 
+    def note_refused(self, connection: KeyedConnection, topic: bytes, now: float) -> list[int] | None:
+        """If this topic bars the key, forgets the key's connections, and returns their descriptors."""
+        key_number = connection.key_number
+        if key_number == EVERYTHING or topic in connection.refused:
+            return None
+        if connection.handle in self.handles:
+            connection.refused.add(topic)
+            self._refused_bytes[key_number] += _refused_cost(topic)
+        elif self._is_barred(key_number, now):
+            return None
+        else:
+            self.late_bytes[key_number] += _refused_cost(topic)
+        if self._refused_bytes[key_number] + self.late_bytes[key_number] <= MOST_REFUSED_BYTES:
+            return None
+        self._barred_until[key_number] = now + BARRED_SECONDS
+        doomed = [each.descriptor for each in self._by_descriptor.values() if each.key_number == key_number]
+        for descriptor in doomed:
+            self.close(descriptor)
+        return doomed
+
+    def _is_barred(self, key_number: int, now: float) -> bool:
+        return now < self._barred_until.get(key_number, -math.inf)
+
+    def _forget_refused(self, connection: KeyedConnection, topic: bytes) -> None:
+        if topic in connection.refused:
+            connection.refused.remove(topic)
+            self._refused_bytes[connection.key_number] -= _refused_cost(topic)
+
     def unsubscribe(self, connection: KeyedConnection, topic: bytes) -> bool:
         """Returns whether nobody has this topic any more."""
+        self._forget_refused(connection, topic)
         if topic not in connection.topics:
             return False
         connection.topics.remove(topic)
@@ -267,3 +315,7 @@ class KeyedConnections:
         if left:
             self._subscribers[topic] = left
         return not left
+
+
+def _refused_cost(topic: bytes) -> int:
+    return len(topic) + _REFUSED_EXTRA_BYTES

@@ -17,7 +17,7 @@ import struct
 import sys
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import zmq
@@ -27,7 +27,7 @@ from actors.authenticated_connections import KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
 from actors.drop_counters import Counters
 from actors.origins import Origins
-from actors.sockets import Socket, cut, descriptor
+from actors.sockets import Socket, cut, descriptor, received_bytes
 from actors.transport import PEER_PORT, TransportLimits
 
 _EVENTS = int(zmq.EVENTS)
@@ -68,6 +68,11 @@ class Connections:
     def __len__(self) -> int:
         """Returns the number of connections, including refused ones."""
         return len(self._young) + len(self._old)
+
+    def __iter__(self) -> Iterator[int]:
+        """Yields the descriptors, those of young connections first."""
+        yield from reversed(self._young)
+        yield from self._old
 
     def __contains__(self, number: object) -> bool:
         return number in self._young or number in self._old
@@ -146,6 +151,7 @@ class ConnectionLimit:
         self._listen_to = listen_to
         self._limits = limits
         self._ports: dict[str, _LimitedPort] = {}
+        self.paused_ports: set[str] = set()  # their new connections wait, as for a key that is not known yet
         self._waiting: deque[_Question] = deque(maxlen=_MOST_WAITING)  # the guard does not know their keys
         self._due: deque[_Question] = deque(maxlen=_MOST_WAITING)  # may be answered now
         self._questions = context.socket(zmq.ROUTER)
@@ -180,6 +186,12 @@ class ConnectionLimit:
 
     def origins(self, port: str) -> Origins:
         return self._ports[port].origins
+
+    def cut_senders(self, port: str, most_bytes: int) -> None:
+        """Cuts the connections that have sent more than this in all. Their clients connect again."""
+        for number in self._ports[port].connections:
+            if received_bytes(number) > most_bytes:
+                cut(number)
 
     def serve(self, counters: Counters) -> bool:
         """Handle the reports, and then answer the questions.
@@ -248,6 +260,9 @@ class ConnectionLimit:
         while self._take_reports(port):  # the report of this connection must come first
             pass
         self._cut_excess(port, counters)
+        if port.name in self.paused_ports:
+            self._waiting.append(question)
+            return
         if port.keyed is not None:
             try:
                 user_id = port.keyed.admit(question.public_key, question.asked_at, question.address)

@@ -12,13 +12,15 @@ from __future__ import annotations
 
 import os
 import socket as posix
+import time
 
 import zmq
 
 from actors import sockets
-from actors.authenticated_connections import KeyedConnection, KeyedConnections
+from actors.authenticated_connections import BARRED_SECONDS, KeyedConnection, KeyedConnections
 from actors.connection_permissions import Guard, KeyPair
 from actors.drop_counters import Counters
+from actors.publisher import Publisher
 from actors.sockets import Socket
 from actors.transport import ONE_LEFT, TransportLimits, is_subscription
 
@@ -33,7 +35,7 @@ Frames = list[tuple[bytes, bytes]]
 class KeyedPort:
     """Owned by a transport with a guard. The ConnectionLimit fills `connections`."""
 
-    __slots__ = ("_is_ahead", "_listener", "_pair", "connections", "name", "names_subscribers", "socket")
+    __slots__ = ("_is_ahead", "_listener", "connections", "name", "names_subscribers", "pair", "socket")
 
     def __init__(
         self, name: str, socket: Socket, listener: posix.socket, guard: Guard, most_of_key: int
@@ -50,20 +52,19 @@ class KeyedPort:
         self._listen_with(guard.pair)
 
     def _listen_with(self, pair: KeyPair) -> None:
-        self._pair = pair
+        self.pair = pair
         sockets.listen_with(self.socket, pair)
         self.socket.set(zmq.USE_FD, os.dup(self._listener.fileno()))  # libzmq closes the one that it is given
 
     def change_pair(self, pair: KeyPair, endpoint: str) -> None:
-        """Listen with another pair, unless it is the same. This breaks all connections.
+        """Listen with another pair. This breaks all connections.
 
         New ones wait in the listener meanwhile, so none is refused.
         """
-        if pair != self._pair:
-            self.socket.unbind(endpoint)
-            self.connections.close_all()
-            self._listen_with(pair)
-            sockets.bind(self.socket, endpoint)
+        self.socket.unbind(endpoint)
+        self.connections.close_all()
+        self._listen_with(pair)
+        sockets.bind(self.socket, endpoint)
 
     def judge_again(self) -> None:
         for descriptor in self.connections.judge_again():
@@ -104,17 +105,19 @@ class KeyedPort:
                     return taken, False  # as for a port without keys
         return taken, True
 
-    def receive_subscriptions(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
+    def receive_subscriptions(
+        self, publisher: Publisher, limits: TransportLimits, counters: Counters
+    ) -> tuple[Frames, bool]:
         """Receives and judges subscriptions. Returns the granted ones, and each topic's last unsubscribe."""
         connections = self.connections
         taken = [(b"", b"\0" + topic) for topic in connections.take_gone_topics(limits.drain_frames)]
         if connections.left_topics:
             return taken, True  # a new subscription to one of them has to come later
         for _ in range(limits.drain_frames):
-            try:
-                frame = self.socket.recv(_DONTWAIT, copy=False)
-            except zmq.Again:
-                self._is_ahead = False
+            if (frame := publisher.receive()) is None:
+                if not publisher.is_away:  # otherwise frames may be left
+                    self._is_ahead = False
+                    connections.late_bytes.clear()
                 return taken, False
             payload, connection = frame.bytes, self._subscriber(frame)
             if frame.more or not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
@@ -143,6 +146,11 @@ class KeyedPort:
             self.socket.set(zmq.SUBSCRIBE, topic)
             return True
         counters.report("subscription_refused", f"port={self.name} key={connection.key_number}")
+        if (descriptors := self.connections.note_refused(connection, topic, time.monotonic())) is not None:
+            detail = f"port={self.name} key={connection.key_number} seconds={BARRED_SECONDS}"
+            counters.report("subscriber_barred", f"{detail} remedy='unsubscribe from what is refused'")
+            for descriptor in descriptors:
+                sockets.cut(descriptor)
         return False
 
     def _subscriber(self, frame: zmq.Frame) -> KeyedConnection | None:

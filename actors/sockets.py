@@ -15,6 +15,8 @@ import os
 import re
 import socket as posix
 import stat
+import struct
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -37,6 +39,7 @@ NODES_THREAD = 1 << 0
 CLIENTS_THREAD = 1 << 1
 IO_THREADS = 2
 
+_TCP_INFO = struct.Struct("=128xQ")  # up to tcpi_bytes_received, in Linux's struct tcp_info
 _TCP = re.compile(r"tcp://(?P<host>[^;/]+):(?P<port>[0-9]+)")
 
 Socket = zmq.Socket[bytes]
@@ -305,6 +308,19 @@ def cut(number: int) -> None:
             connection.shutdown(posix.SHUT_RDWR)
         finally:
             connection.detach()
+
+
+def received_bytes(number: int) -> int:
+    """Returns how much a connection has received; 0 if the system does not tell, as for a socket file."""
+    with suppress(OSError, struct.error):
+        connection = posix.socket(fileno=number)
+        try:
+            if sys.platform == "linux":
+                info = connection.getsockopt(posix.IPPROTO_TCP, posix.TCP_INFO, _TCP_INFO.size)
+                return int(_TCP_INFO.unpack(info)[0])
+        finally:
+            connection.detach()
+    return 0
 
 
 def descriptor(socket: Socket) -> int:

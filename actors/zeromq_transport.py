@@ -2,7 +2,7 @@
 
 Within a node, every actor has a ROUTER bound to inproc://, and every sender a DEALER to it. Between nodes,
 each node has one ROUTER, and two DEALERs for each peer, one of them for express frames. All sockets belong to
-the thread of the loop.
+the thread of the loop; only a publisher is lent to another one.
 
 The loop waits with one poll() of the *descriptors* of the sockets that face outward. Asking each socket would
 cost two system calls per socket, up to half of all in a wait. A descriptor signals once when something new
@@ -25,7 +25,7 @@ import zmq
 
 from actors import sockets
 from actors.address import ANYBODY
-from actors.authenticated_connections import HANDLE_BYTES
+from actors.authenticated_connections import HANDLE_BYTES, MOST_REFUSED_BYTES
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
 from actors.drop_counters import Counters
@@ -36,6 +36,7 @@ from actors.origins import Origins, address_at
 from actors.peer_link import PeerLink, Sender
 from actors.peer_public_key_search import PeerKeys
 from actors.private_port import PrivatePort
+from actors.publisher import Publisher
 from actors.sockets import Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
@@ -45,6 +46,7 @@ _POLLIN = int(zmq.POLLIN)
 _DONTWAIT = int(zmq.DONTWAIT)
 _SENDMORE = int(zmq.DONTWAIT | zmq.SNDMORE)
 _SETTLE_SECONDS = 0.002
+_JAM_LOOK_SECONDS = 0.1
 _AWAKE_SECONDS = 0.0009  # less than the shortest timeout of a poll
 
 
@@ -93,6 +95,7 @@ class ZeroMqTransport:
         self._senders: dict[tuple[str, str], Sender] = {}
         self.mail: defaultdict[str, int] = defaultdict(int)  # waiting frames by actor, without zeros
         self._ports: dict[str, Port] = {}
+        self._publishers: dict[str, Publisher] = {}  # by port
         self.ready_ports: set[str] = set()  # the last wait found frames, or the last receive left some
         # Ports that were sent to since they were last asked: sending may have used up their signal.
         self._unsure: set[str] = set()
@@ -135,7 +138,9 @@ class ZeroMqTransport:
         self._open(port, sockets.client_listener(self._context, self.limits), endpoint)
 
     def open_publisher(self, port: str, endpoint: str) -> None:
-        self._open(port, sockets.publisher_listener(self._context, self.limits), endpoint)
+        socket = sockets.publisher_listener(self._context, self.limits)
+        self._open(port, socket, endpoint)
+        self._publishers[port] = Publisher(port, socket, self._poller, self.wake, self._counters)
 
     def open_door(self, port: str, address: str) -> int:
         """Returns a descriptor by which a child connects to this client port, as if from `address`.
@@ -251,7 +256,10 @@ class ZeroMqTransport:
         if self._guard is None:
             return
         for name, port in self._keyed.items():
-            port.change_pair(self._guard.pair, self._ports[name].endpoint)
+            if port.pair != self._guard.pair:
+                if name in self._publishers:
+                    self._publishers[name].take_back()
+                port.change_pair(self._guard.pair, self._ports[name].endpoint)
             port.judge_again()
             self.ready_ports.add(name)  # topics may have lost their last subscriber
         for peer in self._peers.values():
@@ -305,6 +313,11 @@ class ZeroMqTransport:
             name = self._unsure.pop()
             if int(self._ports[name].socket.get(_EVENTS)) & _POLLIN:
                 self.ready_ports.add(name)
+        for name, publisher in self._publishers.items():
+            if publisher.end_turn():
+                self.ready_ports.add(name)
+            if publisher.is_away or name in self._connection_limit.paused_ports:
+                timeout_seconds = self._clear_jam(name, publisher, timeout_seconds)
         if self._resting:
             timeout_seconds = self._end_rests(timeout_seconds)
         if self.mail or self.ready_ports or self._limit_is_due or self.peer_changes:
@@ -322,6 +335,17 @@ class ZeroMqTransport:
         if self._limit_is_due:
             self._limit_is_due = self._connection_limit.serve(self._counters)
             self.ready_ports |= {name for name, port in self._keyed.items() if port.connections.left_topics}
+
+    def _clear_jam(self, port: str, publisher: Publisher, timeout_seconds: float | None) -> float | None:
+        """Keeps new work from a jammed publisher. Returns the timeout, cut to the time of the next look."""
+        limit = self._connection_limit
+        if publisher.notices_jam(time.monotonic()):
+            limit.paused_ports.add(port)
+            limit.cut_senders(port, MOST_REFUSED_BYTES)
+        elif port in limit.paused_ports and not publisher.is_jammed:
+            limit.paused_ports.remove(port)
+            self.judge_waiting()
+        return _JAM_LOOK_SECONDS if timeout_seconds is None else min(timeout_seconds, _JAM_LOOK_SECONDS)
 
     def stay_awake(self) -> None:
         self._stays_awake = True
@@ -466,16 +490,7 @@ class ZeroMqTransport:
         return is_taken
 
     def publish(self, port: str, parts: list[bytes]) -> bool:
-        send = self._ports[port].send
-        self._unsure.add(port)
-        try:
-            for part in parts[:-1]:
-                send(part, _SENDMORE)
-            send(parts[-1], _DONTWAIT)
-        except zmq.Again:
-            self._counters.report("publisher_full", f"port={port}")
-            return False
-        return True
+        return self._publishers[port].publish(parts)
 
     # Receiving. A receive that finds nothing raises an exception, which takes as long as receiving three
     # frames.
@@ -534,9 +549,7 @@ class ZeroMqTransport:
     def _drain_subscriptions(self, port: Port) -> list[tuple[bytes, bytes]]:
         taken: list[tuple[bytes, bytes]] = []
         for _ in range(self.limits.drain_frames):
-            try:
-                frame = port.socket.recv(_DONTWAIT, copy=False)
-            except zmq.Again:
+            if (frame := self._publishers[port.name].receive()) is None:
                 self.ready_ports.discard(port.name)
                 return taken
             payload = frame.bytes
@@ -549,8 +562,10 @@ class ZeroMqTransport:
 
     def _drain_keyed(self, port: Port) -> list[tuple[bytes, bytes]]:
         keyed = self._keyed[port.name]
-        receive = keyed.receive_subscriptions if port.socket.type == zmq.XPUB else keyed.receive
-        taken, may_have_more = receive(self.limits, self._counters)
+        if (publisher := self._publishers.get(port.name)) is None:
+            taken, may_have_more = keyed.receive(self.limits, self._counters)
+        else:
+            taken, may_have_more = keyed.receive_subscriptions(publisher, self.limits, self._counters)
         (self.ready_ports.add if may_have_more else self.ready_ports.discard)(port.name)
         return taken
 
@@ -558,6 +573,8 @@ class ZeroMqTransport:
         """Close all sockets; waits at most as long as the client ports linger."""
         if self._context.closed:
             return
+        for publisher in self._publishers.values():
+            publisher.close()
         for port in self._ports.values():
             port.socket.disable_monitor()
             port.socket.close()

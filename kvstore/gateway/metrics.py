@@ -42,9 +42,9 @@ _FIELDS: Final = {
     "process_start_time_seconds": "started_at",
 }
 
-# A loop's counters that are not losses: refused keys and subscriptions, and the duration of turns.
+# A loop's counters that are not losses: refused keys and subscriptions, and what was slow.
 _DENIED: Final = ("key_refused", "subscription_refused")
-_NO_LOSSES: Final = frozenset({*_DENIED, "slow_turn", "turn_max_microseconds"})
+_NO_LOSSES: Final = frozenset({*_DENIED, "publisher_jammed", "slow_turn", "turn_max_microseconds"})
 
 
 class RequestMeter:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.actors.world import MemoryWorld, SocketWorld, World
+from tests.actors.world import DEADLINE_SECONDS, MemoryWorld, SocketWorld, World
 
 
 @pytest.fixture(params=[MemoryWorld, SocketWorld], ids=["memory", "sockets"])
@@ -27,3 +27,9 @@ def sockets() -> Iterator[SocketWorld]:
 @pytest.fixture
 def memory() -> MemoryWorld:
     return MemoryWorld()
+
+
+@pytest.fixture(autouse=True)
+def _patient_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Tests count turns. So a turn must do the same, however late a publisher's thread gets a processor."""
+    monkeypatch.setattr("actors.publisher.PATIENCE_SECONDS", DEADLINE_SECONDS)

@@ -179,9 +179,12 @@ async def subscriptions(greedy: Greedy) -> None:
 
 
 async def long_subscriptions(greedy: Greedy) -> None:
-    """No limit bounds what libzmq keeps of the refused ones: see "Watchers that do not read" in the
-    manual."""
     _subscribe(greedy, _keys(greedy, more_than("watch_bytes", topic_cost(bytes(4000))), 4000))
+
+
+async def refused_subscriptions(greedy: Greedy) -> None:
+    """Sends many times its limit, and withdraws nothing. That keeps libzmq busy for seconds."""
+    await asyncio.to_thread(_subscribe, greedy, _keys(greedy, more_than("watch_bytes", 4000), 4000))
 
 
 async def waiting_requests(greedy: Greedy) -> None:

@@ -41,6 +41,7 @@ HOGS = {
     hogs.front_watched_ranges: False,
     hogs.subscriptions: True,
     hogs.long_subscriptions: True,
+    hogs.refused_subscriptions: False,
     hogs.waiting_requests: True,
     hogs.front_waiting_requests: False,
     hogs.unread_answers: True,
