@@ -133,4 +133,5 @@ nav:
           - docs/decisions/0026-all-founders-or-none.md
           - docs/decisions/0027-no-compiled-build.md
           - docs/decisions/0028-the-version-of-etcd.md
+          - docs/decisions/0029-subscriptions-in-a-thread.md
       - CHANGELOG.md
