@@ -74,7 +74,7 @@ Release and upkeep
 Long tests of the cluster
   make sim [SEEDS=100] [FIRST=1] [SECONDS=30]
                     the simulator, with random faults for each seed, on all cores; a second for each seed
-  make faults [PICKS=4]
+  make faults [PICKS=24]
                     every disk fault at every point of the write path, on real files; some minutes
   make lab [MINUTES=5] [SEED=N]
                     real nodes and clients, with a network between them that fails in all ways

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import math
 import struct
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Set
 from typing import Final
 
 from actors.connection_permissions import EVERYTHING, DetailedGuard, Extent, Guard
+from actors.refused_topics import RefusedTopics
 from actors.transport import topic_cost
 
 # These two numbers begin the name by which the owner of a port knows a connection.
@@ -24,12 +25,9 @@ HANDLE_BYTES: Final = HANDLE.size
 # The most topics of one connection. libzmq keeps each of them in memory.
 MOST_TOPICS: Final = 16_384
 MOST_TOPIC_BYTES: Final = 32 << 20  # of all connections of one key, unless it may do everything
-# libzmq keeps a refused topic, too, until it is withdrawn or its connection ends. A key with more of them
-# than this loses its connections. It is then barred for a while, because a SUB socket would send them all
-# again.
-MOST_REFUSED_BYTES: Final = 4 << 20
+# A key with too many refused topics loses its connections. It is then barred for this long, because a SUB
+# socket would send them all again.
 BARRED_SECONDS: Final = 300
-_REFUSED_EXTRA_BYTES: Final = 64  # for each topic, so that short ones are not free
 # When rights shrink, this many topics are judged at once, in about 15 milliseconds.
 MOST_JUDGED_TOPICS: Final = 2048
 
@@ -65,11 +63,12 @@ class KeyedConnections:
         "_extents",
         "_guard",
         "_key_numbers",
+        "_late",
         "_most_of_key",
         "_next_number",
         "_opened",
         "_port",
-        "_refused_bytes",
+        "_refused",
         "_shares",
         "_silent",
         "_subscribers",
@@ -77,7 +76,6 @@ class KeyedConnections:
         "_trusted_from",
         "by_user_id",
         "handles",
-        "late_bytes",
         "left_topics",
     )
 
@@ -102,10 +100,9 @@ class KeyedConnections:
         # By key that has topics: its extent at the last judge_again(), or when it subscribed first.
         self._extents: dict[int, Extent] = {}
         self._topic_bytes: Counter[int] = Counter()  # by key: of the topics of its open connections
-        self._refused_bytes: Counter[int] = Counter()  # the same for refused topics
-        # The same for topics that were read after their connection had ended, perhaps cut in a jam. The
-        # owner clears this whenever it has read all frames.
-        self.late_bytes: Counter[int] = Counter()
+        self._refused: defaultdict[int, RefusedTopics] = defaultdict(RefusedTopics)  # by key
+        # By key: topics that were read after their connection had ended, perhaps because it was cut in a jam.
+        self._late: defaultdict[int, set[bytes]] = defaultdict(set)
         self._barred_until: dict[int, float] = {}  # by key
         self.left_topics: list[bytes] = []  # of connections that ended; still counted in `_subscribers`
 
@@ -241,7 +238,8 @@ class KeyedConnections:
             self._shares[connection.key_number] -= 1
             self.left_topics += connection.topics
             self._topic_bytes[connection.key_number] -= sum(map(topic_cost, connection.topics))
-            self._refused_bytes[connection.key_number] -= sum(map(_refused_cost, connection.refused))
+            for topic in connection.refused:
+                self._refused[connection.key_number].remove(topic)
 
     # Subscriptions.
 
@@ -270,16 +268,12 @@ class KeyedConnections:
     def note_refused(self, connection: KeyedConnection, topic: bytes, now: float) -> list[int] | None:
         """If this topic bars the key, forgets the key's connections, and returns their descriptors."""
         key_number = connection.key_number
-        if key_number == EVERYTHING or topic in connection.refused:
+        if key_number == EVERYTHING or self._is_barred(key_number, now):
             return None
-        if connection.handle in self.handles:
-            connection.refused.add(topic)
-            self._refused_bytes[key_number] += _refused_cost(topic)
-        elif self._is_barred(key_number, now):
-            return None
-        else:
-            self.late_bytes[key_number] += _refused_cost(topic)
-        if self._refused_bytes[key_number] + self.late_bytes[key_number] <= MOST_REFUSED_BYTES:
+        if topic not in (topics := self._refused_topics(connection)):
+            topics.add(topic)
+            self._refused[key_number].add(topic)
+        if not self._refused[key_number].are_too_many(MOST_TOPIC_BYTES):
             return None
         self._barred_until[key_number] = now + BARRED_SECONDS
         doomed = [each.descriptor for each in self._by_descriptor.values() if each.key_number == key_number]
@@ -290,10 +284,20 @@ class KeyedConnections:
     def _is_barred(self, key_number: int, now: float) -> bool:
         return now < self._barred_until.get(key_number, -math.inf)
 
+    def _refused_topics(self, connection: KeyedConnection) -> set[bytes]:
+        return connection.refused if connection.handle in self.handles else self._late[connection.key_number]
+
     def _forget_refused(self, connection: KeyedConnection, topic: bytes) -> None:
-        if topic in connection.refused:
-            connection.refused.remove(topic)
-            self._refused_bytes[connection.key_number] -= _refused_cost(topic)
+        if topic in (topics := self._refused_topics(connection)):
+            topics.remove(topic)
+            self._refused[connection.key_number].remove(topic)
+
+    def forget_late_topics(self) -> None:
+        """Called when all frames are read. libzmq has then dropped the topics of connections that ended."""
+        while self._late:
+            key_number, topics = self._late.popitem()
+            for topic in topics:
+                self._refused[key_number].remove(topic)
 
     def unsubscribe(self, connection: KeyedConnection, topic: bytes) -> bool:
         """Returns whether nobody has this topic any more."""
@@ -315,7 +319,3 @@ class KeyedConnections:
         if left:
             self._subscribers[topic] = left
         return not left
-
-
-def _refused_cost(topic: bytes) -> int:
-    return len(topic) + _REFUSED_EXTRA_BYTES

@@ -117,7 +117,7 @@ class KeyedPort:
             if (frame := publisher.receive()) is None:
                 if not publisher.is_away:  # otherwise frames may be left
                     self._is_ahead = False
-                    connections.late_bytes.clear()
+                    connections.forget_late_topics()
                 return taken, False
             payload, connection = frame.bytes, self._subscriber(frame)
             if frame.more or not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:

@@ -25,7 +25,7 @@ import zmq
 
 from actors import sockets
 from actors.address import ANYBODY
-from actors.authenticated_connections import HANDLE_BYTES, MOST_REFUSED_BYTES
+from actors.authenticated_connections import HANDLE_BYTES
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
 from actors.drop_counters import Counters
@@ -37,6 +37,7 @@ from actors.peer_link import PeerLink, Sender
 from actors.peer_public_key_search import PeerKeys
 from actors.private_port import PrivatePort
 from actors.publisher import Publisher
+from actors.refused_topics import MOST_REFUSED_BYTES
 from actors.sockets import Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 

@@ -8,10 +8,11 @@ import time
 import pytest
 import zmq
 
-from actors import authenticated_connections, publisher
+from actors import authenticated_connections, publisher, refused_topics
 from actors.authenticated_connections import BARRED_SECONDS, KeyedConnections, NoRoom
 from actors.connection_permissions import EVERYTHING
 from actors.sockets import received_bytes
+from actors.transport import topic_cost
 from tests.actors.keyed_world import KeyedService, KeyedWorld, ListGuard, new_pair
 from tests.actors.raw_service import ANY, Service
 from tests.actors.world import DEADLINE_SECONDS, pump
@@ -159,7 +160,7 @@ def test_a_jammed_port_lets_nobody_in_until_its_frames_are_read(world, work, ser
 
 
 def test_who_jams_a_port_is_cut_before_its_frames_are_read_and_is_barred(world, work, service, monkeypatch):
-    for module in ("authenticated_connections", "zeromq_transport"):
+    for module in ("refused_topics", "zeromq_transport"):
         monkeypatch.setattr(f"actors.{module}.MOST_REFUSED_BYTES", 20 * TOPIC_BYTES)
     world.guard.may_have = lambda number, topic: not topic.startswith(b"x")
     greedy, quiet = subscribed(world, service, b"a", world.new_user(2)), subscribed(world, service, b"b")
@@ -195,7 +196,7 @@ def test_the_thread_ends_with_the_transport(world):
 
 @pytest.fixture
 def room_for_three(monkeypatch):
-    monkeypatch.setattr(authenticated_connections, "MOST_REFUSED_BYTES", 3 * TOPIC_BYTES + TOPIC_BYTES // 2)
+    monkeypatch.setattr(refused_topics, "MOST_REFUSED_BYTES", 3 * TOPIC_BYTES + TOPIC_BYTES // 2)
 
 
 def topic(number):
@@ -221,15 +222,18 @@ class Port:
         self.connections = KeyedConnections("watch", guard, 10)
         self._descriptors = iter(range(100))
 
-    def connect(self, key, now=0.0):
+    def connect(self, key, now=0.0, has_ended=False):
         self.connections.open(descriptor := next(self._descriptors))
-        return self.connections.meet(self.connections.admit(key, now), descriptor)
+        connection = self.connections.meet(self.connections.admit(key, now), descriptor)
+        if has_ended:
+            self.connections.close(descriptor)
+        return connection
 
-    def refuse(self, connection, numbers):
+    def refuse(self, connection, numbers, now=0.0):
         return [
             cut
             for each in numbers
-            for cut in self.connections.note_refused(connection, topic(each), 0.0) or []
+            for cut in self.connections.note_refused(connection, topic(each), now) or []
         ]
 
 
@@ -241,7 +245,34 @@ def test_all_connections_of_a_key_count_together_and_the_bar_ends(room_for_three
     with pytest.raises(NoRoom, match="refused subscriptions"):
         port.connect(b"user", BARRED_SECONDS - 1)
     assert port.connect(b"other").handle in port.connections.handles
-    assert port.refuse(port.connect(b"user", BARRED_SECONDS), range(3)) == []
+    port.connections.forget_late_topics()
+    assert port.refuse(port.connect(b"user", BARRED_SECONDS), range(3), BARRED_SECONDS) == []
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_many_programs_of_a_key_may_be_refused_the_same_topics(room_for_three, has_ended):
+    port = Port()
+    for _ in range(8):
+        assert port.refuse(port.connect(b"user", has_ended=has_ended), range(3)) == []
+    assert port.connect(b"user").handle in port.connections.handles
+
+
+def test_copies_of_refused_topics_have_the_bound_of_granted_ones(room_for_three, monkeypatch):
+    monkeypatch.setattr(authenticated_connections, "MOST_TOPIC_BYTES", 2 * topic_cost(topic(0)))
+    port = Port()
+    assert [len(port.refuse(port.connect(b"user"), [0])) for _ in range(3)] == [0, 0, 3]
+
+
+@pytest.mark.parametrize("end", ["withdrawn", "all read"])
+def test_topics_of_connections_that_ended_do_not_add_up_over_time(room_for_three, end):
+    port = Port()
+    for number in range(9):
+        port.refuse(connection := port.connect(b"user", has_ended=True), [number])
+        if end == "withdrawn":
+            port.connections.unsubscribe(connection, topic(number))
+        else:
+            port.connections.forget_late_topics()
+    assert port.connect(b"user").handle in port.connections.handles
 
 
 @pytest.mark.parametrize("end", ["withdrawn", "granted", "closed"])
