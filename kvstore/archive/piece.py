@@ -77,10 +77,13 @@ def batches_of(piece: Piece, content: Content) -> Iterator[EntryBatch]:
     """Yields the entries in order, some of them more than once. Raises DamagedArchive."""
     index = piece.first_index - 1
     for block in content.blocks:
+        unpacker = zlib.decompressobj()
         try:
-            batch = EntryBatch.decode(zlib.decompressobj().decompress(block, MAX_BATCH_BYTES))
+            batch = EntryBatch.decode(unpacker.decompress(block, MAX_BATCH_BYTES))
         except (zlib.error, CorruptEntries) as error:
             raise damaged(piece, str(error)) from None
+        if not unpacker.eof or unpacker.unused_data:  # zlib checks a block only at its end
+            raise damaged(piece, "a block does not end where its length says")
         if batch.first_index > index + 1:
             break
         index = max(index, batch.last_index)

@@ -5,7 +5,7 @@ import os
 import random
 import time
 from contextlib import suppress
-from zlib import crc32
+from zlib import adler32, crc32
 
 import pytest
 
@@ -33,6 +33,10 @@ def harmed(draw, data):
     return data[:place] + draw.randbytes(draw.randrange(3)) + data[place + draw.randrange(3) :]
 
 
+def sums(batches):
+    return [adler32(batch.encode()) for batch in batches]
+
+
 def test_a_name_is_read_as_written_and_a_harmed_one_as_itself_or_not_at_all():
     for draw in draws(500):
         first, mark = (
@@ -57,7 +61,15 @@ def test_a_piece_is_read_as_written_and_a_harmed_one_is_refused():
                 decode_piece(piece, wrong)
         sealed = wrong[:-4] + crc32(wrong[:-4]).to_bytes(4, "little")
         with suppress(DamagedArchive, WrongArchive):
-            assert list(batches_of(piece, decode_piece(piece, sealed))) == batches
+            # With a new CRC, only zlib's sum is left. About one harm in a million has the same one.
+            assert sums(batches_of(piece, decode_piece(piece, sealed))) == sums(batches)
+
+
+@pytest.mark.parametrize("harm", [lambda block: block[:-1], lambda block: block + b"more"])
+def test_a_block_that_does_not_end_with_its_checksum_is_refused(harm):
+    block = block_of(EntryBatch(5, [(1, 1, b"body")]).encode())
+    with pytest.raises(DamagedArchive, match="does not end"):
+        list(batches_of(Piece(5, 5, Mark()), Content(CLUSTER_ID, 3, [harm(block)])))
 
 
 def test_the_spans_are_all_that_can_be_reached_from_a_base():
