@@ -39,7 +39,9 @@ ANSWER_SECONDS = 20.0
 # What the nodes must answer to the forged messages that are well-formed, if those are let in.
 ANSWERS = {AppendRejected, HeartbeatResponse, PreVoteResponse, ReadIndexResponse, ReadIndexRefused}
 BATCH = 4_000
-KEYS = 200
+# Each batch of gets writes its keys first. The nodes keep all writes as history, which is not the garbage's
+# growth, so there must be few of them.
+KEYS = WRITES = 10
 
 
 def load(cluster: ProcessCluster, kind: str, total: int) -> LoadResult:
@@ -67,7 +69,7 @@ class Loader(threading.Thread):
     def run(self) -> None:
         while not self.stopping:
             self.results.append(load(self._cluster, "get", BATCH))
-            self.results.append(load(self._cluster, "put", 100))
+            self.results.append(load(self._cluster, "put", WRITES))
 
 
 def test_garbage_ends_no_node_grows_no_memory_and_falsifies_no_answer(tmp_path: Path) -> None:
