@@ -28,6 +28,8 @@ def main() -> int:
     parser.add_argument("--patroni", type=Path, default="patroni", help="its program; by default in the PATH")
     parser.add_argument("--postgres", type=Path, required=True, help="where initdb, postgres and psql are")
     options = parser.parse_args()
+    if not shutil.which(options.patroni):
+        parser.error(f"{options.patroni} was not found: install Debian's package patroni, or give --patroni")
     directory = Path(tempfile.mkdtemp(prefix="assent-patroni-"))
     directory.chmod(0o755)
     try:
