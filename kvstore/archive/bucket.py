@@ -2,6 +2,9 @@
 
 It relies on this: an object appears whole or not at all, and is then listed and read at once. A listing may
 come in pages and in any order. A write whose answer is lost may be repeated, since it has the same content.
+
+SeaweedFS may also leave an empty object if the writer dies. Its name would promise changes that were never
+saved, so it is not listed.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from kvstore.archive.catalog import Base, Piece, parse_name
 from kvstore.archive.errors import AccessRefused, FileMissing, PlaceFailed
 from kvstore.archive.place import S3, Place, scratch_file
 
@@ -53,9 +57,19 @@ class Bucket:
         self._root = self.address.removeprefix(S3)
         self._files = _connect(address)
         self._renew_at = 0.0
+        self._overtaken: list[str] = []  # empty pieces of the last listing that nobody will write again
 
     def sizes(self) -> dict[str, int]:
-        return self._listed("file")
+        sizes = self._listed("file")
+        empty = [parse_name(name) for name, size in sizes.items() if not size]
+        whole = [parse_name(name) for name, size in sizes.items() if size] if empty else []
+        end = max((each.last_index for each in whole if isinstance(each, Piece)), default=0)
+        for each in empty:
+            # An earlier base stops no restore, and the keeper deletes it with a warning.
+            if isinstance(each, Piece) or (isinstance(each, Base) and each.log_index > end):
+                del sizes[each.name]
+        self._overtaken = [each.name for each in empty if isinstance(each, Piece) and each.last_index < end]
+        return sizes
 
     def folders(self) -> set[str]:
         return {name.rstrip("/") for name in self._listed("directory")}
@@ -63,6 +77,7 @@ class Bucket:
     def below(self, folder: str) -> Place:
         below = copy.copy(self)  # with the same connections
         below.address, below._root = f"{self.address}/{folder}", self._key(folder)
+        below._overtaken = []
         return below
 
     def _listed(self, kind: str) -> dict[str, int]:
@@ -118,6 +133,10 @@ class Bucket:
 
     def sweep(self, prefixes: tuple[str, ...]) -> None:
         """The parts of an interrupted upload are no objects. A lifecycle rule of the bucket deletes them."""
+        names, self._overtaken = self._overtaken, []
+        for name in names:
+            if name.startswith(prefixes):
+                self.delete(name)
 
     def _key(self, name: str) -> str:
         return f"{self._root}/{name}"

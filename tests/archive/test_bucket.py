@@ -8,8 +8,10 @@ from contextlib import ExitStack
 import pytest
 
 from kvstore.archive.bucket import Bucket
+from kvstore.archive.catalog import Base, Mark, Piece
 from kvstore.archive.errors import PlaceFailed
 from kvstore.archive.place import archive_at, fill, scratch_file, upload_checked
+from kvstore.archive.replay import Replay
 from kvstore.node.first_state import SourceUnusable
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
 from tests.kvstore.archive.successors import Cluster, founded
@@ -113,3 +115,33 @@ def test_the_archive_goes_on_in_a_bucket(serve, tmp_path):
     del objects["assent/newest"]  # so that the listing has to show the folder
     assert founded(ADDRESS, tmp_path / "third", 0xCC).revision == second.machine.revision
     assert second.machine.revision > first.machine.revision
+
+
+@pytest.mark.parametrize("upload", ["piece", "merged piece", "base"])
+def test_an_empty_object_of_a_killed_archiver_costs_no_change(serve, tmp_path, upload):
+    objects, root = serve(), Bucket(ADDRESS)
+    cluster = Cluster(root).join().live(2)
+    saved = cluster.machine.revision
+    cluster.work()
+    index, mark = len(cluster.log), Mark(cluster.machine.revision, cluster.now_ms)
+    name = {
+        "piece": Piece(cluster.archiver.saved_index + 1, index, mark),
+        "merged piece": Piece(1, cluster.archiver.saved_index, Mark(saved, cluster.now_ms)),
+        "base": Base(index, mark),
+    }[upload].name
+    objects[f"assent/{name}"] = b""
+    assert founded(ADDRESS, tmp_path / "at-once", 0xBB).revision == saved
+    assert Replay(root).verify() == []
+    cluster.work()
+    cluster.join().live(3)
+    assert f"assent/{name}" not in objects and Replay(root).verify() == []
+    assert Replay(root).at_revision(mark.revision).machine.revision == mark.revision
+
+
+def test_an_empty_piece_is_not_deleted_while_an_archiver_may_write_it_again(serve):
+    name = Piece(1, 2, Mark()).name
+    objects, bucket = serve(objects={f"assent/{name}": b""}), Bucket(ADDRESS)
+    assert bucket.sizes() == {}
+    bucket.write(name, b"whole")
+    bucket.sweep(("changes-",))
+    assert objects == {f"assent/{name}": b"whole"}
