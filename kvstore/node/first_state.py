@@ -7,32 +7,25 @@ from __future__ import annotations
 
 import gc
 import logging
-import re
 import time
-from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from kvstore.archive.encrypted_place import with_key
 from kvstore.archive.errors import DamagedArchive
 from kvstore.archive.line import Line
 from kvstore.archive.owner import Owner
-from kvstore.archive.place import S3, Place, archive_at
+from kvstore.archive.place import Place, archive_at
 from kvstore.archive.replay import Rebuilt
 from kvstore.archive.restore import snapshot_of
 from kvstore.archive.unpack import unpacked
 from kvstore.backup.encryption import EncryptionKey
 from kvstore.backup.loading import load_backup
-from kvstore.errors import AssentError
-from kvstore.key_files import KeyFileUnusable, read_encryption_key
+from kvstore.node.restore_source import READ_ERRORS, check_has_base, is_empty, located
 from kvstore.node.settings import NodeSettings
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
-from raft.storage import StorageError
 
 log = logging.getLogger("assent.node")
-
-# What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
-_NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
 
 
 class SourceUnusable(Exception):
@@ -63,7 +56,7 @@ def _restore(settings: NodeSettings, cluster_id: int, storage_id: int, addresses
     source = settings.restore_from
     try:
         found = _read(settings)
-    except (AssentError, StorageError, KeyFileUnusable, OSError) as error:
+    except READ_ERRORS as error:
         raise SourceUnusable(f"nothing is founded, because {source} cannot be restored: {error}") from None
     if found is None:
         if not settings.allow_empty_source:
@@ -89,11 +82,7 @@ def _restore(settings: NodeSettings, cluster_id: int, storage_id: int, addresses
 
 def _read(settings: NodeSettings) -> _Found | None:
     """Returns None if the source is reachable and empty."""
-    address, key_file = settings.restore_from, settings.encryption_key
-    source = address if address.startswith(S3) else Path(address).absolute()
-    key = EncryptionKey(read_encryption_key(str(key_file))) if key_file else None
-    if isinstance(source, Path) and not (source.is_dir() or source.is_file()):
-        raise AssentError("there is no such directory or file. Check its name, and that its disk is mounted")
+    source, key = located(settings.restore_from, settings.encryption_key)
     if (place := archive_at(source)) is not None:
         return _read_archive(place, key)
     with unpacked(source, key) as plain:
@@ -104,14 +93,10 @@ def _read(settings: NodeSettings) -> _Found | None:
 
 
 def _read_archive(place: Place, key: EncryptionKey | None) -> _Found | None:
-    if all(map(_NO_CONTENT.fullmatch, [*place.sizes(), *place.folders()])):
+    if is_empty(place):
         return None
     line = Line(with_key(place, key))
-    if not line.based and not line.why_uncertain():
-        raise DamagedArchive(
-            "it is not empty, and has no base backup of an archive. Name an archive, or one backup file. If "
-            "an archiver ended before its first base backup, delete its files to begin with an empty cluster"
-        )
+    check_has_base(line)
     try:
         moment = line.moment_of(None)
     except DamagedArchive as error:

@@ -1,0 +1,91 @@
+"""Tells what the source of `--restore-from` is, from names and heads of files. It restores nothing.
+
+Knows archives and backups, and nothing of the node that asks. A call blocks for as long as the storage does.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final, Literal, NamedTuple
+
+from kvstore.archive.encrypted_place import with_key
+from kvstore.archive.errors import DamagedArchive
+from kvstore.archive.line import Line
+from kvstore.archive.owner import Owner
+from kvstore.archive.place import S3, Place, archive_at
+from kvstore.backup.encryption import MAGIC, EncryptionKey, check_key, key_id_in
+from kvstore.errors import AssentError
+from kvstore.key_files import KeyFileUnusable, read_encryption_key
+from raft.storage import StorageError
+
+READ_ERRORS: Final = (AssentError, StorageError, KeyFileUnusable, OSError)
+# What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
+_NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
+_HEAD_BYTES: Final = 512
+
+
+class Source(NamedTuple):
+    kind: Literal["unreadable", "empty", "backup", "archive"]
+    why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
+    clusters: tuple[Owner, ...] = ()  # that have written to an archive, the oldest first
+    newest: Owner | None = None  # the last of those that has saved a base backup
+    replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
+
+    def successor_of(self, cluster_id: str) -> str:
+        """Returns the id of the cluster that was restored in the place of this one, or nothing."""
+        is_replaced = cluster_id in self.replaced
+        return self.newest.cluster_id if is_replaced and self.newest else ""
+
+
+def read_source(address: str, key_file: Path | None) -> Source:
+    """Reports every failure of the storage or the key in its result."""
+    try:
+        source, key = located(address, key_file)
+        if (place := archive_at(source)) is None:
+            if isinstance(source, Path):  # of a bucket, only the whole file could be had
+                _check_head(source, key)
+            return Source("backup")
+        return Source("empty") if is_empty(place) else _of_line(Line(with_key(place, key)))
+    except READ_ERRORS as error:
+        return Source("unreadable", str(error))
+
+
+def located(address: str, key_file: Path | None) -> tuple[Path | str, EncryptionKey | None]:
+    """Returns the source as archive_at() takes it, and its key. Raises one of READ_ERRORS."""
+    source = address if address.startswith(S3) else Path(address).absolute()
+    key = EncryptionKey(read_encryption_key(str(key_file))) if key_file else None
+    if isinstance(source, Path) and not (source.is_dir() or source.is_file()):
+        raise AssentError("there is no such directory or file. Check its name, and that its disk is mounted")
+    return source, key
+
+
+def is_empty(place: Place) -> bool:
+    return all(map(_NO_CONTENT.fullmatch, [*place.sizes(), *place.folders()]))
+
+
+def check_has_base(line: Line) -> None:
+    if not line.based and not line.why_uncertain():
+        raise DamagedArchive(
+            "it is not empty, and has no base backup of an archive. Name an archive, or one backup file. If "
+            "an archiver ended before its first base backup, delete its files to begin with an empty cluster"
+        )
+
+
+def _of_line(line: Line) -> Source:
+    if not line.clusters:
+        check_has_base(line)
+    last = line.based[-1] if line.based else None
+    newest = last.record.owner if last and last.record else None
+    why = line.why_uncertain() or ("" if last else "it has no base backup yet")
+    return Source("archive", why, tuple(line.clusters), newest, last.replaced if last else ())
+
+
+def _check_head(file: Path, key: EncryptionKey | None) -> None:
+    """A packed file hides its key, and passes."""
+    with file.open("rb") as opened:
+        head = opened.read(_HEAD_BYTES)
+    if not head:
+        raise AssentError("the file is empty. Name a backup")
+    if key_id_in(head) or (head.startswith(b"ASSENT") and not MAGIC.startswith(head[: len(MAGIC)])):
+        check_key(file, key_id_in(head), key.id if key else "")
