@@ -26,6 +26,10 @@ TAKE_ITS_OWN = (
     "Give this node the directory that it was started with before. A new node needs an empty directory, and "
     "a name that is new to the cluster."
 )
+CHECK_THE_MOUNT = (
+    "Was a volume mounted or unmounted there, or a folder renamed? Nothing was changed in what is there now. "
+    "Let the path lead to this node's data, and start the node again."
+)
 RESTORE_AGAIN = (
     "A restore into it was interrupted: run the same `assent snapshot restore` again, and it begins anew."
 )
@@ -172,6 +176,18 @@ class CorruptSnapshot(StorageError):
         return f"{where}{index}: {self.reason}. {self.remedy}"
 
 
+class ForeignSnapshot(CorruptSnapshot):
+    """A snapshot file is of another cluster. It may be the only copy, so nothing replaces or deletes it."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return (
+            f"the snapshot {self.file} is not this node's: {self.reason}. Check what is mounted there. If "
+            "the file was copied there by mistake, move it away, and start the node again."
+        )
+
+
 class DirectoryInUse(StorageError):
     """Another process uses the data directory. `pid` is None if that process recorded no id."""
 
@@ -205,6 +221,18 @@ class WrongDirectory(StorageError):
     def __str__(self) -> str:
         what = f"{self.field} is {self.found!r}, expected {self.expected!r}"
         return f"data directory {self.path}: {what}. {self.remedy}"
+
+
+class DirectoryChanged(WrongDirectory):
+    """The path of an open data directory leads elsewhere now, or somebody has put other data into it."""
+
+    __slots__ = ()
+
+    def __init__(self, path: Path, found: str = "is no longer the directory that this node opened") -> None:
+        super().__init__(path, "place", expected="what was opened", found=found, remedy=CHECK_THE_MOUNT)
+
+    def __str__(self) -> str:
+        return f"data directory {self.path} {self.found}. {self.remedy}"
 
 
 class DamagedIdentity(WrongDirectory):

@@ -5,7 +5,8 @@ how far a new beginning has got, so that one which was interrupted is finished. 
 uses the new identity: so a ticket proves that nothing was ever acknowledged under its id.
 
 Old data is moved to `aside/first`, which is never overwritten. Later copies replace each other in
-`aside/last`.
+`aside/last`. The directory is held, so nothing here follows its path to another volume. Data is moved only if
+it is what the node has read, and deleted only if the node has just made it.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 from kvstore.seeds.hello import Plan
+from raft.core.entries import HardState
 from raft.disk import segment
 from raft.disk.checksummed_json import decode_fields, write_fields
 from raft.disk.data_directory import (
@@ -28,6 +30,7 @@ from raft.disk.data_directory import (
     RESTORING_NAME,
     TICKET_NAME,
     DataDirectory,
+    make_and_hold,
     read_founding,
     read_identity,
     read_owner,
@@ -35,13 +38,15 @@ from raft.disk.data_directory import (
 )
 from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME
 from raft.disk.file_system import Descriptor, FailStop, Files, names_in
-from raft.storage import DamagedIdentity, DirectoryInUse, UnknownFormat
+from raft.disk.held_directory import Held
+from raft.disk.snapshot_files import is_foreign, place_of
+from raft.storage import DamagedIdentity, DirectoryChanged, DirectoryInUse, UnknownFormat
 
 log = logging.getLogger("assent.seeds")
 
 FORMAT_VERSION: Final = 1
 FIRST, LAST, MAKING = "first", "last", "making"  # the stages: two places to move data to, and a new identity
-_DATA_FILES: Final = (FENCE_NAME, FENCE_DRAFT_NAME, RESTORING_NAME, DRAFT_NAME, IDENTITY_NAME)
+_DATA_FILES: Final = (FENCE_NAME, FENCE_DRAFT_NAME, DRAFT_NAME, RESTORING_NAME, IDENTITY_NAME)
 
 
 class Ticket(NamedTuple):
@@ -56,17 +61,21 @@ class SeededDirectory:
     def __init__(self, path: Path, name: str, files: Files, rng: Random) -> None:
         self.path = path
         self._name = name
-        self._files = files
+        self._by_path = self._files = files
+        self._held: Held | None = None
         self._disk = FailStop(files)
+        self._known: tuple[int, int] | None = None  # the ids of the data that the node has read
         self._rng = rng
         self._lock: Descriptor | None = None
         self._ticket: Ticket | None = None
 
     def prepare(self) -> bool:
         """Takes the lock, and finishes what was interrupted. Returns whether the directory has data."""
+        if self._held is None:
+            self._held = make_and_hold(self.path, self._by_path)
+            self._files = self._held.files
+            self._disk = FailStop(self._files)
         disk, path = self._disk, self.path
-        disk.call(path, self._files.make_directory, path)
-        disk.call(path.parent, self._files.fsync_directory, path.parent)
         if not self._has_data():
             refuse_strangers(path, self._names())  # before a file is made in another program's directory
         self.lock()
@@ -77,9 +86,39 @@ class SeededDirectory:
         elif ticket is not None and ticket.stage == MAKING:
             if IDENTITY_NAME in self._names():
                 self.use_identity()
+            elif self._is_unfinished():
+                self._delete_own()
             else:
-                self.discard()
+                self.call_off()
         return self._has_data()
+
+    @property
+    def files(self) -> Files:
+        """They stay in the held directory."""
+        return self._files
+
+    def is_displaced(self) -> bool:
+        return self._held is not None and self._held.is_displaced()
+
+    def close(self) -> None:
+        """Forgets all. The next prepare() follows the path again."""
+        held, self._held, self._ticket, self._known = self._held, None, None, None
+        self.unlock()
+        if held is not None:
+            held.release()
+
+    def sizes(self) -> dict[Path, int]:
+        """The files of the data. Another program may be writing or deleting them."""
+        found = {}
+        for each in self._files_in(self.path):
+            found[each] = 0
+            with suppress(OSError):
+                descriptor = self._files.open(self.path / each)
+                try:
+                    found[each] = self._files.size_bytes(descriptor)
+                finally:
+                    self._files.close(descriptor)
+        return found
 
     def lock(self) -> None:
         path = self.path / LOCK_NAME
@@ -104,7 +143,15 @@ class SeededDirectory:
         read_founding(self.path, self._files)  # it refuses a recovery that was interrupted
         cluster_id = read_identity(self.path, self._files).cluster_id
         self.unlock()
-        return DataDirectory(self.path, cluster_id, self._name, self._files)
+        directory = DataDirectory(self.path, cluster_id, self._name, self._files)
+        with suppress(ValueError):  # the ids of another program, which the caller refuses
+            self._known = int(cluster_id, 16), int(directory.founding.storage_id or "0", 16)
+        return directory
+
+    def note_damage(self) -> tuple[int, int] | None:
+        """Returns owner(), whose data make_way() may then move."""
+        self._known = self.owner()
+        return self._known
 
     def owner(self) -> tuple[int, int] | None:
         """Returns the cluster id and the storage id of damaged data; the second is 0 if it cannot be read.
@@ -116,7 +163,8 @@ class SeededDirectory:
             if (founding := read_founding(self.path, self._files)) is not None:
                 owners.add(read_identity(self.path, self._files))
                 storage_id = founding.storage_id or "0"
-        for name in filter(segment.sequence_of, names_in(self._disk, self.path / LOG_NAME)):
+        names = names_in(self._disk, self.path / LOG_NAME)
+        for name in filter(segment.sequence_of, names):
             header = segment.decode_segment_header(self._head(self.path / LOG_NAME / name))
             if not isinstance(header, str):
                 if header.version != segment.FORMAT_VERSION:
@@ -124,6 +172,9 @@ class SeededDirectory:
                 owners.add(header.identity)
         with suppress(ValueError):  # none or several, or the ids of another program
             [(cluster_id, name)] = owners
+            snapshots = (self.path / LOG_NAME / each for each in filter(place_of, names))
+            if any(is_foreign(each, self._files, cluster_id) for each in snapshots):
+                return None
             return (int(cluster_id, 16), int(storage_id, 16)) if name == self._name else None
         return None
 
@@ -173,14 +224,20 @@ class SeededDirectory:
         self.use_identity()
 
     def make_way(self) -> int:
-        """Leaves the directory without data and unlocked, for whoever fills it. Returns the storage id."""
-        self.lock()
+        """Leaves the directory without data and unlocked, for whoever fills it. Returns the storage id.
+
+        Raises DirectoryChanged for other data than the node has told its leader of.
+        """
+        self._lock_in_place()
         if self._has_data():
+            if self._known is None or self._known != self.owner():
+                raise DirectoryChanged(self.path, "has got data that this node has not read")
             aside = self.path / ASIDE_NAME
             stage = LAST if self._files_in(aside / FIRST) else FIRST
             self._clear(aside / stage)
             self._write(self.ticket._replace(stage=stage))
             self._move_to(self.ticket)
+        self._known = None
         self._write(self.ticket._replace(stage=MAKING))
         self.unlock()
         return self.ticket.storage_id
@@ -190,14 +247,52 @@ class SeededDirectory:
         self._ticket = None
 
     def discard(self) -> None:
-        """Deletes an identity and its log, under which no entry was ever acknowledged."""
-        self.lock()
+        """Deletes an identity and its log, under which no entry was ever acknowledged.
+
+        Raises DirectoryChanged unless the node has just made them, or has run on them.
+        """
+        self._lock_in_place()
+        owner = self.owner()
+        if owner is None or (owner != self._known and owner[1] != self.ticket.storage_id):
+            raise DirectoryChanged(self.path, "has got data that this node has not read")
         self._write(self.ticket._replace(stage=MAKING))
-        self._clear(self.path)
+        if RESTORING_NAME not in self._names():  # after a crash, it shows whose the rest is
+            marker = self.path / RESTORING_NAME
+            self._disk.close(self._disk.call(marker, self._files.create, marker))
+            self._disk.call(self.path, self._files.fsync_directory, self.path)
+        self._delete_own()
+
+    def call_off(self) -> None:
+        """Follows make_way() if nothing was made."""
+        self.lock()
         self._write(self.ticket._replace(stage=""))
+
+    def _lock_in_place(self) -> None:
+        assert self._held is not None, "prepare() comes first"
+        self._held.check()
+        self.lock()
+
+    def _is_unfinished(self) -> bool:
+        """Whether data without an identity is what an interrupted beginning leaves, and no copy of a log."""
+        if RESTORING_NAME in self._names():
+            return True
+        folder = self.path / LOG_NAME
+        names = [name for name in names_in(self._disk, folder) if segment.sequence_of(name) or place_of(name)]
+        if names != [segment.segment_name(1)]:
+            return not names
+        first = self._disk.call(folder / names[0], self._files.read, folder / names[0])
+        return not any(first[segment.head_bytes(HardState()) :])
+
+    def _delete_own(self) -> None:
+        self._known = None
+        self._clear(self.path)
+        self.call_off()
 
     def _move_to(self, ticket: Ticket) -> None:
         disk, files, target = self._disk, self._files, self.path / ASIDE_NAME / ticket.stage
+        if {*self._files_in(self.path)} & {*self._files_in(target)}:
+            self.call_off()  # somebody has put data back since the move was interrupted
+            return
         for folder in (target.parent, target, target / LOG_NAME):
             disk.call(folder, files.make_directory, folder)
             disk.call(folder.parent, files.fsync_directory, folder.parent)
@@ -207,7 +302,8 @@ class SeededDirectory:
         for folder in (target / LOG_NAME, target, self.path / LOG_NAME, self.path):
             disk.call(folder, files.fsync_directory, folder)
         self._write(ticket._replace(stage=""))
-        log.warning("event=data_moved_aside to=%s remedy='delete it once you no longer need it'", target)
+        remedy = "keep it until the cluster is whole again, and you have checked that no data is missing"
+        log.warning("event=data_moved_aside to=%s remedy=%r", target, remedy)
 
     def _clear(self, folder: Path) -> None:
         self._delete(folder, [IDENTITY_NAME])  # first: with an identity, the rest would count as damaged

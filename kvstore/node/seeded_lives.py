@@ -19,7 +19,7 @@ from kvstore.seeds.founding import Join
 from kvstore.seeds.member import Seeding
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import Files
-from raft.storage import CorruptLog, CorruptSnapshot, StorageError, WrongDirectory
+from raft.storage import CorruptLog, CorruptSnapshot, DirectoryChanged, StorageError, WrongDirectory
 
 log = logging.getLogger("assent.seeds")
 
@@ -44,10 +44,18 @@ class Lives:
         self._world = world
         self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
         self._damaged: tuple[int, int] | None = None
+        self._served = 0  # the cluster whose data the path has led to, until it was displaced
         self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
+
+    @property
+    def files(self) -> Files:
+        """They stay in the directory of the present life. A restore has to write through a hold of them."""
+        return self._home.files
 
     def open(self) -> DataDirectory | None:
         """Returns None if the node has to wait. Errors of the disk side go to `end`."""
+        if self._home.is_displaced():
+            self._read_anew(DirectoryChanged(self._home.path))
         if not self._home.prepare() or self._damaged:
             return None
         directory = self._home.open()
@@ -56,6 +64,7 @@ class Lives:
         except StorageError:
             directory.close()
             raise
+        self._served = int(directory.identity.cluster_id, 16)
         return directory
 
     def build_waiting(
@@ -68,7 +77,7 @@ class Lives:
     ) -> System:
         """Returns the system of a life without data. `settings` have the node's present address."""
         system = System(settings.name, transport, clock, codec, cluster_id=None, welcomes_strangers=True)
-        actor = SeededWaiting(settings, self._home, self._world, self._damaged, about)
+        actor = SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
         actor.stop = self.stop = system.stop
         self._damaged = None  # this life ends with new data, or else the next one finds the damage again
         for each in (actor, _Deaf("replication"), _Deaf("applier")):
@@ -96,21 +105,35 @@ class Lives:
     def end(self, error: StorageError | None = None) -> None:
         """To be called when a life has closed its files. Raises `error` again, unless a rebuild mends it."""
         self.stop = lambda: None
+        leaves_for, self._leaves_for = self._leaves_for, []
+        try:
+            self._end(error, leaves_for)
+        except DirectoryChanged as change:
+            self._read_anew(change)
+
+    def _end(self, error: StorageError | None, leaves_for: list[Join | None]) -> None:
         if error is not None:
-            self._damaged = self._home.owner() if _is_damage(error) and not self._settings.no_repair else None
+            is_mended = _is_damage(error) and not self._settings.no_repair
+            self._damaged = self._home.note_damage() if is_mended else None
             if self._damaged is None:
                 raise error
             what = str(error).removesuffix(getattr(error, "remedy", "")).strip()
             log.error("event=data_damaged reason=%r remedy='the node asks its leader for a rebuild'", what)
-        elif self._leaves_for and self._leaves_for[0] is None:
+        elif leaves_for and leaves_for[0] is None:
             self._home.discard()
-        elif self._leaves_for and (join := self._leaves_for[0]):
+            self._served = 0
+        elif leaves_for and (join := leaves_for[0]):
             self._home.begin_again(*join)
             log.info("event=joined cluster=%016x", join.cluster_id)
-        self._leaves_for = []
+
+    def _read_anew(self, change: DirectoryChanged) -> None:
+        reason = f"{change.path} {change.found}"
+        log.warning("event=directory_changed reason=%r remedy='the node reads what is there now'", reason)
+        self._damaged = None
+        self._home.close()
 
     def close(self) -> None:
-        self._home.unlock()
+        self._home.close()
 
 
 def _is_damage(error: StorageError) -> bool:

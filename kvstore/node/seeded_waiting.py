@@ -39,6 +39,7 @@ WARN_AGAIN_SECONDS: Final = 60.0
 INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
 INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
 RESTORE_AGAIN_SECONDS: Final = 10.0
+COPY_SECONDS: Final = 5.0  # for which files that somebody puts into the directory must rest
 OLD_MEMBER_ANNOUNCEMENTS: Final = 15  # after this many without a hello, a member is taken for 0.3
 
 Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
@@ -65,13 +66,18 @@ class SeededWaiting(WaitingActor):
         world: Surroundings,
         damaged: tuple[int, int] | None,
         about: dict[str, object],
+        served: int = 0,
     ) -> None:
-        """`damaged` has the cluster id and the storage id of data that cannot be read."""
+        """`damaged` has the cluster id and the storage id of data that cannot be read. `served` is the
+        cluster whose data this process has had."""
         super().__init__(settings, about)
         self.stop: Callable[[], None] = lambda: None
         self._home = directory
         self._world = world
         self._damaged = damaged
+        self._served = served
+        self._sizes = directory.sizes() if damaged else {}
+        self._changed_at: float | None = None  # when somebody else last changed the data
         self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
         self._alarms = Alarms(world.unix_time)
         self._witnesses: dict[str, int] = {}
@@ -110,6 +116,8 @@ class SeededWaiting(WaitingActor):
 
     def on_deadline(self) -> None:
         now = self.now()
+        if self._has_other_data(now):
+            return
         view = self._view(now)
         decision = founding.decide(view)
         waits = self._restore(decision, now) if self._restoring else self._carry_out(decision, view, now)
@@ -119,6 +127,24 @@ class SeededWaiting(WaitingActor):
         self._say(waits, now)
         self._neighbours.call(self._view(now).own, now, is_searching=True)
         self.set_deadline(now + TICK_SECONDS)
+
+    def _has_other_data(self, now: float) -> bool:
+        """If so, the node asks for nothing any more, and ends this life to read it."""
+        if self._home.is_displaced():
+            self.stop()
+            return True
+        if not self._restoring and (sizes := self._home.sizes()) != self._sizes:
+            self._sizes, self._changed_at = sizes, now
+        if self._changed_at is None:
+            return False
+        if now - self._changed_at >= COPY_SECONDS:
+            self.stop()
+        else:
+            self._say(
+                Wait(f"files are being put into {self._home.path}, and are read once they rest", False), now
+            )
+            self.set_deadline(now + TICK_SECONDS)
+        return True
 
     def _view(self, now: float) -> View:
         settings, ticket, others = self._settings, self._home.ticket, self._neighbours.others(now)
@@ -149,6 +175,7 @@ class SeededWaiting(WaitingActor):
             self._neighbours.is_list,
             self._world.rng.getrandbits(63) or 1,
             [name for name in self._announced if now - self._announced_at[name] <= SILENT_SECONDS],
+            self._served,
         )
         founders = founding.founders_of(view)
         asks = 0 if settings.no_repair else founding.cluster_to_ask(own, others)
@@ -198,8 +225,11 @@ class SeededWaiting(WaitingActor):
             log.info("event=founded cluster=%016x restored=true", found.cluster_id)
             self._is_done = True
             return None
-        self._home.discard()
-        if outcome is False and decision == found:
+        if outcome is True:
+            self._home.discard()
+        else:
+            self._home.call_off()
+        if outcome is False and decision == found and not self._home.sizes():
             self._begin(found.cluster_id, found.members, "founded")
         return Wait(outcome) if isinstance(outcome, str) else None
 

@@ -36,6 +36,7 @@ class View(NamedTuple):
     is_list: bool = False  # each seed is known to stand for one host
     new_id: int = 0  # random, for a plan
     announcing: Sequence[str] = ()  # witnesses that run, and say no hello
+    served: int = 0  # the cluster whose data this process has had, before its path led elsewhere
 
 
 class Wait(NamedTuple):
@@ -99,7 +100,8 @@ def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | Non
 def decide(view: View) -> Decision:
     own = view.own
     clusters = {hello.cluster_id for hello in view.others if hello.cluster_id} | {*view.witnesses.values()}
-    if own.promise is not None and (joined := _founded(view, own.promise, clusters)) is not None:
+    plan = own.promise if own.state is State.EMPTY else None
+    if plan is not None and (joined := _founded(view, plan, clusters)) is not None:
         return joined
     if (admitted := admission(own, view.others)) is not None:
         return admitted
@@ -107,6 +109,11 @@ def decide(view: View) -> Decision:
         return Wait(_unreadable(view))
     if clusters:
         return Wait(_beside_data(view, clusters))
+    if view.served:
+        return Wait(
+            f"{own.name} founds no cluster, because its directory had data of cluster {view.served:016x} "
+            f"while it ran. Mount its volume again; if the data is gone for good, restart {own.name}"
+        )
     founders = founders_of(view)
     if isinstance(founders, Wait):
         return founders

@@ -17,6 +17,7 @@ from raft.core.membership import has_bytes
 from raft.disk.checksummed_json import decode_fields, write_fields
 from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME, FileFence
 from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles
+from raft.disk.held_directory import Held, hold
 from raft.disk.segment import MAX_ID_BYTES, Identity
 from raft.disk.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 from raft.storage import (
@@ -24,8 +25,10 @@ from raft.storage import (
     REPLACE_THE_MEMBER,
     RESTORE_AGAIN,
     DamagedIdentity,
+    DirectoryChanged,
     DirectoryInUse,
     DiskFull,
+    StorageError,
     UnknownFormat,
     WrongDirectory,
 )
@@ -79,7 +82,7 @@ class _Identity(NamedTuple):
 
 
 class DataDirectory:
-    """A data directory, locked until close(). Owned by the node's process."""
+    """A data directory, held and locked until close(). Owned by the node's process."""
 
     def __init__(
         self,
@@ -97,12 +100,12 @@ class DataDirectory:
         self.path = path
         self.identity = Identity(cluster_id, node_id)
         self.founding = Founding(cluster_id, storage_id, members)
-        self._files: Files = OsFiles() if files is None else files
+        self._held = make_and_hold(path, OsFiles() if files is None else files)
+        self._files = self._held.files
         self._disk = FailStop(self._files)
-        self._disk.call(path, self._files.make_directory, path)
-        self._disk.call(path.parent, self._files.fsync_directory, path.parent)
         self._lock: Descriptor | None = None
         try:
+            self._held.check()
             names = self._names()
             if LOCK_NAME not in names:
                 self._check(names)  # before a lock file is made in another program's directory
@@ -125,7 +128,18 @@ class DataDirectory:
             self.identity,
             segment_bytes=segment_bytes,
             drops_bodies=drops_bodies,
+            check_owner=self.check_place,
         )
+
+    def check_place(self) -> None:
+        """Raise DirectoryChanged unless the path still leads here, and to no other node's identity."""
+        self._held.check()
+        try:
+            found = _read(self.path, FailStop(self._files))
+        except StorageError:
+            return  # the next start judges that
+        if (found.identity, found.founding.storage_id) != (self.identity, self.founding.storage_id):
+            raise DirectoryChanged(self.path, "has got the identity of other data")
 
     def fence(self) -> FileFence:
         """Return the fence, which tells whether the node may use its state. Its applier owns it."""
@@ -139,8 +153,11 @@ class DataDirectory:
     def close(self) -> None:
         """Unlock the directory. May be called again."""
         descriptor, self._lock = self._lock, None
-        if descriptor is not None:
-            self._disk.close(descriptor)
+        try:
+            if descriptor is not None:
+                self._disk.close(descriptor)
+        finally:
+            self._held.release()
 
     def _take_lock(self) -> None:
         path, disk, files = self.path / LOCK_NAME, self._disk, self._files
@@ -204,6 +221,14 @@ class DataDirectory:
         if self.founding.members is not None:
             content["members"] = dict(self.founding.members)
         write_fields(disk, self.path, IDENTITY_NAME, content)
+
+
+def make_and_hold(path: Path, files: Files) -> Held:
+    """Hold the directory, which is made durably if it is missing."""
+    disk = FailStop(files)
+    disk.call(path, files.make_directory, path)
+    disk.call(path.parent, files.fsync_directory, path.parent)
+    return disk.call(path, hold, files, path)
 
 
 def refuse_strangers(path: Path, names: Collection[str]) -> None:

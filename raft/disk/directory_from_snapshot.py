@@ -21,7 +21,7 @@ from raft.disk.data_directory import (
     TICKET_NAME,
     DataDirectory,
 )
-from raft.disk.file_system import Files
+from raft.disk.file_system import FailStop, Files, OsFiles, names_in
 from raft.disk.wal import WriteAheadLog
 from raft.storage import CorruptSnapshot, StorageError, WrongDirectory
 
@@ -49,12 +49,12 @@ def restore_directory(
 def check_free(path: Path) -> None:
     """Raise WrongDirectory if restore_directory() would refuse the content of `path`."""
     with suppress(OSError):  # the restore meets that error, too, or makes the directory
-        _check_names(path, os.listdir(path))
+        _check_names(path, os.listdir(path), OsFiles())
 
 
-def _check_names(path: Path, names: Collection[str]) -> None:
+def _check_names(path: Path, names: Collection[str], files: Files) -> None:
     leftovers = {LOG_NAME, DRAFT_NAME, RESTORING_NAME} if _is_unfinished(names) else set()
-    if TICKET_NAME in names and IDENTITY_NAME not in names and not _has_log(path):
+    if TICKET_NAME in names and IDENTITY_NAME not in names and not names_in(FailStop(files), path / LOG_NAME):
         leftovers.add(LOG_NAME)  # a node has moved its data aside, and left the folder
     strangers = sorted(set(names) - leftovers - NO_DATA_NAMES)
     if strangers:
@@ -82,7 +82,7 @@ class _NewDirectory(DataDirectory):
         super().__init__(path, cluster_id, node_id, files, storage_id=storage_id, members={})
 
     def _check(self, names: Collection[str]) -> None:
-        _check_names(self.path, names)
+        _check_names(self.path, names, self._files)
 
     def _claim(self, names: Collection[str]) -> None:
         path, disk, files = self.path, self._disk, self._files
@@ -126,10 +126,6 @@ class _NewDirectory(DataDirectory):
             raise
         # Any other error ends the process, and nothing more is written.
         log.close()
-
-
-def _has_log(path: Path) -> bool:
-    return any((path / LOG_NAME).glob("*"))
 
 
 def _is_unfinished(names: Collection[str]) -> bool:

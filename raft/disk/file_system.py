@@ -112,11 +112,15 @@ class OsFiles:
         path.mkdir(mode=0o700, exist_ok=True)
 
     def list_directory(self, path: Path) -> list[str]:
-        return _with_descriptor(os.listdir, path)
+        descriptor = self._open(path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            return _with_descriptor(os.listdir, descriptor)
+        finally:
+            os.close(descriptor)
 
     def fsync_directory(self, path: Path) -> None:
         try:
-            descriptor = _with_descriptor(os.open, path, os.O_RDONLY | os.O_DIRECTORY)
+            descriptor = self._open(path, os.O_RDONLY | os.O_DIRECTORY)
         except PermissionError:  # this user may enter the directory, and not read it
             os.sync()
             return
@@ -126,22 +130,25 @@ class OsFiles:
             os.close(descriptor)
 
     def rename(self, source: Path, target: Path) -> None:
-        os.rename(source, target)
+        (old, old_directory), (new, new_directory) = self._locate(source), self._locate(target)
+        os.rename(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory)
 
     def unlink(self, path: Path) -> None:
-        os.unlink(path)
+        name, directory = self._locate(path)
+        os.unlink(name, dir_fd=directory)
 
     def create(self, path: Path) -> Descriptor:
-        return _with_descriptor(os.open, path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        return self._open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
     def open(self, path: Path) -> Descriptor:
-        return _with_descriptor(os.open, path, os.O_RDWR)
+        return self._open(path, os.O_RDWR)
 
     def close(self, descriptor: Descriptor) -> None:
         os.close(descriptor)
 
     def read(self, path: Path) -> bytes:
-        return _with_descriptor(path.read_bytes)
+        with open(path, "rb", buffering=0, opener=lambda _, flags: self._open(path, flags)) as file:
+            return file.readall()
 
     def pread(self, descriptor: Descriptor, length_bytes: int, offset: int) -> bytes:
         return os.pread(descriptor, length_bytes, offset)
@@ -171,7 +178,7 @@ class OsFiles:
         _advise_not_needed(descriptor, 0, 0)
 
     def lock(self, path: Path) -> Descriptor:
-        descriptor = _with_descriptor(os.open, path, os.O_RDWR | os.O_CREAT, 0o600)
+        descriptor = self._open(path, os.O_RDWR | os.O_CREAT)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BaseException:
@@ -180,10 +187,23 @@ class OsFiles:
         return descriptor
 
     def free_bytes(self, path: Path) -> int:
-        found = os.statvfs(path)
+        name, directory = self._locate(path)
+        found = os.statvfs(name if directory is None else directory)
         if not found.f_blocks:  # without a limit, such as ramfs, or it does not tell
             return UNLIMITED.free_bytes
         return found.f_bavail * found.f_frsize
+
+    def _locate(self, path: Path) -> tuple[Path, Descriptor | None]:
+        """Return the name to give the system, and the directory in which it begins. See held_directory.py."""
+        return path, None
+
+    def _open(self, path: Path, flags: int) -> Descriptor:
+        name, directory = self._locate(path)
+        try:
+            return _with_descriptor(lambda: os.open(name, flags, 0o600, dir_fd=directory))
+        except OSError as error:
+            error.filename = str(path)
+            raise
 
 
 def _with_descriptor(call: Callable[[*Arguments], Result], *args: *Arguments) -> Result:

@@ -14,9 +14,15 @@ from typing import Final
 
 from raft.disk.file_system import FailStop, Files
 from raft.disk.record import HEADER_BYTES, RecordType, payload_is_intact, read_header
-from raft.disk.segment import SEGMENT_HEADER_BYTES, SegmentHeader, decode_segment_header, segment_name
+from raft.disk.segment import (
+    SEGMENT_HEADER_BYTES,
+    Identity,
+    SegmentHeader,
+    decode_segment_header,
+    segment_name,
+)
 from raft.disk.snapshot_files import SnapshotReader
-from raft.storage import CorruptSnapshot, StorageFailed, TooManyOpenFiles
+from raft.storage import CorruptSnapshot, DirectoryChanged, ForeignSnapshot, StorageFailed, TooManyOpenFiles
 
 log = logging.getLogger("assent.wal")
 
@@ -36,7 +42,7 @@ class Scrub:
         self,
         directory: Path,
         files: Files,
-        cluster_id: str,
+        identity: Identity,
         *,
         snapshot: Callable[[], Path | None],
         sequences: Callable[[], range],
@@ -45,16 +51,21 @@ class Scrub:
         """`written_bytes` tells where the records end in the file of the last segment."""
         self._directory = directory
         self._files = files
-        self._cluster_id = cluster_id
+        self._identity = identity
         self._snapshot = snapshot
         self._sequences = sequences
         self._written_bytes = written_bytes
         self._steps = self._passes()
 
     def step(self) -> bool:
-        """Check one more slice. Return whether it is damaged; then the next pass begins after a rest."""
+        """Check one more slice. Return whether it is damaged; then the next pass begins after a rest.
+
+        Raises DirectoryChanged for a file of another node: that is no damage, and must not be replaced.
+        """
         try:
             next(self._steps)
+        except ForeignSnapshot as error:
+            raise self._foreign(error.file) from error
         except (_Damaged, CorruptSnapshot, StorageFailed) as error:
             self._steps = self._passes()
             if isinstance(error, TooManyOpenFiles):
@@ -64,6 +75,9 @@ class Scrub:
             log.warning("event=damage_found reason=%r remedy=%r", reason, remedy)
             return True
         return False
+
+    def _foreign(self, path: Path) -> DirectoryChanged:
+        return DirectoryChanged(self._directory, f"has got {path.name} of another cluster or node")
 
     def _passes(self) -> Iterator[None]:
         while True:
@@ -75,7 +89,7 @@ class Scrub:
     def _check_snapshot(self) -> Iterator[None]:
         path, number, has_more = self._snapshot(), 0, True
         while has_more and path is not None and path == self._snapshot():
-            with closing(SnapshotReader(path, FailStop(self._files), self._cluster_id)) as reader:
+            with closing(SnapshotReader(path, FailStop(self._files), self._identity.cluster_id)) as reader:
                 has_more = reader.check_again(number)
             number += 1
             yield
@@ -85,6 +99,8 @@ class Scrub:
             return
         path = self._directory / segment_name(sequence)
         header = decode_segment_header(self._read(path, 0, SEGMENT_HEADER_BYTES))
+        if not isinstance(header, str) and header.identity != self._identity:
+            raise self._foreign(path)
         if isinstance(header, str) or header.sequence != sequence:
             raise _Damaged(path, 0, header if isinstance(header, str) else "it is another segment")
         at, is_sealed = yield from self._check_records(path, header)

@@ -31,13 +31,15 @@ from typing import NamedTuple
 from raft.core.crc import crc32, crc32_behind
 from raft.core.entries import LIMIT, MAX_CONFIGURATION_BYTES, Index, SnapshotMeta, Term
 from raft.disk.deferred_deletion import DeferredDeletion
-from raft.disk.file_system import CACHED_BYTES, Descriptor, FailStop
+from raft.disk.file_system import CACHED_BYTES, Descriptor, FailStop, Files
 from raft.storage import (
     A_LATER_VERSION,
     READ_WITH_A_LATER_VERSION,
     REPLACE_THE_MEMBER,
     TAKE_ANOTHER_COPY,
     CorruptSnapshot,
+    ForeignSnapshot,
+    StorageError,
     StorageFailed,
     UnknownFormat,
 )
@@ -326,10 +328,11 @@ class SnapshotReader:
             remedy = READ_WITH_A_LATER_VERSION if cluster_id is None else A_LATER_VERSION
             raise UnknownFormat(self._path, header.version, FORMAT_VERSION, remedy)
         if cluster_id is not None:
+            if header.cluster_id != cluster_id:
+                reason = f"it is of cluster {header.cluster_id}, not {cluster_id}"
+                raise ForeignSnapshot(self._path, reason, index=self._index)
             if snapshot_name(header.meta.index, header.meta.term) != self._path.name:
                 raise self._corrupt(f"it holds {header.meta.index} of term {header.meta.term}")
-            if header.cluster_id != cluster_id:
-                raise self._corrupt(f"it is of cluster {header.cluster_id}, not {cluster_id}")
         self._data_start = len(header.encode())
         return header
 
@@ -338,6 +341,15 @@ class SnapshotReader:
 
     def _pread(self, length_bytes: int, offset: int) -> bytes:
         return self._disk.call(self._path, self._disk.files.pread, self._descriptor, length_bytes, offset)
+
+
+def is_foreign(path: Path, files: Files, cluster_id: str) -> bool:
+    """Whether the file has the intact header of another cluster's snapshot."""
+    try:
+        SnapshotReader(path, FailStop(files), cluster_id).close()
+    except StorageError as error:
+        return isinstance(error, ForeignSnapshot)
+    return False
 
 
 def _is_seal(behind: bytes, end: int) -> bool:
@@ -415,7 +427,8 @@ class SnapshotDirectory:
                         reader.verify()
             except (CorruptSnapshot, StorageFailed) as error:
                 damaged.append(error)
-                self.damaged_index = max(self.damaged_index, (place_of(name) or (0,))[0])
+                if not isinstance(error, ForeignSnapshot):
+                    self.damaged_index = max(self.damaged_index, (place_of(name) or (0,))[0])
                 continue
             self.newest = reader.meta
             self._readers[reader.meta.index] = SnapshotReader(path, self._disk, self._cluster_id)
@@ -475,6 +488,8 @@ class SnapshotDirectory:
             reader = self._readers.pop(place[0], None)
             if reader is not None:
                 reader.close()
+            elif is_foreign(self._directory / name, self._disk.files, self._cluster_id):
+                continue
             size_bytes = (newest if reader is None else reader.meta).size_bytes
             self._deletion.add(self._directory / name, size_bytes)
             return True

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from raft.disk.deferred_deletion import DeferredDeletion
 from raft.disk.durable_end import DurableEnd
 from raft.disk.entry_places import EntryPlaces
 from raft.disk.file_system import Descriptor, FailStop, Files
+from raft.disk.held_directory import Held, hold
 from raft.disk.log_rebuild import Replay, encode_mark, succeeds
 from raft.disk.preallocation import (
     FILL_SLICE_BYTES,
@@ -43,6 +44,7 @@ from raft.disk.snapshot_files import DRAFT_NAME, SnapshotDirectory
 from raft.storage import (
     REPLACE_THE_MEMBER,
     BaseStorage,
+    DirectoryChanged,
     DiskFull,
     Space,
     WrongDirectory,
@@ -74,9 +76,10 @@ class WriteAheadLog(BaseStorage):
         *,
         segment_bytes: int = DEFAULT_SEGMENT_BYTES,
         drops_bodies: bool = False,
+        check_owner: Callable[[], None] = lambda: None,
     ) -> None:
         """With `drops_bodies`, load() leaves the bodies of older commands for read_entries(), and may leave
-        the check of a large snapshot to read_snapshot()."""
+        the check of a large snapshot to read_snapshot(). `check_owner` may raise DirectoryChanged."""
         assert 0 < segment_bytes <= MAX_SEGMENT_BYTES, f"segments of {segment_bytes} bytes"
         self._directory = directory
         self._identity = identity
@@ -84,6 +87,9 @@ class WriteAheadLog(BaseStorage):
         self._segment_bytes = segment_bytes
         self._first_fill_bytes = min(FIRST_FILL_BYTES, segment_bytes)
         self._slice_bytes = min(FILL_SLICE_BYTES, segment_bytes)
+        self._check_owner = check_owner
+        self._held = _hold_if_there(files, directory)  # the log may have a volume of its own
+        files = self._held.files
         self._disk = FailStop(files)
         reserve_bytes = min(RESERVE_BYTES, segment_bytes)
         self._preallocation = Preallocation(
@@ -111,7 +117,7 @@ class WriteAheadLog(BaseStorage):
         self._scrub = Scrub(
             directory,
             files,
-            identity.cluster_id,
+            identity,
             snapshot=self._snapshots.newest_path,
             sequences=lambda: range(self._segments[0][0], self._sequence + 1),
             written_bytes=lambda: 0 if self._writer is None else self._writer.durable,
@@ -282,7 +288,18 @@ class WriteAheadLog(BaseStorage):
     def abandon_snapshot(self) -> None:
         self._snapshots.abandon()
 
+    @contextmanager
+    def _abandon_if_changed(self) -> Iterator[None]:
+        try:
+            yield
+        except DirectoryChanged:
+            self.abandon()  # open files would keep a volume busy
+            raise
+
     def check_space(self) -> Space:
+        with self._abandon_if_changed():
+            self._check_owner()
+            self._held.check()
         self._tend_durable_end()
         preallocation, segments, newest = self._preallocation, self._segments, self._snapshots.newest
         free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
@@ -316,7 +333,8 @@ class WriteAheadLog(BaseStorage):
 
     def find_damage(self) -> bool:
         self._disk.check()
-        return self._scrub.step()
+        with self._abandon_if_changed():
+            return self._scrub.step()
 
     def compact(self, index: Index, keep_snapshots: frozenset[Index] = frozenset()) -> bool:
         """Release the segments that have no entry after `index`, oldest first, and the older snapshots.
@@ -369,6 +387,7 @@ class WriteAheadLog(BaseStorage):
             self._preallocation.close()
             self._snapshots.close()
             self._deletion.close()
+            self._held.release()
 
     def abandon(self) -> None:
         """Close the files without another write, as after a start that was refused."""
@@ -452,3 +471,10 @@ class WriteAheadLog(BaseStorage):
         self._writer = writer
         self._start, self._capacity = writer.end, capacity
         self._check_room_at = self._fill_at = 0
+
+
+def _hold_if_there(files: Files, directory: Path) -> Held:
+    try:
+        return hold(files, directory)
+    except OSError:  # load() meets the error again, and says what it means
+        return Held(directory, files, lambda: False, lambda: None)
