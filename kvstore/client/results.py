@@ -223,7 +223,9 @@ class NodeStatus(NamedTuple):
     watch_id: int = 0  # differs for each node and start. 0: it relays nothing, as versions before 0.4
     relayed: int = 0  # channels of its clients to other nodes
     incoming: tuple[str, ...] = ()  # learners that an operator's change makes voters once they have caught up
-    outgoing: tuple[str, ...] = ()  # the voters that leave then
+    # The voters that leave then: the configuration's `retiring`. In `assent wal dump`, `outgoing` is another
+    # set, the old voters of a joint configuration. Neither is `retired`, which names silent learners.
+    outgoing: tuple[str, ...] = ()
 
     def way_to(self, name: str, endpoint: str) -> str:
         """Returns what to give a client as `endpoint`, to ask a member: its name, if this node can relay."""

@@ -24,6 +24,7 @@ from kvstore.node.restore_source import READ_ERRORS, check_has_base, is_empty, l
 from kvstore.node.settings import NodeSettings
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
+from raft.disk.file_system import Files
 
 log = logging.getLogger("assent.node")
 
@@ -39,7 +40,11 @@ class _Found(NamedTuple):
 
 
 def restore_first_state(
-    settings: NodeSettings, cluster_id: int, storage_id: int, addresses: dict[str, str]
+    settings: NodeSettings,
+    cluster_id: int,
+    storage_id: int,
+    addresses: dict[str, str],
+    files: Files | None = None,
 ) -> bool:
     """Makes the data directory of a founder, with all of `addresses` as voters. A crash only needs a repeat.
 
@@ -47,12 +52,14 @@ def restore_first_state(
     errors of restore_directory().
     """
     try:
-        return _restore(settings, cluster_id, storage_id, addresses)
+        return _restore(settings, cluster_id, storage_id, addresses, files)
     finally:
         gc.collect()  # a store has cycles, and the node is about to load its own
 
 
-def _restore(settings: NodeSettings, cluster_id: int, storage_id: int, addresses: dict[str, str]) -> bool:
+def _restore(
+    settings: NodeSettings, cluster_id: int, storage_id: int, addresses: dict[str, str], files: Files | None
+) -> bool:
     source = settings.restore_from
     try:
         found = _read(settings)
@@ -74,7 +81,7 @@ def _restore(settings: NodeSettings, cluster_id: int, storage_id: int, addresses
     machine.history.descent.has_unconfirmed_users |= found.may_be_stale
     meta, content = snapshot_of(rebuilt, Configuration(addresses, addresses=addresses).encode())
     ids = f"{cluster_id:016x}", settings.name, f"{storage_id:016x}"
-    restore_directory(settings.data_dir, *ids, meta, content)
+    restore_directory(settings.data_dir, *ids, meta, content, files)
     about = source, rebuilt.cluster_id, machine.revision, machine.status()["keys"]
     log.info("event=restored source=%r of_cluster=%s revision=%d keys=%d", *about)
     return True
