@@ -1,4 +1,4 @@
-"""A client with one port, while the nodes are upgraded from the last release."""
+"""A client with one port, while the nodes are upgraded from release 0.3, which relays nothing."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from kvstore.client import Client, NoLeader, Unreachable
-from tests.golden.releases import LAST, unpack_program
+from tests.golden.releases import unpack_program
 from tests.harness.balancer import confine
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ROOT
@@ -15,7 +15,7 @@ from tests.harness.process_cluster import ROOT
 
 @pytest.mark.slow
 def test_a_node_relays_only_to_nodes_that_know_channels(tmp_path):
-    released = unpack_program(tmp_path / "released", LAST)
+    released = unpack_program(tmp_path / "released", "0.3.0")
     cluster = KeyedCluster(tmp_path)
     cluster.program_of = lambda name: released if name == "n3" else ROOT
     options = {"keys": cluster.client_keys(), "timeout_seconds": 30}

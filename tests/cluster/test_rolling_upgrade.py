@@ -23,11 +23,12 @@ from kvstore.archive.place import Directory, read_catalog
 from kvstore.archive.replay import Replay
 from kvstore.backup.backup_file import reading
 from kvstore.backup.restorable_check import restored_in_memory
-from kvstore.client import Client, PermissionDenied, QuotaExceeded, UpgradeNeeded
+from kvstore.client import Client, PermissionDenied, QuotaExceeded
 from kvstore.client.ops.upkeep import set_time_steps
+from kvstore.protocol_codes import CLUSTER_VERSION
 from tests.cluster import steady_client
 from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster
-from tests.golden.releases import unpack_program
+from tests.golden.releases import LAST_CLUSTER_VERSION, unpack_program
 from tests.harness.process_cluster import ROOT
 
 CLIENTS = "released", "present"
@@ -94,8 +95,7 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
     tmp_path: Path,
 ) -> None:
     """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
-    versions lead and follow. The last upgrade raises the cluster version, and then only a backup leads
-    back."""
+    versions lead and follow."""
     released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
         cluster = stack.enter_context(MixedCluster(tmp_path / "nodes", released))
@@ -116,27 +116,27 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         names = sorted(cluster.names, key=lambda name: name != leader)
         for round_number, (program, count) in enumerate(((ROOT, 2), (released, 2), (ROOT, 3))):
             for name in names[:count]:
-                assert {cluster.number(each, "rules") for each in names} == {3}
+                assert {cluster.number(each, "rules") for each in names} == {LAST_CLUSTER_VERSION}
                 cluster.replace(name, program)
                 client.cluster.move_leader(name)
                 wait_for_more(client, load)
                 check_metrics(client, cluster)
                 if name == leader:  # nodes of both versions run
                     check_new_user(program, cluster, f"user{round_number}")
-                    with pytest.raises(UpgradeNeeded, match=r"needs version 0\.4 .* has an older one"):
-                        client.lowlevel.run(set_time_steps())
         for name in names:
-            cluster.wait_for("the raise", lambda each=name: cluster.number(each, "rules") == 4, WAIT_SECONDS)
+            cluster.wait_for(
+                "the raise", lambda each=name: cluster.number(each, "rules") == CLUSTER_VERSION, WAIT_SECONDS
+            )
         wait_for_more(client, load)
         client.put("/over", "")
         results = [finish(process) for process in load.values()]
         check_results(client, results)
         check_states(cluster)
-        check_version_4(client, cluster, first)
+        check_settings(client, cluster, first)
         check_archive(client, cluster, archiver)
         check_old_backups(client, cluster, released)
-        check_old_backups(client, cluster, unpack_program(tmp_path / "older", "0.2.0"))
-        check_no_way_back(cluster, released)
+        check_old_backups(client, cluster, unpack_program(tmp_path / "older", "0.3.0"))
+        check_way_back(client, cluster, released)
 
 
 def set_up_with_last_release(client: Client, cluster: MixedCluster, released: Path) -> int:
@@ -168,7 +168,7 @@ def archiving(program: Path, cluster: MixedCluster) -> Iterator[subprocess.Popen
             process.kill()
 
 
-def check_version_4(client: Client, cluster: MixedCluster, first: int) -> None:
+def check_settings(client: Client, cluster: MixedCluster, first: int) -> None:
     """What the last release has set up still holds, and its clients have authors."""
     client.lowlevel.run(set_time_steps())
     client.compact(client.put("/kept/a", "third").revision)
@@ -182,7 +182,7 @@ def check_version_4(client: Client, cluster: MixedCluster, first: int) -> None:
 
 
 def check_archive(client: Client, cluster: MixedCluster, old_archiver: subprocess.Popen[bytes]) -> None:
-    """The archiver of the last release saves changes and a base of the raised cluster. Then this one does."""
+    """The archiver of the last release saves changes and a base after the upgrade. Then this one does."""
 
     def await_newest() -> None:
         revision = client.put("/archived", "").revision
@@ -206,7 +206,7 @@ def check_archive(client: Client, cluster: MixedCluster, old_archiver: subproces
     rebuilt, why_short = Replay(Directory(cluster.directory / "archive")).newest()
     [found] = protocol.split_results(rebuilt.machine.query([protocol.range_body(b"/load/", b"/load0")])[0], 1)
     assert ([*map(tuple, found[4])], why_short) == (client.prefix("/load/").items, "")
-    assert rebuilt.machine.cluster_version == 4
+    assert rebuilt.machine.cluster_version == CLUSTER_VERSION
 
 
 def check_old_backups(client: Client, cluster: MixedCluster, released: Path) -> None:
@@ -221,14 +221,17 @@ def check_old_backups(client: Client, cluster: MixedCluster, released: Path) -> 
     assert len(machine.users) == len(client.users.list().users)
 
 
-def check_no_way_back(cluster: MixedCluster, released: Path) -> None:
-    """The last release refuses the snapshot that followed the raise, and says why."""
+def check_way_back(client: Client, cluster: MixedCluster, released: Path) -> None:
+    """The last release refuses the data if the cluster version was raised, and else goes on with it."""
     name = cluster.names[0]
     assert cluster.terminate(name, WAIT_SECONDS) == 0
     cluster.programs[name] = released
     cluster.start(name)
-    assert cluster._processes.pop(name).wait(WAIT_SECONDS) == 11
-    assert "version 8" in cluster.log(name).read_text()
+    if CLUSTER_VERSION > LAST_CLUSTER_VERSION:
+        assert cluster._processes.pop(name).wait(WAIT_SECONDS) == 11
+    else:
+        client.put("/back", "")
+        check_states(cluster)
 
 
 def check_metrics(client: Client, cluster: MixedCluster) -> None:

@@ -40,7 +40,10 @@ MODULES = (
     "raft.storage_contract",
     "kvstore.client",
     "kvstore.errors",
+    "kvstore.etcd.passwords",
     "kvstore.recipes",
+    "kvstore.recipes.celery_beat",
+    "kvstore.recipes.settings",
     "kvstore.testing.cluster",
 )
 # Programs get these from a client or a recipe, and cannot make them: the arguments are internal objects.

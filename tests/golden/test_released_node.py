@@ -11,11 +11,12 @@ import pytest
 from kvstore.archive.place import Directory
 from kvstore.archive.replay import Replay
 from kvstore.client import Client, HeldByAnother, PermissionDenied
+from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.recipes import Cache, Counter, Jobs, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
 from tests.golden.left_cluster import WAIT_SECONDS, LeftCluster
 
 
-@pytest.fixture(scope="module", params=["0.2.0", "0.3.0"])
+@pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0"])
 def left(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
     with LeftCluster(tmp_path_factory.mktemp("released"), request.param) as cluster:
         yield cluster
@@ -58,18 +59,19 @@ def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> No
                 one_too_many.acquire()
 
 
-def test_history_limits_jobs_archive_and_cache_file_of_0_3_are_whole(tmp_path: Path) -> None:
-    with LeftCluster(tmp_path, "0.3.0") as left, left.client("root") as client:
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
+def test_history_limits_jobs_archive_and_cache_file_are_whole(tmp_path: Path, version: str) -> None:
+    with LeftCluster(tmp_path, version) as left, left.client("root") as client:
         [entry] = client.history.log("/app/02", limit=1).entries
         assert (entry.stamp.user, entry.stamp.message) == ("root", "not needed")
         assert client.history.as_of(2, "/app").get("/app/00").value == b"value 0"
         assert (client.quotas.list()[0].max_keys, client.users.limits()["web"].leases) == (100, 5)
         job = Jobs(client).get("/jobs/tick")
         assert job.is_paused and job.last_ok and Queue(client, "/delayed").counts().delayed == 1
-        assert client.status().cluster_version == 4
+        assert client.status().cluster_version == CLUSTER_VERSION
         endpoints = left.endpoints
     archive = Replay(Directory(tmp_path / "archive"))
-    revision = json.loads(Path(__file__).with_name("released-0.3.0.json").read_text())["revision"]
+    revision = json.loads(Path(__file__).with_name(f"released-{version}.json").read_text())["revision"]
     assert (archive.verify(), archive.newest()[0].machine.revision) == ([], revision)
     with (
         Client(endpoints, keys=tmp_path / "root.key", timeout_seconds=0.2) as alone,

@@ -393,7 +393,7 @@ for each in (queue, queue.dead):
     queue.put("delayed", delay_seconds=0.01)
     shown = subprocess.check_output(
         [sys.executable, "-P", "-c", program, *cluster.endpoints],
-        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path))},
+        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path, "0.3.0"))},
         text=True,
     )
     assert shown == "delayed 1\ndead 1\n"

@@ -133,11 +133,11 @@ def test_a_run_is_not_repeated_if_the_one_that_ends_it_dies():
 
 
 @pytest.mark.slow
-def test_the_run_of_a_worker_of_the_last_release_is_ended(cluster, jobs, tmp_path, monkeypatch):
+def test_the_run_of_a_worker_of_release_0_3_is_ended(cluster, jobs, tmp_path, monkeypatch):
     monkeypatch.setattr(job_ending, "ENDING_SECONDS", 0.2)
     with subprocess.Popen(
         [sys.executable, "-P", "-c", OLD_WORKER, *cluster.endpoints],
-        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path))},
+        env=os.environ | {"PYTHONPATH": str(unpack_program(tmp_path, "0.3.0"))},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
