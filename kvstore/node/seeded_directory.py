@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.seeds.hello import Plan
 from raft.core.entries import HardState
+from raft.core.raft_config import MEBIBYTE
 from raft.disk import segment
 from raft.disk.checksummed_json import decode_fields, write_fields
 from raft.disk.data_directory import (
@@ -40,6 +41,7 @@ from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME
 from raft.disk.file_system import Descriptor, FailStop, Files, names_in
 from raft.disk.held_directory import Held
 from raft.disk.snapshot_files import is_foreign, place_of
+from raft.disk.wal import DEFAULT_SEGMENT_BYTES
 from raft.storage import DamagedIdentity, DirectoryChanged, DirectoryInUse, UnknownFormat
 
 log = logging.getLogger("assent.seeds")
@@ -107,13 +109,35 @@ class SeededDirectory:
         if held is not None:
             held.release()
 
-    def sizes(self) -> dict[Path, int]:
+    def lack_of_room(self, reserve_bytes: int) -> str:
+        """Returns why a rebuild would leave the disk short, which stops the puts of all nodes, or nothing.
+
+        The old data stays on the disk, and is the best guess for the size of the new.
+        """
+        sizes = self.sizes()
+        snapshot_bytes = max((size for each, size in sizes.items() if place_of(each.name)), default=0)
+        needed = sum(sizes.values()) + snapshot_bytes + DEFAULT_SEGMENT_BYTES + reserve_bytes
+        free = self._disk.call(self.path, self._files.free_bytes, self.path)
+        if free < needed and sizes and self._files_in(self.path / ASIDE_NAME / FIRST):
+            free += sum(self.sizes(Path(ASIDE_NAME, LAST)).values())  # the old data takes its place
+        if free >= needed:
+            return ""
+        # The free bytes change all the time, and each new reason would be logged.
+        need = f"{self._name} gets no data until {self.path} has {-(-needed // MEBIBYTE)} MiB free"
+        if not sizes:
+            return f"{need}. Is its volume mounted? If so, enlarge the disk, or free room on it"
+        return (
+            f"{need}, for a second copy and the reserve. Enlarge the disk, or free room on it. Or stop "
+            f"{self._name}, move what is in its directory to another disk, and start it again"
+        )
+
+    def sizes(self, below: Path = Path()) -> dict[Path, int]:
         """The files of the data. Another program may be writing or deleting them."""
         found = {}
-        for each in self._files_in(self.path):
+        for each in self._files_in(self.path / below):
             found[each] = 0
             with suppress(OSError):
-                descriptor = self._files.open(self.path / each)
+                descriptor = self._files.open(self.path / below / each)
                 try:
                     found[each] = self._files.size_bytes(descriptor)
                 finally:

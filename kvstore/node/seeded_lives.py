@@ -7,12 +7,13 @@ system that waits or serves, and `end`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from actors import Actor, Address, Clock, Codec, System, Transport
 from kvstore.node.find_own_cluster import check_ids
 from kvstore.node.node_without_cluster import CLIENT_PORT
 from kvstore.node.seeded_directory import SeededDirectory
+from kvstore.node.seeded_superseded import Superseded
 from kvstore.node.seeded_waiting import SeededWaiting, Surroundings
 from kvstore.node.settings import NodeSettings
 from kvstore.seeds.founding import Join
@@ -45,6 +46,7 @@ class Lives:
         self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
         self._damaged: tuple[int, int] | None = None
         self._served = 0  # the cluster whose data the path has led to, until it was displaced
+        self._successor = ""  # the cluster that has replaced the one of the present data
         self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
 
     @property
@@ -54,6 +56,7 @@ class Lives:
 
     def open(self) -> DataDirectory | None:
         """Returns None if the node has to wait. Errors of the disk side go to `end`."""
+        self._successor = ""
         if self._home.is_displaced():
             self._read_anew(DirectoryChanged(self._home.path))
         if not self._home.prepare() or self._damaged:
@@ -65,7 +68,15 @@ class Lives:
             directory.close()
             raise
         self._served = int(directory.identity.cluster_id, 16)
+        self._successor = self._successor_of_served(is_starting=True)
+        if self._successor:
+            directory.close()
+            self._home.lock()
+            return None
         return directory
+
+    def _successor_of_served(self, *, is_starting: bool) -> str:
+        return self._world.successor_of(self._served, is_starting) if self._settings.restore_from else ""
 
     def build_waiting(
         self,
@@ -77,7 +88,11 @@ class Lives:
     ) -> System:
         """Returns the system of a life without data. `settings` have the node's present address."""
         system = System(settings.name, transport, clock, codec, cluster_id=None, welcomes_strangers=True)
-        actor = SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
+        actor = (
+            Superseded(settings, self._home, self._world, about, self._served, self._successor)
+            if self._successor
+            else SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
+        )
         actor.stop = self.stop = system.stop
         self._damaged = None  # this life ends with new data, or else the next one finds the damage again
         for each in (actor, _Deaf("replication"), _Deaf("applier")):
@@ -89,7 +104,7 @@ class Lives:
     def seeding(self) -> Seeding:
         settings, home = self._settings, self._home
         return Seeding(
-            self._world.look_up,
+            self._look_up,
             lambda: home.ticket.storage_id,
             home.redraw,
             self._leave,
@@ -97,6 +112,12 @@ class Lives:
             settings.voters,
             settings.no_repair,
         )
+
+    def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:
+        """A node that serves does this each second. Its source may not have answered at the start."""
+        if self._successor_of_served(is_starting=False):
+            self.stop()
+        return self._world.look_up(is_searching)
 
     def _leave(self, join: Join | None) -> None:
         self._leaves_for = [join]

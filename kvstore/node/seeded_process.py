@@ -15,8 +15,10 @@ from kvstore.node.seed_addresses import SeedAddresses
 from kvstore.node.seeded_lives import Lives
 from kvstore.node.seeded_waiting import Surroundings
 from kvstore.node.settings import NodeSettings
+from kvstore.node.successor_watch import SuccessorWatch
 from raft.disk.data_directory import DataDirectory
-from raft.disk.file_system import OsFiles
+from raft.disk.file_system import FailStop, Files, OsFiles
+from raft.disk.held_directory import hold
 from raft.storage import StorageError
 
 log = logging.getLogger("assent.seeds")
@@ -27,7 +29,7 @@ Live = Callable[[NodeSettings, Lives, DataDirectory | None], None]
 
 def run_lives(settings: NodeSettings, live: Live, is_stopping: Callable[[], bool]) -> None:
     """Returns when the process is told to stop. Raises what `live` raises, unless a rebuild mends it."""
-    restorer = _Restorer(settings)
+    restorer = _Restorer(settings, lambda: lives.files)
     with closing(SeedAddresses(settings)) as addresses:
 
         def look_up(is_searching: bool) -> Mapping[str, tuple[str, ...]]:
@@ -37,8 +39,10 @@ def run_lives(settings: NodeSettings, live: Live, is_stopping: Callable[[], bool
                 lives.stop()
             return found
 
-        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time)
-        with closing(Lives(settings, OsFiles(), world)) as lives:
+        successor_of = SuccessorWatch(settings).successor_of
+        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of)
+        lives: Lives = Lives(settings, OsFiles(), world)
+        with closing(lives):
             while not is_stopping():
                 _run_life(addresses.with_own_address(), lives, live)
                 gc.unfreeze()  # the store of the last life has cycles
@@ -63,8 +67,10 @@ class _Restorer:
     """Restores in a thread, so that the node goes on answering. The thread does not keep the process
     alive."""
 
-    def __init__(self, settings: NodeSettings) -> None:
+    def __init__(self, settings: NodeSettings, files: Callable[[], Files]) -> None:
+        """`files` returns those of the directory that the node holds."""
         self._settings = settings
+        self._files = files
         self._last: Future[bool | str] | None = None
 
     @property
@@ -72,17 +78,22 @@ class _Restorer:
         return self._last is not None and not self._last.done()
 
     def begin(self, cluster_id: int, storage_id: int, members: dict[str, str]) -> Future[bool | str]:
+        files, path = self._files(), self._settings.data_dir
+        held = FailStop(files).call(path, hold, files, path)  # the thread may outlast the node's own hold
         result = self._last = Future[bool | str]()
 
         def restore() -> None:
             from kvstore.node.first_state import SourceUnusable, restore_first_state  # slow to load
 
             try:
-                result.set_result(restore_first_state(self._settings, cluster_id, storage_id, members))
+                ids = cluster_id, storage_id
+                result.set_result(restore_first_state(self._settings, *ids, members, held.files))
             except SourceUnusable as error:
                 result.set_result(str(error))
             except Exception as error:  # it ends the node, in the thread of its loop
                 result.set_exception(error)
+            finally:
+                held.release()
 
         threading.Thread(target=restore, name="restore", daemon=True).start()
         return result

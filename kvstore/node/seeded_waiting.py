@@ -31,6 +31,7 @@ from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
 from kvstore.seeds.hello import Hello, State, in_order
 from kvstore.seeds.member import SETTLE_SECONDS
 from kvstore.seeds.neighbours import MOST_NEIGHBOURS, LookUp, Neighbours
+from raft.core.raft_config import MEBIBYTE
 
 log = logging.getLogger("assent.seeds")
 
@@ -46,6 +47,10 @@ Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
 """Begins to restore for a cluster id, a storage id and members. The result is True if the directory has the
 state, False if the cluster may begin empty, and otherwise why nothing can be founded."""
 
+SuccessorOf = Callable[[int, bool], str]
+"""Returns the id of the cluster that has replaced this one, as far as the source of a restore has told, or
+nothing. Returns at once, unless the second argument says that the node is about to serve."""
+
 
 class Surroundings(NamedTuple):
     """What the simulator replaces."""
@@ -54,6 +59,7 @@ class Surroundings(NamedTuple):
     restore: Restore
     rng: Random
     unix_time: Callable[[], float]
+    successor_of: SuccessorOf = lambda cluster_id, is_starting: ""
 
 
 class SeededWaiting(WaitingActor):
@@ -164,6 +170,7 @@ class SeededWaiting(WaitingActor):
             is_init=bool(asked),
             answers=(settings.advertised_peer,),
         ).promising(ticket.promise)
+        is_led = any(hello.leads for hello in others)
         view = View(
             own,
             others,
@@ -176,9 +183,11 @@ class SeededWaiting(WaitingActor):
             self._world.rng.getrandbits(63) or 1,
             [name for name in self._announced if now - self._announced_at[name] <= SILENT_SECONDS],
             self._served,
+            not settings.no_founding,
+            self._home.lack_of_room(settings.disk_reserve_mib * MEBIBYTE) if is_led else "",
         )
         founders = founding.founders_of(view)
-        asks = 0 if settings.no_repair else founding.cluster_to_ask(own, others)
+        asks = 0 if settings.no_repair or founding.why_not_ask(view) else founding.cluster_to_ask(own, others)
         return view._replace(
             own=own._replace(asks=asks, founders=() if isinstance(founders, Wait) else founders)
         )
@@ -217,10 +226,12 @@ class SeededWaiting(WaitingActor):
             return Wait(
                 self._unusable[0] or f"it restores {self._settings.restore_from}", bool(self._unusable[0])
             )
-        self._restoring = None
         outcome = result.result()
+        if outcome is True and isinstance(decision, Wait) and not self._witnesses:
+            return decision  # a founder is silent, and may return with its disk or with an empty one
+        self._restoring = None
         self._unusable = (outcome, now + RESTORE_AGAIN_SECONDS) if isinstance(outcome, str) else ("", 0.0)
-        if outcome is True and not self._witnesses:
+        if outcome is True and decision == found:
             self._home.use_identity()
             log.info("event=founded cluster=%016x restored=true", found.cluster_id)
             self._is_done = True
@@ -257,6 +268,8 @@ class SeededWaiting(WaitingActor):
         if self._witnesses or self._damaged:
             text = f"{settings.name} knows a node with data, so it founds no cluster: {self._reason}"
             return encode_change_refused(text, ALREADY_INITIALISED)
+        if settings.no_founding or self._served:
+            return encode_change_refused(self._reason, ALREADY_INITIALISED)
         if settings.founders or view.is_list:
             text = f"the settings of {settings.name} name the founders, which need no command: {self._reason}"
             return encode_change_refused(text, ALREADY_INITIALISED)

@@ -120,6 +120,7 @@ class NodeSettings:
     log_level: str = "info"
     insecure: bool = False
     encryption_key: Path | None = None  # of `restore_from`
+    no_founding: bool = False
 
     @property
     def raft_config(self) -> RaftConfig:
@@ -391,6 +392,7 @@ _SETTINGS = (
     _Setting("founders", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED, (), False),
     _Setting("voters", _whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
     _Setting("no_repair", _flag, "true or false", False, False),
+    _Setting("no_founding", _flag, "true or false", False, False),
     _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
     _Setting("allow_empty_source", _flag, "true or false", False, False),
     _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
@@ -609,7 +611,7 @@ def _check_seeds(values: dict[str, object], sources: dict[str, str], problems: l
         if str(values.get("peer")).startswith("ipc://"):
             problems.append(Problem("peer", "seeds reach no socket file", "tcp://host:port", sources["peer"]))
     elif "seeds" in values:
-        for name in filter(values.get, ("founders", "voters", "restore_from")):
+        for name in filter(values.get, ("founders", "voters", "no_founding", "restore_from")):
             problems.append(Problem(name, "is for nodes that form their cluster", "--seeds", sources[name]))
     if values.get("allow_empty_source") and values.get("restore_from") == "":
         source = sources["allow_empty_source"]

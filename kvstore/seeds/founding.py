@@ -14,13 +14,15 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import join_address
-from kvstore.protocol.member_notes import Note, with_note
+from kvstore.protocol.member_notes import Note, note_of, with_note
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
 
 # Members call every second, and connect again within two. So the founders hear those that reach them.
 LISTEN_SECONDS: Final = 4.0
 SILENT_SEED_SECONDS: Final = 15.0  # for seeds that are no founders: they may never start
+SELF_CALL_SECONDS: Final = 1.5  # a node knows by then whether a seed leads to itself
 _KEY: Final = ", and have the same cluster.key or none"
+_MOUNTED: Final = ". If this node has had data, check first that its volume is mounted"
 
 
 class View(NamedTuple):
@@ -37,6 +39,8 @@ class View(NamedTuple):
     new_id: int = 0  # random, for a plan
     announcing: Sequence[str] = ()  # witnesses that run, and say no hello
     served: int = 0  # the cluster whose data this process has had, before its path led elsewhere
+    may_found: bool = True
+    lacks_room: str = ""  # why its disk could not take the cluster's data
 
 
 class Wait(NamedTuple):
@@ -77,6 +81,33 @@ def cluster_to_ask(own: Hello, others: Sequence[Hello]) -> int:
     return min(led) if len(led) == 1 else 0
 
 
+def why_not_ask(view: View) -> Wait | None:
+    """Returns why the node does not ask a leader that it hears for a place."""
+    own = view.own
+    cluster_id = cluster_to_ask(own, view.others)
+    leaders = [hello for hello in view.others if hello.leads and hello.cluster_id == cluster_id]
+    if not leaders:
+        return None
+    if view.lacks_room:
+        return Wait(view.lacks_room)
+    if own.state is not State.EMPTY or len(view.at_seeds) != 1:
+        return None
+    # A node whose seed is itself stands for a cluster of its own, unless it has founded the caller's.
+    addresses = max(leaders, key=lambda hello: hello.committed_index).configuration.addresses
+    if {name for name, address in addresses.items() if note_of(address).founder} == {own.name}:
+        return None
+    [names] = view.at_seeds.values()
+    if {*names} == {own.name}:
+        return Wait(
+            f"{own.name} is empty and has only itself as seed, but cluster {cluster_id:016x} calls it. If "
+            "it belongs there, check that its volume is mounted, and give it that cluster's --seeds. If not, "
+            f"run `assent member remove {own.name}` there, and restart {own.name}"
+        )
+    if not any(names) and view.listened_seconds < SELF_CALL_SECONDS:
+        return Wait(f"{own.name} waits for the answer of its seed", False)
+    return None
+
+
 def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | None:
     """Returns what follows from the words of the leader; None if there is none to ask."""
     cluster_id = cluster_to_ask(own, others)
@@ -104,11 +135,16 @@ def decide(view: View) -> Decision:
     if plan is not None and (joined := _founded(view, plan, clusters)) is not None:
         return joined
     if (admitted := admission(own, view.others)) is not None:
-        return admitted
+        return (why_not_ask(view) or admitted) if isinstance(admitted, Wait) else admitted
     if own.state is not State.EMPTY:
         return Wait(_unreadable(view))
     if clusters:
         return Wait(_beside_data(view, clusters))
+    if not view.may_found:
+        return Wait(
+            f"{own.name} is empty, and has --no-founding. Is its volume mounted? If so, start the members "
+            "of its cluster. To found or restore a cluster, start all founders without that setting"
+        )
     if view.served:
         return Wait(
             f"{own.name} founds no cluster, because its directory had data of cluster {view.served:016x} "
@@ -137,6 +173,7 @@ def founders_of(view: View) -> tuple[str, ...] | Wait:
     return Wait(
         f"{view.own.name} waits for a cluster. A seed may stand for many hosts, so nobody founds one "
         f"unasked: if this is the first start, run `assent cluster init`, or give all nodes --founders"
+        f"{_MOUNTED}"
     )
 
 
@@ -145,6 +182,7 @@ def _hosts_of_seeds(view: View) -> tuple[str, ...] | Wait:
         places = ", ".join(seed.removeprefix("tcp://") for seed in silent)
         return Wait(
             f"{view.own.name} waits for {places}: a cluster is founded only when all seeds answer{_KEY}"
+            f"{_MOUNTED}"
         )
     names = [name for found in view.at_seeds.values() for name in found]
     if twice := {name for name in names if names.count(name) > 1}:
@@ -173,10 +211,36 @@ def _unreadable(view: View) -> str:
             f"{own.name} has damaged data of another cluster, {own.cluster_id:016x}, than the one that "
             f"{leader.name} leads. To let it join, stop it, move its data directory away, and start it again"
         )
+    if view.announcing:
+        return f"{own.name} cannot read its data, and {_beside_old_members(view)}"
     return (
         f"{own.name} cannot read its data, and no leader of its cluster is there to rebuild it. Start the "
-        "other voters. If they are no majority, or there are none, see `assent cluster recover --help` and "
-        "`assent snapshot salvage --help`"
+        "other voters, with their volumes mounted. If they are no majority, or there are none, see `assent "
+        "cluster recover --help` and `assent snapshot salvage --help`"
+    )
+
+
+def _beside_old_members(view: View) -> str:
+    return (
+        f"there is data on {_listed(view.announcing)}, where no call is answered. If the cluster still has "
+        f"members of release 0.3, run `assent member replace {view.own.name}`"
+    )
+
+
+def _can_elect(view: View, cluster_id: int) -> bool:
+    """Whether a majority of the voters runs on its data, or is about to take its place as a founder."""
+    heard = (view.own, *view.others)
+    told = [hello for hello in heard if hello.cluster_id == cluster_id and hello.committed]
+    if not told:
+        return False
+    now = max(told, key=lambda hello: hello.committed_index).configuration
+    return now.has_quorum(
+        {
+            hello.name
+            for hello in heard
+            if (hello.state is State.WELL and hello.storage_id == storage_in(now, hello.name))
+            or (hello.state is State.EMPTY and hello.offered_id == storage_in(now, hello.name))
+        }
     )
 
 
@@ -186,16 +250,19 @@ def _beside_data(view: View, clusters: set[int]) -> str:
     if len(clusters) > 1 and running:
         ids = " and ".join(f"{each:016x}" for each in sorted(clusters))
         return f"{name} has heard of the clusters {ids}: stop the nodes that do not belong here"
+    if view.announcing:
+        return f"{name} is empty. Is its volume mounted? If so: {_beside_old_members(view)}"
+    if running and _can_elect(view, min(clusters)):
+        return (
+            f"{name} is empty, and waits until cluster {min(clusters):016x} has elected a leader. If that "
+            "lasts, check that its voters reach each other"
+        )
     if running:
         return (
             f"{name} is empty, and there is data of cluster {min(clusters):016x} on {_listed(running)}, but "
-            f"no leader. Start its other members. If a majority has lost its data, only an operator can "
-            f"decide how to go on: see `assent cluster recover --help`"
-        )
-    if view.announcing:
-        return (
-            f"{name} is empty, and there is data on {_listed(view.announcing)}, where no call is answered. "
-            f"If the cluster still has members of release 0.3, run `assent member replace {name}`"
+            "no leader. Are the volumes of all nodes mounted? A node starts on its volume as soon as it is. "
+            "Then start the other members. Only if a majority has lost its data for good, see `assent "
+            "cluster recover --help`"
         )
     return (
         f"{name} founds no cluster, because {_listed(view.witnesses)} had data of cluster "
@@ -212,6 +279,7 @@ def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
     if missing := set(founders) - set(names):
         return Wait(
             f"{name} waits for {_listed(missing)}: a cluster is founded only when all founders answer{_KEY}"
+            f"{_MOUNTED}"
         )
     if len(names) > len(founders):
         return Wait(f"two nodes are named {_listed({each for each in names if names.count(each) > 1})}")

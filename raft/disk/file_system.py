@@ -301,9 +301,9 @@ class FailStop:
             raise DiskFull(path, f"{written} of {len(data)} bytes were written")
 
     def read_anew(self, path: Path, descriptor: Descriptor, length_bytes: int, offset: int) -> bytes:
-        """Read synced bytes from the disk itself. Asked to write such bytes, the system drops its copy.
+        """Read synced bytes, after the advice to drop their copy in the cache, from the page's beginning on.
 
-        It drops only whole pages, so the first one is included.
+        The system may keep a larger unit, so forget_cached() has to come before a file's first slice.
         """
         before = offset % resource.getpagesize()
         self.call(path, self.files.start_writeback, descriptor, offset - before, before + length_bytes)

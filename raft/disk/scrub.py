@@ -88,6 +88,8 @@ class Scrub:
 
     def _check_snapshot(self) -> Iterator[None]:
         path, number, has_more = self._snapshot(), 0, True
+        if path is not None:
+            self._forget_cached(path)
         while has_more and path is not None and path == self._snapshot():
             with closing(SnapshotReader(path, FailStop(self._files), self._identity.cluster_id)) as reader:
                 has_more = reader.check_again(number)
@@ -98,6 +100,7 @@ class Scrub:
         if sequence not in self._sequences():
             return
         path = self._directory / segment_name(sequence)
+        self._forget_cached(path)
         header = decode_segment_header(self._read(path, 0, SEGMENT_HEADER_BYTES))
         if not isinstance(header, str) and header.identity != self._identity:
             raise self._foreign(path)
@@ -142,6 +145,15 @@ class Scrub:
                     return at, True
             yield
         return at, False
+
+    def _forget_cached(self, path: Path) -> None:
+        """Linux caches files in units of up to megabytes, and keeps each that a slice covers only in part."""
+        disk = FailStop(self._files)
+        descriptor = disk.call(path, self._files.open, path)
+        try:
+            disk.call(path, self._files.forget_cached, descriptor)
+        finally:
+            disk.close(descriptor)
 
     def _read(self, path: Path, offset: int, length_bytes: int) -> bytes:
         disk = FailStop(self._files)

@@ -85,6 +85,12 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     help="Admit and rebuild no node, and move no vote, unless asked.",
 )
 @click.option(
+    "--no-founding",
+    is_flag=True,
+    default=None,
+    help="Never found or restore a cluster: without data, wait for one that exists.",
+)
+@click.option(
     "--allow-empty-source",
     is_flag=True,
     default=None,

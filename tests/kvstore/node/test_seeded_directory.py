@@ -55,6 +55,7 @@ def test_a_loss_of_power_at_any_call_loses_no_data_and_uses_the_ticket_once(seed
         before = {path: data for path, data in below(disk, DATA).items() if path.name != "lock"}
         first = home(DATA, disk)
         first.prepare()
+        first.note_damage()
         offered = first.ticket.storage_id
         disk.fail_at(calls, PowerLoss())
         try:
@@ -64,6 +65,7 @@ def test_a_loss_of_power_at_any_call_loses_no_data_and_uses_the_ticket_once(seed
             disk.lose_power(Random(seed * 1000 + calls))
         again = home(DATA, disk, seed=2)
         if not again.prepare() or int(read_founding(DATA, disk).storage_id, 16) != offered:
+            again.note_damage()
             again.begin_again(7, {})
         assert int(read_founding(DATA, disk).storage_id, 16) == offered
         assert below(disk, DATA / "aside" / "first") == before
@@ -75,7 +77,7 @@ def test_files_of_others_stay_where_they_are(tmp_path):
     with_data(tmp_path)
     (tmp_path / "notes.txt").write_text("mine")
     found = home(tmp_path)
-    assert found.prepare() and found.owner() == (7, 5)
+    assert found.prepare() and found.note_damage() == (7, 5)
     found.begin_again(7, {})
     assert (tmp_path / "notes.txt").exists() and copies_aside(tmp_path) == [str(tmp_path / "aside" / "first")]
     shutil.rmtree(tmp_path / "aside")

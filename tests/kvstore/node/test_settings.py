@@ -62,7 +62,8 @@ def test_a_node_that_is_told_of_a_cluster_never_starts_alone(tmp_path: Path) -> 
     of_a_cluster = {
         *("name", "data_dir", "cluster", "join", "peer", "client", "watch", "cluster_token", "keys"),
         *("heartbeat_interval_ms", "election_timeout_ms", "priority", "spare_after_seconds"),
-        *("seeds", "founders", "voters", "no_repair", "restore_from", "allow_empty_source", "advertise_peer"),
+        *("seeds", "founders", "voters", "no_repair", "no_founding", "restore_from"),
+        *("allow_empty_source", "advertise_peer"),
     }
     no_flags = dict.fromkeys(SETTING_NAMES)
     assert is_single_node(no_flags, {"ASSENT_KEYS": "client.key"}, None)
