@@ -7,6 +7,7 @@ answer is written into the data directory once. At every later start it override
 from __future__ import annotations
 
 import logging
+import os
 import re
 import secrets
 import time
@@ -89,11 +90,19 @@ def open_directory(
     if settings.cluster:
         _check_port(settings.peer)
         return _open(settings, f"{settings.cluster_id:016x}", settings.cluster)
+
+    def is_over() -> bool:
+        return is_stopping() or os.path.exists(settings.data_dir / IDENTITY_NAME)  # its volume has come
+
     if settings.join:
-        cluster_id_found = _ask_cluster(settings.join, is_stopping, guard, {} if hosts is None else hosts)
-        return None if cluster_id_found is None else _open(settings, cluster_id_found, {})
-    make_directory = partial(_make_directory, settings)
-    return wait_to_be_added(settings, make_directory, is_stopping, guard=guard, manager=manager)
+        cluster_id_found = _ask_cluster(settings.join, is_over, guard, {} if hosts is None else hosts)
+        directory = None if cluster_id_found is None else _open(settings, cluster_id_found, {})
+    else:
+        make_directory = partial(_make_directory, settings)
+        directory = wait_to_be_added(settings, make_directory, is_over, guard=guard, manager=manager)
+    if directory is None and not is_stopping():
+        return open_directory(settings, is_stopping, guard, manager, hosts)
+    return directory
 
 
 def origin_of(founding: Founding, settings: NodeSettings) -> Origin:

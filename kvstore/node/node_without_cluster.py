@@ -43,7 +43,8 @@ STOP_CHECK_SECONDS = 0.1
 MEMBER_NEWS_TAG = FIRST_FREE_TAG + 4  # 3 had another meaning in version 0.1.0
 # Until a cluster calls, the node cannot know whether it is new or has lost its disk.
 _REMEDY = (
-    "if {name} is new, run `assent cluster init` to begin a cluster, or `assent member add {name} {peer}` at "
+    "if {name} has had data, check that its volume is mounted. "
+    "If {name} is new, run `assent cluster init` to begin a cluster, or `assent member add {name} {peer}` at "
     "one that runs. If it is a member that lost its disk, run `assent member replace {name}`; if it has also "
     "moved, first `assent member update {name} {peer}`"
 )

@@ -171,6 +171,7 @@ class SeededWaiting(WaitingActor):
             answers=(settings.advertised_peer,),
         ).promising(ticket.promise)
         is_led = any(hello.leads for hello in others)
+        mute = sorted(self._announced.keys() - {hello.name for hello in others})
         view = View(
             own,
             others,
@@ -181,7 +182,7 @@ class SeededWaiting(WaitingActor):
             asked,
             self._neighbours.is_list,
             self._world.rng.getrandbits(63) or 1,
-            [name for name in self._announced if now - self._announced_at[name] <= SILENT_SECONDS],
+            [name for name in mute if now - self._announced_at[name] <= SILENT_SECONDS],
             self._served,
             not settings.no_founding,
             self._home.lack_of_room(settings.disk_reserve_mib * MEBIBYTE) if is_led else "",
