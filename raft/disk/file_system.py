@@ -147,8 +147,12 @@ class OsFiles:
         os.close(descriptor)
 
     def read(self, path: Path) -> bytes:
-        with open(path, "rb", buffering=0, opener=lambda _, flags: self._open(path, flags)) as file:
-            return file.readall()
+        descriptor = self._open(path, os.O_RDONLY)
+        try:
+            with os.fdopen(descriptor, "rb", buffering=0, closefd=False) as file:
+                return file.readall()
+        finally:
+            os.close(descriptor)
 
     def pread(self, descriptor: Descriptor, length_bytes: int, offset: int) -> bytes:
         return os.pread(descriptor, length_bytes, offset)
