@@ -91,8 +91,11 @@ def open_directory(
         _check_port(settings.peer)
         return _open(settings, f"{settings.cluster_id:016x}", settings.cluster)
 
+    def has_volume() -> bool:
+        return os.path.exists(settings.data_dir / IDENTITY_NAME)
+
     def is_over() -> bool:
-        return is_stopping() or os.path.exists(settings.data_dir / IDENTITY_NAME)  # its volume has come
+        return is_stopping() or has_volume()
 
     if settings.join:
         cluster_id_found = _ask_cluster(settings.join, is_over, guard, {} if hosts is None else hosts)
@@ -100,7 +103,7 @@ def open_directory(
     else:
         make_directory = partial(_make_directory, settings)
         directory = wait_to_be_added(settings, make_directory, is_over, guard=guard, manager=manager)
-    if directory is None and not is_stopping():
+    if directory is None and not is_stopping() and has_volume():
         return open_directory(settings, is_stopping, guard, manager, hosts)
     return directory
 

@@ -47,7 +47,7 @@ def test_the_reserve_is_made_and_kept_over_restarts() -> None:
     node.restart()
     before = len(node.disk.calls)
     assert not node.log.check_space().gave_up
-    assert len(node.disk.calls) == before  # and nothing is made anew
+    assert node.disk.calls[before:] == ["read"]  # of the identity; nothing is made anew
     assert RESERVE_NAME in node.names()
 
 
