@@ -40,7 +40,7 @@ PAGES  := README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs bench/
 
 .PHONY: help run quick test lint types fix docs hooks venv clean \
   dist lowest pythons workflows constraints manifests screenshots \
-  sim faults lab forming endurance disasters s3 greed schedules garbage kills mutants coverage \
+  sim model faults lab chaos forming endurance disasters s3 greed schedules garbage kills mutants coverage \
   etcd fuzz suites patroni kubernetes move chart celery servers \
   bench large figures failover steady newest-etcd
 
@@ -74,10 +74,13 @@ Release and upkeep
 Long tests of the cluster
   make sim [SEEDS=100] [FIRST=1] [SECONDS=30]
                     the simulator, with random faults for each seed, on all cores; a second for each seed
+  make model        search all states of the models of membership and founding; some minutes; needs spin and gcc
   make faults [PICKS=24]
                     every disk fault at every point of the write path, on real files; some minutes
   make lab [MINUTES=5] [SEED=N]
                     real nodes and clients, with a network between them that fails in all ways
+  make chaos [MINUTES=5] [SEED=N]
+                    real nodes with seeds lose disks, volumes and links at random; needs namespaces
   make forming [SEEDS=100]
                     clusters with seeds lose disks, move and scale, in the simulator and then with real nodes
                     and names; 25 minutes; needs namespaces
@@ -151,6 +154,12 @@ faults: $(VENV)/.test
 
 lab: $(VENV)/.test
 	$(BIN)/python -m tests.lab --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+chaos: $(VENV)/.test
+	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+model: $(VENV)/.test
+	$(BIN)/python -m tests.model
 
 forming: $(VENV)/.test
 	$(BIN)/python -m tests.forming --seeds $(SEEDS) --first $(FIRST)

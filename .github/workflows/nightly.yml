@@ -25,6 +25,7 @@ jobs:
           - make forming FIRST="${GITHUB_RUN_NUMBER}000"
           - make faults
           - make lab MINUTES=20
+          - make chaos MINUTES=20
           - make endurance
           - make disasters
           - make s3
@@ -47,6 +48,8 @@ jobs:
           # This shows early what the next `make constraints` will break, and what a new installation gets.
           - command: make test CONSTRAINTS=
             packages: prometheus
+          - command: make model
+            packages: spin
           - command: make patroni
             packages: patroni postgresql
     steps:

@@ -54,7 +54,7 @@ class RealWorld(World):
         self._connection.close()
         self._lab.close()
 
-    def start(self, name: str, **settings: object) -> None:
+    def start(self, name: str, /, **settings: object) -> None:
         self._settings[name] = settings
         seeds = "all.internal" if self.is_one_name else ",".join(f"{each}.internal" for each in THREE)
         settings = {

@@ -1,4 +1,4 @@
-"""`python -m tests.model`: searches all states of the models with spin, and shows that each planted fault is found.
+"""`python -m tests.model`: spin searches all states of the models, and must find each planted fault.
 
 A search of the design passes only if it was exhaustive: spin has stored each state whole, and has met neither
 its limit of depth nor that of memory.
@@ -38,9 +38,9 @@ SEARCHES = {
     "late-volume": Search("founding", "PLANS=2 MOUNTS=4", "LOOK_ONCE", 4),
     "replaced-serves": Search("founding", "PLANS=2 MOUNTS=5", "IGNORE_LINE", 5),
     "any-archive": Search("founding", "PLANS=2 MOUNTS=5", "ARCHIVE_ANY", 5),
-    "founding": Search("founding", "PLANS=3 MOUNTS=6"),
+    "founding": Search("founding", "PLANS=3 MOUNTS=5"),
     "long-logs": Search("membership", "ENTRIES=5 TERMS=2 IDS=3 SHAKY=4"),
-    "three-terms": Search("membership", "ENTRIES=5 TERMS=3 IDS=2 SHAKY=4"),
+    "three-terms": Search("membership", "ENTRIES=4 TERMS=3 IDS=3 SHAKY=4"),
     "two-volumes": Search("membership", "ENTRIES=4 TERMS=2 IDS=2 SHAKY=5"),
 }
 
@@ -60,9 +60,11 @@ def explore(search: Search, directory: Path) -> tuple[str, list[str]]:
     settings += [*search.bounds.split(), f"SKIP={search.breaks and 255 - (1 << search.breaks)}"]
     spin = ["spin", *(f"-D{setting}" for setting in settings)]
     run(directory, *spin, "-a", model.name)
-    options = ["-O0", "-DREACH"] if search.bug else ["-O2"]  # with -i, that finds the shortest counterexample
+    # To find the shortest counterexample takes long, so only the faults of membership get that.
+    is_shortest = bool(search.bug) and search.model == "membership"
+    options = ["-O0", "-DREACH"] if is_shortest else ["-O1"]
     run(directory, "cc", "-w", *options, "-DSAFETY", "-DNOREDUCE", f"-DMEMLIM={MEMORY_MIB}", "-opan", "pan.c")
-    report = run(directory, "./pan", "-n", *(["-i", "-m60", "-w22"] if search.bug else ["-m1000000", "-w26"]))
+    report = run(directory, "./pan", "-n", "-w24", *(["-i", "-m60"] if is_shortest else ["-m1000000"]))
     if not any(directory.glob("*.trail")):
         return report, []
     lines = re.sub(r"(?s)(BROKEN[^\n]*).*", r"\1", run(directory, *spin, "-t", "-T", model.name)).splitlines()

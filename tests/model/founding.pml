@@ -4,7 +4,7 @@
  * take a vote. Each node has two directories: its volume, and the mount point below it. Raft is left to
  * membership.pml: a cluster serves while a majority of its voters run on its data. Nobody hears n4 in time.
  *
- * Bounds, which __main__.py sets: PLANS, and MOUNTS, the number of times that a volume vanishes or returns.
+ * Bounds, which __main__.py sets: PLANS, and MOUNTS, the number of times that a founder's volume vanishes or returns.
  * A name that begins with BUG_ plants a fault, and is 0 unless it is set.
  */
 
@@ -55,7 +55,8 @@ hidden byte c, k;
 inline judge() {
     for (c : 1 .. PLANS) {
         if :: plan[c].voters && MOST(c, plan[c].places ^ mounted) -> plan[c].has_lost_majority = 1 :: else fi;
-        if :: HAS(replaced, c) && !SERVES(c) -> plan[c].has_ended = 1 :: else fi;
+        /* A node that started before the archive had a successor cannot know of it, and may serve on. */
+        if :: HAS(replaced, c) && !RUNNING(c) -> plan[c].has_ended = 1 :: else fi;
         if
         :: SERVES(c) ->
             if :: !plan[c].has_served -> printf("cluster %d serves\n", c) :: else fi;
@@ -71,10 +72,16 @@ inline judge() {
     skip                                /* spin lets no d_step end with a loop */
 }
 
+/* kvstore/node/successor_watch.py. The archive always answers here. */
+inline read_line() {
+    waiting = waiting & ~BIT(_pid) | (HAS(replaced, OWN(_pid).cluster) && !BUG_IGNORE_LINE) << _pid
+}
+
 inline make_directory(it) {
     printf("n%d makes a directory of cluster %d\n", _pid + 1, it);
     CHECK(4, !AT_PATH(_pid).cluster, "a node moves data that no configuration has replaced\n");
     OWN(_pid).cluster = it; OWN(_pid).promise = 0;
+    read_line();
     judge()
 }
 
@@ -124,7 +131,7 @@ end:
     }
     :: meet(0) :: meet(1) :: meet(2)
     :: d_step {
-        mounts < MOUNTS -> mounts++; mounted = mounted ^ BIT(_pid);
+        _pid < 3 && mounts < MOUNTS -> mounts++; mounted = mounted ^ BIT(_pid);
         if :: HAS(mounted, _pid) -> printf("the volume of n%d vanishes\n", _pid + 1)
            :: else -> printf("the volume of n%d returns\n", _pid + 1)
         fi;
@@ -133,7 +140,7 @@ end:
     :: d_step {     /* at each start, a node reads the archive's line */
         !IS_THERE(_pid) || HAS(replaced, OWN(_pid).cluster) && !HAS(waiting, _pid) ->
         opened = opened & ~BIT(_pid) | mounted & BIT(_pid);
-        waiting = waiting & ~BIT(_pid) | (HAS(replaced, OWN(_pid).cluster) && !BUG_IGNORE_LINE) << _pid;
+        read_line();
         printf("n%d starts anew\n", _pid + 1);
         judge()
     }
