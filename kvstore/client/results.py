@@ -247,6 +247,8 @@ class NodeStatus(NamedTuple):
 
     archives: tuple[ExpectedArchive, ...] = ()  # the continuous backups that the cluster expects
     replaced: tuple[tuple[str, int], ...] = ()  # id and origin of the clusters before its restores
+    # When the rebuilds of the last day began, by member, in seconds since 1970.
+    rebuilt_at: Mapping[str, int] = MappingProxyType({})
 
 
 class State(Enum):
@@ -481,6 +483,8 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["nearly_full"] = tuple(map(Bound._make, filter(_is_bound, full))) if isinstance(full, list) else ()
     rows = fields.get("replaced")
     known["replaced"] = tuple(map(tuple, filter(_is_cluster, rows))) if isinstance(rows, list) else ()
+    rebuilds = _map(fields.get("rebuilt_at")).items()
+    known["rebuilt_at"] = {str(name): seconds for name, seconds in rebuilds if is_integer(seconds)}
     return NodeStatus(**known)
 
 

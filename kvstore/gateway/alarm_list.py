@@ -11,12 +11,15 @@ the others report the same of it.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.gateway.founder_checks import Founders, missing, too_few
 from kvstore.protocol.history import wrong_clocks
 from kvstore.protocol.limits import Bound
+from kvstore.protocol.member_notes import note_of
 from kvstore.protocol_codes import NO_TLS_TEXT
 from raft import Configuration
 
@@ -41,8 +44,12 @@ ALARMS: Final = {
     "node_waits": 10.0,
     "other_cluster": 30.0,  # a name server may still have an address that another cluster has taken over
     "users_unconfirmed": 0.0,
+    "restore_source": 10.0,  # the source is read again twice in that time
+    "founders_few": 0.0,
+    "founder_missing": 60.0,  # a new machine may be among the seeds a moment before it starts
 }
 DAY_SECONDS: Final = 86_400
+LATEST_SECONDS: Final = 253_370_764_800  # the year 9999: a wrong clock must not make a time unprintable
 CERTIFICATE_SECONDS: Final = 14 * DAY_SECONDS  # before a certificate expires, its alarm begins
 MOST_HOLDERS: Final = 3  # that one alarm about a limit names
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
@@ -79,6 +86,8 @@ class View(NamedTuple):
     strangers: Mapping[str, int] = {}  # nodes among the seeds that have data of another cluster, with its id
     has_unconfirmed_users: bool = False
     low_on_memory: Mapping[str, bool] = {}  # and whether puts are refused for that
+    source_trouble: str = ""  # what is wrong with this node's --restore-from
+    founders: Founders = Founders()  # by this node's settings
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -121,13 +130,32 @@ def causes(view: View) -> dict[Key, str]:
         found["clock_wrong", each] = f"the clock of {each} differs from the others by more than 5 s"
     if view.is_time_doubtful:
         found["time_doubtful", ""] = "the cluster's clock is behind the history's time, so times are refused"
-    if view.has_unconfirmed_users:
-        found["users_unconfirmed", ""] = "the restore may have brought back users and keys that were removed"
     ending = [(left, file) for file, left in view.certificate_seconds.items() if left < CERTIFICATE_SECONDS]
     if ending:
         texts = [f"the certificate {file} of {node} {_expiry_text(left)}" for left, file in sorted(ending)]
         found["certificate_expires", node] = "; ".join(texts)
-    return found
+    return found | _of_restores(view)
+
+
+def _of_restores(view: View) -> dict[Key, str]:
+    """Returns what is wrong with the last restore, and with the settings for the next one."""
+    node, now = view.node, view.configuration
+    found = {
+        ("users_unconfirmed", ""): _restore_text(now) if view.has_unconfirmed_users else "",
+        ("restore_source", node): view.source_trouble and f"on {node}, {view.source_trouble}",
+        ("founders_few", node): too_few(node, view.founders, now),
+        ("founder_missing", node): missing(node, view.founders, now),
+    }
+    return {key: text for key, text in found.items() if text}
+
+
+def _restore_text(now: Configuration) -> str:
+    seconds = max((note_of(address).restored_to for address in now.addresses.values()), default=0)
+    moment = time.strftime("its state of %Y-%m-%d %H:%M:%S UTC", time.gmtime(min(seconds, LATEST_SECONDS)))
+    return (
+        f"the cluster was restored to {moment if seconds else 'an earlier state'}: later writes are lost, "
+        "and users and keys that were removed later work again"
+    )
 
 
 def _memory_text(node: str, is_full: bool) -> str:

@@ -31,7 +31,7 @@ from kvstore.gateway.intake import Intake
 from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.metrics import RequestMeter, series_of_status, total
-from kvstore.gateway.overview import LIMIT_ALARM, Overview, Sources, without_names
+from kvstore.gateway.overview import HIDDEN_ALARMS, Overview, Sources, without_names
 from kvstore.gateway.peers import Announce, Peers, StorageRefused
 from kvstore.gateway.pending_requests import (
     STORAGE_IDS_TICKET,
@@ -569,7 +569,7 @@ class GatewayActor(Actor):
             message.metrics is not None
             or told.get("nearly_full")
             or told.get("archives")
-            or LIMIT_ALARM in [each[0] for each in alarms]
+            or any(each[0] in HIDDEN_ALARMS for each in alarms)
         )
         for ticket in (message.ticket, *self._same_status.pop(message.ticket, ())):
             frame = self._pending.get(ticket)

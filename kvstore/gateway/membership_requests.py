@@ -41,7 +41,8 @@ from kvstore.protocol.admin import (
     split_address,
     split_storage,
 )
-from kvstore.protocol.member_notes import is_auto, retired_among, wanted_voters
+from kvstore.protocol.member_notes import is_auto, note_of, retired_among, wanted_voters
+from kvstore.seeds.hello import in_order
 from raft import Configuration
 from raft.actor_messages import (
     ChangeConfiguration,
@@ -319,7 +320,7 @@ class MembershipRequests:
             case AddMember(name, _, True) | DemoteMember(name, _) if self._may_get_vote(name):
                 return False
             case WantVoters(voters):
-                return self.wanted_voters == voters and len(now.voters) <= voters
+                return self.wanted_voters == voters and not any(self._votes_to_move(voters))
             case AddMember(name, address, stays_learner):
                 return name in (now.members if stays_learner else now.voters) and not self._new_addresses(
                     [(name, address)]
@@ -333,7 +334,9 @@ class MembershipRequests:
             case RemoveMember(name, _):
                 return name in now.removed and name not in now.members
             case ReplaceMember(old, new, _) if old == new:
-                return open_request.is_begun and new in now.members - now.incoming
+                return (
+                    open_request.is_begun and new in now.members - now.incoming and not self._lacks_data(new)
+                )
             case ReplaceMember(old, new, _):
                 return new in now.voters and old in now.removed
             case SetMembers(members, _):
@@ -344,6 +347,23 @@ class MembershipRequests:
                 return target == self._node
         return False
 
+    def _votes_to_move(self, wanted: int) -> tuple[list[str], list[str]]:
+        """Returns who is still to get a vote, and who is to lose it, in the steward's order.
+
+        A node that stands in for a silent one must not be stopped, although the number of voters is right.
+        """
+        now = self.configuration
+        able = in_order(now.voters | {name for name in now.learners if self._may_get_vote(name)})
+        final = sorted(able, key=lambda name: not note_of(now.addresses.get(name, "")).founder)[:wanted]
+        losing = in_order(now.voters.difference(final))
+        gaining = [name for name in final if name not in now.voters and (losing or name not in self.retired)]
+        return gaining, losing
+
+    def _lacks_data(self, name: str) -> bool:
+        """Whether a member that was to begin again has not caught up. Only a leader that mends notes that."""
+        note = note_of(self.configuration.addresses.get(name, ""))
+        return bool(note.retired or (self.mends and note.rebuilding))
+
     def _may_get_vote(self, name: str) -> bool:
         """Whether the cluster would promote this learner by itself."""
         return name in self.configuration.learners and is_auto(self.configuration.addresses.get(name, ""))
@@ -353,6 +373,9 @@ class MembershipRequests:
         if isinstance(request, MoveLeader):
             self._send(TransferLeadership(ticket, request.target or None))
             return
+        if isinstance(request, WantVoters) and self.wanted_voters == request.voters:
+            open_request.is_begun, open_request.ask_at = True, now_seconds + RETRY_SECONDS
+            return  # the steward moves the votes
         if isinstance(request, WantVoters) and self.wanted_voters:
             self._send(ChangeVoters(ticket, request.voters))
             return
@@ -400,15 +423,23 @@ class MembershipRequests:
         if open_request.refusal and not open_request.is_begun:
             self._refuse(ticket, open_request.refusal, open_request.reason)
         else:
-            text = f"the change has begun and is not done yet{self._what_it_waits_for()}"
+            text = f"the change has begun and is not done yet{self._what_it_waits_for(open_request.request)}"
             text += "; it goes on by itself: see `assent member list`"
             self._close(ticket, encode_change_unfinished(text))
 
-    def _what_it_waits_for(self) -> str:
+    def _what_it_waits_for(self, request: AdminRequest) -> str:
         """Returns what holds up the change, as far as the configuration shows. It does not show which nodes
         have caught up or are alive."""
         if not self.is_committed:
             return " (its last step is not committed, which takes a majority)"
+        if isinstance(request, WantVoters):
+            gaining, losing = map(", ".join, self._votes_to_move(request.voters))
+            texts = [f"do not stop {losing}, whose votes still count"] if losing else []
+            if gaining:
+                texts.append(f"{gaining} must run and catch up first, or be removed if gone for good")
+            return f" ({'; '.join(texts)})" if texts else ""
+        if isinstance(request, ReplaceMember) and self._lacks_data(request.new):
+            return f" ({request.new} has not caught up: if `assent status` shows no progress, read its log)"
         late = ", ".join(sorted(self.configuration.incoming))
         return (
             f" ({late} will vote once caught up and with a majority of the new voters alive)" if late else ""

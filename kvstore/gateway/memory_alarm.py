@@ -11,11 +11,16 @@ from typing import Final
 
 MEBIBYTE: Final = 1 << 20
 RESERVE_BYTES: Final = 64 * MEBIBYTE  # for requests under way, snapshots and deletes
+BARE_BYTES: Final = 48 * MEBIBYTE  # about what a node needs without a store
 
 
 @dataclass(slots=True)
 class MemoryNotice:
-    """gateway to the other nodes' gateways: each second while memory is low, and at once when it changes."""
+    """gateway to the other nodes' gateways: each second while memory is low, and at once when it changes.
+
+    `is_full` without `is_low` says that other programs have filled the memory. Release 0.4 takes that for no
+    shortage, and so refuses no put for it.
+    """
 
     is_low: bool
     is_full: bool
@@ -60,8 +65,13 @@ class MemoryJudge:
     def __init__(self) -> None:
         self._low, self._full = _Mark(), _Mark()
 
-    def judge(self, own_bytes: int, free_bytes: int, stored_bytes: int) -> MemoryNotice:
-        """`stored_bytes` is the size of keys, values and history."""
+    def judge(
+        self, own_bytes: int, free_bytes: int, stored_bytes: int, others_bytes: int = 0
+    ) -> MemoryNotice:
+        """`stored_bytes` is the size of keys, values and history. `others_bytes` is what other programs use
+        of the same limit."""
         self._full.judge(free_bytes, reserve_of(own_bytes + free_bytes), stored_bytes)
         self._low.judge(free_bytes, warning_of(own_bytes + free_bytes), stored_bytes)
+        if self._full.is_passed and others_bytes > own_bytes - min(BARE_BYTES, own_bytes // 2):
+            return MemoryNotice(is_low=False, is_full=True)
         return MemoryNotice(self._low.is_passed or self._full.is_passed, self._full.is_passed)

@@ -7,14 +7,16 @@ nothing of requests.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
 from actors import Address
-from kvstore.gateway.alarm_list import Alarms, View, causes
+from kvstore.gateway.alarm_list import DAY_SECONDS, Alarms, View, causes
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion, VersionApplied, drop_older_log
+from kvstore.gateway.founder_checks import Founders, founders_at
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
@@ -25,6 +27,7 @@ from kvstore.protocol.member_notes import is_auto, note_of
 from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.seeds.hello import Hello, State, in_order
 from kvstore.seeds.member import Facts, Held, Member, Seeding
+from kvstore.seeds.neighbours import MOST_WAYS
 from raft.actor_messages import (
     ChangeRefused,
     LeadershipTransferred,
@@ -64,6 +67,7 @@ class NodeGateway(GatewayActor):
         super().__init__(**others)
         self._hosts = hosts
         self._seeding = seeding
+        self._own_ways = deque[str](maxlen=MOST_WAYS)  # the addresses at which this node has reached itself
         self._memory_judge = MemoryJudge()
         self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
         self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
@@ -127,7 +131,7 @@ class NodeGateway(GatewayActor):
         notice = self._memory_judge.judge(*memory())
         if self._fence is not None:  # the others go on without this node
             notice = MemoryNotice(is_low=False, is_full=False)
-        if notice != self._memory_notice or (repeats and notice.is_low):
+        if notice != self._memory_notice or (repeats and (notice.is_low or notice.is_full)):
             self._memory_notice = notice
             self._space_alarm.note_memory(self.node, notice, self.now())
             self._tell(self._peers.audience(), notice)
@@ -168,6 +172,8 @@ class NodeGateway(GatewayActor):
             clock_offsets_ms=self._clock_offsets_ms(),
             is_time_doubtful=self._overview.sources.is_time_doubtful(),
             has_unconfirmed_users=self._overview.sources.has_unconfirmed_users(),
+            source_trouble=self._overview.sources.source_trouble(),
+            founders=self._founders(now),
             certificate_seconds={
                 file: expiry - self._unix_time()
                 for file, expiry in self._overview.sources.certificate_expiries().items()
@@ -189,6 +195,11 @@ class NodeGateway(GatewayActor):
             "incoming": in_order(self.membership.configuration.incoming),
             "outgoing": in_order(self.membership.configuration.retiring),
             "rebuilding": [name for name, note in notes.items() if note.rebuilding],
+            "rebuilt_at": {
+                name: note.rebuilt_at
+                for name, note in notes.items()
+                if note.rebuilt_at and self._unix_time() - note.rebuilt_at < DAY_SECONDS
+            },
             "newest_cluster_version": CLUSTER_VERSION,
             "clock_offsets_ms": self._clock_offsets_ms(),
         }
@@ -199,6 +210,8 @@ class NodeGateway(GatewayActor):
         for _, message in batch:
             if type(message) is not Hello or not self._member.neighbours.hear(message, self.now()):
                 self.counters["malformed_hello"] += 1
+            elif message.endpoint == self._peers.own.peer_endpoint and message.called not in self._own_ways:
+                self._own_ways.append(message.called)
 
     def _call_seeds(self, now: float) -> None:
         configuration = self.membership.configuration
@@ -225,6 +238,19 @@ class NodeGateway(GatewayActor):
         for each in members:
             self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
 
+    def _founders(self, now: float) -> Founders:
+        if self._seeding is None:
+            return Founders()
+        if self._seeding.founders or not self._member.neighbours.is_list:
+            return Founders(self._seeding.founders)
+        heard = {each.name for each in self._member.members_heard(self.membership.configuration)}
+        # A node that misses nobody does not call its own endpoint, so it gets no answer from there.
+        at_seeds = self._member.neighbours.at_seeds(now)
+        for seed, addresses in self._seeding.look_up(False).items():
+            if {self._peers.own.peer_endpoint, *self._own_ways}.intersection(addresses):
+                at_seeds[seed] = [self.node]
+        return founders_at(at_seeds, are_all_heard=self._other_members() <= heard)
+
     def _on_held(self, message: Held) -> None:
         self._member.holds = message.holds
 
@@ -245,6 +271,7 @@ class NodeGateway(GatewayActor):
         super()._on_membership_changed(message)
         self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
         self._committed = self._member_news or self._committed
+        self._space_alarm.follow(self.membership.configuration)
         self._tell(self._peers.audience(), self._member_news)
         if self._clocks is not None:
             now = self.membership.configuration

@@ -30,7 +30,11 @@ LIMIT_ALARM: Final = "limit_near"
 # machine refuses all that it asks. Only STATUS and METRICS, which never get there, are answered.
 OBSERVER_NUMBER: Final = 2**64 - 1
 REPORT_SECONDS: Final = 3.0  # an etcd proxy reports each second
-_HIDDEN: Final = "a limit is nearly used up; those who may operate see who holds it"
+# The alarms whose texts name users or archives, and what those who may not operate read instead.
+HIDDEN_ALARMS: Final = {
+    LIMIT_ALARM: "a limit is nearly used up; those who may operate see who holds it",
+    "restore_source": "the settings of the restore are wrong; those who may operate see why",
+}
 _NEEDS: Final = {
     clients.LIST: "the clients: that needs the right to operate",
     clients.PATHS: "the busiest paths: that needs the right to read all keys",
@@ -55,8 +59,9 @@ class Sources:
     nearly_full: Callable[[], list[Bound]] = list
     is_time_doubtful: Callable[[], bool] = lambda: False
     has_unconfirmed_users: Callable[[], bool] = lambda: False
+    source_trouble: Callable[[], str] = str  # what is wrong with --restore-from
     certificate_expiries: Callable[[], Mapping[str, float]] = dict  # Unix times, by file
-    memory: Callable[[], tuple[int, int, int]] | None = None  # bytes of the process, free, and of the store
+    memory: Callable[[], tuple[int, int, int, int]] | None = None  # the arguments of MemoryJudge.judge()
 
 
 class Overview:
@@ -232,7 +237,7 @@ def without_names(told: Mapping[str, Any], user: str) -> dict[str, Any]:
         shown["archives"] = [("", *fields) for _, *fields in told["archives"]]
     if "alarms" in told:
         shown["alarms"] = [
-            (name, subject, _HIDDEN if name == LIMIT_ALARM else text, since)
+            (name, subject, HIDDEN_ALARMS.get(name, text), since)
             for name, subject, text, since in told["alarms"]
         ]
     return shown

@@ -3,7 +3,8 @@
 Knows operations, and takes the time as an argument; knows no files, connections or Raft. The alarm is on:
 - while one member is short of disk space, since its log must take what every other log takes. A fenced member
   does not count.
-- while the memory of one member is full.
+- while the store fills the memory of one member, or no majority of the voters has memory left. What other
+  programs take from a minority stops nothing: the cluster would outlive even the death of those nodes.
 - while this node's store exceeds this node's quota.
 
 Only new writes are refused. A retry of a write that was applied before the alarm still gets its result. The
@@ -24,6 +25,7 @@ from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import user_tag_and_body
+from raft import Configuration
 from raft.actor_messages import StateSize
 
 log = logging.getLogger("assent.space")
@@ -53,7 +55,8 @@ class SpaceAlarm:
         self._quota_bytes = quota_bytes  # 0: none
         self._is_quota_exceeded = False
         self._low: dict[str, float] = {}  # the nodes that are short of space, and when each said so last
-        self._memory: dict[str, tuple[bool, float]] = {}  # likewise for memory, and whether it is full
+        self._memory: dict[str, tuple[MemoryNotice, float]] = {}  # likewise for memory
+        self._configuration = Configuration()
         self._notice: SpaceNotice | None = None  # for the other nodes
         self._is_silent = False  # the other nodes get no more news of this node's disk
         self.is_on = False
@@ -70,18 +73,29 @@ class SpaceAlarm:
 
     def note_memory(self, node: str, notice: MemoryNotice, now: float) -> None:
         """A member, or this node itself, reports its memory."""
-        if notice.is_low:
-            self._memory[node] = notice.is_full, now
+        if notice.is_low or notice.is_full:
+            self._memory[node] = notice, now
         else:
             self._memory.pop(node, None)
         self._update()
 
+    def follow(self, configuration: Configuration) -> None:
+        self._configuration = configuration
+        self._update()
+
     def low_on_memory(self) -> dict[str, bool]:
         """The nodes that are short of memory, and whether that refuses puts."""
-        return {node: is_full for node, (is_full, _) in self._memory.items()}
+        refusing = self._out_of_memory()
+        return {node: node in refusing for node in self._memory}
 
     def _out_of_memory(self) -> list[str]:
-        return sorted(node for node, (is_full, _) in self._memory.items() if is_full)
+        """The nodes for whose memory puts are refused."""
+        full = {node: notice for node, (notice, _) in self._memory.items() if notice.is_full}
+        voters = self._configuration.electorate
+        is_needed = bool(full) and not self._configuration.has_quorum(voters.difference(full))
+        return sorted(
+            node for node, notice in full.items() if notice.is_low or (is_needed and node in voters)
+        )
 
     def note_size(self, size: StateSize) -> None:
         """The applier reports the size of the store."""

@@ -4,10 +4,15 @@ purge."""
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.client import NodeStatus
 from kvstore.health.findings import newest_of
+
+_KEEP_ASIDE: Final = (
+    "Keep that folder: it may be the only copy of some writes. Find out why the data was moved, and check "
+    "that the cluster has all your data. To end this warning, move the folder to another disk."
+)
 
 
 class Remark(NamedTuple):
@@ -22,7 +27,8 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
     for status in statuses:
         if status.waits_for:
             yield Remark(status.waits_for, 'See "When a node waits" in docs/seeds.md.')
-    yield from (Remark(f"{name} is being rebuilt from the others") for name in newest.rebuilding)
+    by_name = {status.node: status for status in statuses}
+    yield from (_rebuild(name, by_name.get(name)) for name in newest.rebuilding)
     if newest.incoming and newest.outgoing:
         new, old = " and ".join(newest.incoming), " and ".join(newest.outgoing)
         found = f"{new} is to replace {old}. Until it has caught up, no other member is changed or rebuilt"
@@ -35,14 +41,30 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
         yield Remark(f"{name} is retired, because it stayed silent. It is a member again when it is started")
     for status in statuses:
         for folder in status.aside:
-            remedy = "Find out why the node was rebuilt, and then delete that folder."
-            yield Remark(f"{status.node} has moved its former data to {folder}", remedy)
+            yield Remark(f"{status.node} has moved its former data to {folder}", _KEEP_ASIDE)
+
+
+def _rebuild(name: str, status: NodeStatus | None) -> Remark:
+    """The cluster knows only that a rebuild has begun. The node itself shows whether it goes on."""
+    if status is None:
+        return Remark(
+            f"the rebuild of {name} has begun, but {name} does not answer", f"See that {name} runs."
+        )
+    if status.refused_by or status.fenced:
+        remedy = (
+            f"If this lasts, check that the right disk is mounted, and run `assent member replace {name}`."
+        )
+        return Remark(f"the rebuild of {name} has begun, but {name} runs on data that does not count", remedy)
+    return Remark(f"{name} is being rebuilt from the others")
 
 
 def beyond_a_purge(statuses: Collection[NodeStatus]) -> Iterator[str]:
     """Names the copies of the cluster's data that no node can clean."""
     for status in statuses:
         for folder in status.aside:
-            yield f"{status.node} keeps former data in {folder}, which may have the values: delete it"
+            yield (
+                f"{status.node} keeps former data in {folder}, which may have the values: delete it "
+                "unless it is the only copy of other data"
+            )
     for name in newest_of(statuses).retired if statuses else ():
         yield f"the disk of {name}, which is retired, may have the values: erase it, or start {name}"

@@ -26,7 +26,8 @@ REMEDIES: Final = {
     "no_cluster": Remedy(
         "bad",
         "The nodes wait for a cluster",
-        "They run, and belong to no cluster yet. To form one of them:",
+        "They run, and belong to no cluster yet. If they have had data, check that their disks are mounted. "
+        "Otherwise, to form a cluster of them:",
         "assent cluster init",
     ),
     "no_leader": Remedy(
@@ -52,8 +53,8 @@ REMEDIES: Final = {
     "memory_low": Remedy(
         "bad",
         "The memory of {subject} is nearly full",
-        "Puts are refused when it is full. Give the node more, or delete keys and then discard their "
-        "history:",
+        "Look whether another program takes it. If the store fills it, puts are refused when it is full. "
+        "Then give the node more, or delete keys and then discard their history:",
         "assent compact {revision}",
     ),
     "quota_exceeded": Remedy(
@@ -71,8 +72,8 @@ REMEDIES: Final = {
     "refused": Remedy(
         "warning",
         "The others ignore {subject}",
-        "It has another data directory than before. Start it on the old one. If that is lost, let it take "
-        "its own place:",
+        "It has another data directory than before. Check that the right disk is mounted, and start it on "
+        "that. If that is lost, let it take its own place:",
         "assent member replace {subject}",
     ),
     "member_silent": Remedy(
@@ -132,10 +133,30 @@ REMEDIES: Final = {
     ),
     "users_unconfirmed": Remedy(
         "warning",
-        "The users of a restored backup need a check",
-        "Users, keys and passwords are as in the backup. Look at `assent user list`, and repeat all removals "
-        "and changes since then. Then end this alarm:",
+        "The cluster was restored, and needs a check",
+        "Data, users, keys and passwords are as they were at that moment. If the old disks still exist, keep "
+        "them: they may have more. Look at the data and at `assent user list`, and repeat all removals and "
+        "changes since then. Then end this alarm:",
         "assent user confirm",
+    ),
+    "restore_source": Remedy(
+        "warning",
+        "After the loss of all disks, {subject} might not bring the data back",
+        "Let --restore-from name the place to which `assent snapshot schedule --continuous` writes, and give "
+        "{subject} access to it, with its --encryption-key. Take --allow-empty-source out of the settings. "
+        "After a change of settings, restart the nodes one by one.",
+    ),
+    "founders_few": Remedy(
+        "warning",
+        "The founders of {subject} are no majority of the voters",
+        "Name more than half of the voters in --founders, or in --seeds if you give no --founders. Give all "
+        "nodes the same list, and restart them one by one.",
+    ),
+    "founder_missing": Remedy(
+        "warning",
+        "A founder of {subject} is no member",
+        "Start that node. If it is gone for good, name a member instead, in --founders, or in --seeds if you "
+        "give no --founders. Give all nodes the same list, and restart them one by one.",
     ),
     "time_doubtful": Remedy(
         "warning",

@@ -10,6 +10,7 @@ import logging
 import time
 from typing import NamedTuple
 
+from kvstore.archive.catalog import time_of
 from kvstore.archive.encrypted_place import with_key
 from kvstore.archive.errors import DamagedArchive
 from kvstore.archive.line import Line
@@ -22,6 +23,7 @@ from kvstore.backup.encryption import EncryptionKey
 from kvstore.backup.loading import load_backup
 from kvstore.node.restore_source import READ_ERRORS, check_has_base, is_empty, located
 from kvstore.node.settings import NodeSettings
+from kvstore.protocol.member_notes import Note, with_note
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.file_system import Files
@@ -36,7 +38,7 @@ class SourceUnusable(Exception):
 class _Found(NamedTuple):
     rebuilt: Rebuilt
     clusters: list[Owner]  # that the archive knows
-    may_be_stale: bool  # so it may have users that were removed
+    time_ms: int  # of the restored moment; 0: not known
 
 
 def restore_first_state(
@@ -78,12 +80,19 @@ def _restore(
     # All founders know these rules, and only their snapshots can say where the cluster comes from.
     machine.adopt_newest_rules(int(1000 * time.time()))
     machine.await_raise(replaced)
-    machine.history.descent.has_unconfirmed_users |= found.may_be_stale
+    # No source can tell what happened after its last moment, so a person has to look.
+    machine.history.descent.has_unconfirmed_users = True
+    note = Note(restored_to=found.time_ms // 1000)
+    addresses = {name: with_note(address, note) for name, address in addresses.items()}
     meta, content = snapshot_of(rebuilt, Configuration(addresses, addresses=addresses).encode())
     ids = f"{cluster_id:016x}", settings.name, f"{storage_id:016x}"
     restore_directory(settings.data_dir, *ids, meta, content, files)
-    about = source, rebuilt.cluster_id, machine.revision, machine.status()["keys"]
-    log.info("event=restored source=%r of_cluster=%s revision=%d keys=%d", *about)
+    log.warning(
+        "event=restored source=%r of_cluster=%s revision=%d keys=%d moment=%s remedy=%r",
+        *(source, rebuilt.cluster_id, machine.revision, machine.status()["keys"]),
+        f"{time_of(found.time_ms):%Y-%m-%dT%H:%M:%SZ}" if found.time_ms else "unknown",
+        "later changes are lost: check the data and the users, and then run `assent user confirm`",
+    )
     return True
 
 
@@ -96,7 +105,8 @@ def _read(settings: NodeSettings) -> _Found | None:
         machine, header, warnings = load_backup(plain, quota_bytes=settings.quota_mib << 20)
     for warning in warnings:
         log.warning("event=restore_warning reason=%r", warning)
-    return _Found(Rebuilt(machine, header.cluster_id, header.meta.term), [], may_be_stale=True)
+    rebuilt = Rebuilt(machine, header.cluster_id, header.meta.term)
+    return _Found(rebuilt, [], rebuilt.mark.time_ms)
 
 
 def _read_archive(place: Place, key: EncryptionKey | None) -> _Found | None:
@@ -113,4 +123,4 @@ def _read_archive(place: Place, key: EncryptionKey | None) -> _Found | None:
         raise DamagedArchive(f"{str(error).rstrip('.')}. {how}") from None
     for warning in moment.warnings:
         log.warning("event=restore_warning reason=%r", warning)
-    return _Found(moment.rebuilt, line.clusters, may_be_stale=bool(line.left_out()))
+    return _Found(moment.rebuilt, line.clusters, moment.mark.time_ms)

@@ -61,9 +61,11 @@ from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
 from kvstore.node.raise_after_restore import RaiseAfterRestore
+from kvstore.node.restore_source import read_source
 from kvstore.node.seeded_lives import Lives
 from kvstore.node.seeded_process import run_lives
 from kvstore.node.settings import NodeSettings
+from kvstore.node.source_watch import SourceWatch
 from kvstore.node.store_replication import StoreReplication
 from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
@@ -197,6 +199,7 @@ class _Process(NamedTuple):
                 origin=origin,
                 guard=self.guard,
                 gauge=gauge,
+                source_watch=_make_source_watch(settings),
             )
             undo.pop_all()
         if lives is not None:
@@ -256,6 +259,7 @@ def build_system(
     guard: NodeGuard | None = None,
     unix_time: Callable[[], float] | None = None,
     gauge: MemoryGauge | None = None,
+    source_watch: SourceWatch | None = None,
 ) -> System:
     """The actors and ports of one node, ready to run.
 
@@ -292,7 +296,21 @@ def build_system(
         system.add(actor)
     join_guard(guard, system, transport, settings)
     sources.certificate_expiries = watch_certificates(system, settings)
+    if source_watch is not None:
+        system.add(source_watch)
+        sources.source_trouble = lambda: source_watch.trouble(applier.known_archives(origin.cluster_id))
+    _open_ports(system, settings, transport, gateway, replication, applier)
+    return system
 
+
+def _open_ports(
+    system: System,
+    settings: NodeSettings,
+    transport: Transport,
+    gateway: RelayingGateway,
+    replication: StoreReplication,
+    applier: ChannelApplier,
+) -> None:
     # Must be done before any frame is received: only then are nodes with a wrong data directory refused.
     for node, address in replication.addresses().items():
         with suppress(EndpointUnusable):  # the gateway tries again, and logs it
@@ -303,7 +321,13 @@ def build_system(
     if isinstance(transport, ZeroMqTransport):
         for port in system.ports:
             transport.track_origins(port)
-    return system
+
+
+def _make_source_watch(settings: NodeSettings) -> SourceWatch | None:
+    if not settings.restore_from:
+        return None
+    read = partial(read_source, settings.restore_from, settings.encryption_key)
+    return SourceWatch(settings.restore_from, read, may_be_empty=settings.allow_empty_source)
 
 
 def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:
@@ -320,7 +344,12 @@ def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGa
     )
     if gauge is not None:
         applier.read_memory = gauge.read
-        sources.memory = lambda: (*gauge.read(), applier.stored_bytes())
+
+        def memory() -> tuple[int, int, int, int]:
+            now = gauge.read()
+            return now.own_bytes, now.free_bytes, applier.stored_bytes(), now.others_bytes
+
+        sources.memory = memory
     if isinstance(transport, ZeroMqTransport):
         sources.address_of = partial(transport.address_of, CLIENT_PORT)
         sources.is_open = partial(transport.is_open, CLIENT_PORT)

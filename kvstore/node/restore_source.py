@@ -23,6 +23,7 @@ READ_ERRORS: Final = (AssentError, StorageError, KeyFileUnusable, OSError)
 # What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
 _NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
 _HEAD_BYTES: Final = 512
+NO_BASE_YET: Final = "it has no base backup yet"
 
 
 class Source(NamedTuple):
@@ -31,6 +32,7 @@ class Source(NamedTuple):
     clusters: tuple[Owner, ...] = ()  # that have written to an archive, the oldest first
     newest: Owner | None = None  # the last of those that has saved a base backup
     replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
+    base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
 
     def successor_of(self, cluster_id: str) -> str:
         """Returns the id of the cluster that was restored in the place of this one, or nothing."""
@@ -77,8 +79,9 @@ def _of_line(line: Line) -> Source:
         check_has_base(line)
     last = line.based[-1] if line.based else None
     newest = last.record.owner if last and last.record else None
-    why = line.why_uncertain() or ("" if last else "it has no base backup yet")
-    return Source("archive", why, tuple(line.clusters), newest, last.replaced if last else ())
+    why = line.why_uncertain() or ("" if last else NO_BASE_YET)
+    replaced, base_ms = (last.replaced, last.catalog.bases[-1].mark.time_ms) if last else ((), 0)
+    return Source("archive", why, tuple(line.clusters), newest, replaced, base_ms)
 
 
 def _check_head(file: Path, key: EncryptionKey | None) -> None:

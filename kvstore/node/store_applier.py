@@ -26,6 +26,7 @@ from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.memory_alarm import reserve_of, warning_of
 from kvstore.gateway.metrics import total
 from kvstore.gateway.watchers import Watchers
+from kvstore.node.source_watch import Known
 from kvstore.process.heap import LEAST_BYTES, Heap
 from kvstore.process.memory import YoungCollector, drop_spare_objects
 from kvstore.process.memory_limit import Memory
@@ -126,6 +127,10 @@ class StoreApplier(ApplierActor):
 
     def is_time_doubtful(self) -> bool:
         return self._store.history.doubts.behind_ms > 0
+
+    def known_archives(self, cluster_id: int) -> Known | None:
+        """Returns None for a store that cannot know any, such as the empty one at the start of a rebuild."""
+        return Known.of(cluster_id, self._store.history) if self._store.cluster_version >= 4 else None
 
     def has_unconfirmed_users(self) -> bool:
         return self._store.history.descent.has_unconfirmed_users

@@ -21,6 +21,7 @@ _NO_LIMIT: Final = 1 << 60  # the first version of control groups has a number f
 class Memory(NamedTuple):
     own_bytes: int  # resident
     free_bytes: int
+    others_bytes: int = 0  # what other processes use of the limit that leaves the least
 
     @property
     def most_bytes(self) -> int:
@@ -34,6 +35,7 @@ class _Layout(NamedTuple):
     limits: tuple[str, ...]
     usage: str
     caches: tuple[str, ...]  # lines of memory.stat
+    kernel_cache: str = ""  # a file with the kernel's share, most of which is caches of names and inodes
 
 
 # By the controller's name in /proc/self/cgroup. Above memory.high a process lives, but hardly runs.
@@ -49,6 +51,7 @@ _LAYOUTS: Final = {
         ("memory.limit_in_bytes",),
         "memory.usage_in_bytes",
         ("total_active_file", "total_inactive_file"),
+        "memory.kmem.usage_in_bytes",
     ),
 }
 
@@ -60,20 +63,24 @@ class MemoryGauge:
         """`allowed_bytes` bounds the resident memory, unless it is 0."""
         self._allowed_bytes = allowed_bytes
         self._groups = list(_groups(root))
+        self._zfs_figures = root / "proc/spl/kstat/zfs/arcstats"
         self._process = psutil.Process()
         self._last = Memory(0, _NO_LIMIT)
 
     def read(self) -> Memory:
         with suppress(OSError, psutil.Error):  # such as for want of a descriptor
             own = self._process.memory_info()
-            free = [psutil.virtual_memory().available]
+            machine = psutil.virtual_memory()
+            shared = [(machine.available + _zfs_cache(self._zfs_figures), machine.total)]
+            shared += [found for group in self._groups if (found := _free_and_limit(*group))]
+            bounds = [(free, max(0, limit - free - own.rss)) for free, limit in shared]
             if self._allowed_bytes:
-                free.append(self._allowed_bytes - own.rss)
+                bounds.append((self._allowed_bytes - own.rss, 0))
             for kind, used in (resource.RLIMIT_AS, own.vms), (resource.RLIMIT_DATA, getattr(own, "data", 0)):
                 if 0 < (limit := resource.getrlimit(kind)[0]) < _NO_LIMIT:
-                    free.append(limit - used)
-            free += [_free_in(directory, layout) for directory, layout in self._groups]
-            self._last = Memory(own.rss, max(0, min(free)))
+                    bounds.append((limit - used, 0))
+            free, others = min(bounds)
+            self._last = Memory(own.rss, max(0, free), others)
         return self._last
 
 
@@ -93,14 +100,35 @@ def _groups(root: Path) -> Iterator[tuple[Path, _Layout]]:
                         yield directory, layout
 
 
-def _free_in(directory: Path, layout: _Layout) -> int:
+def _free_and_limit(directory: Path, layout: _Layout) -> tuple[int, int] | None:
+    """Returns None for a group without a limit."""
     try:
         texts = [(directory / name).read_text().strip() for name in layout.limits]
-        limit = min(_NO_LIMIT if text == "max" else int(text) for text in texts)
+        figures = _figures(directory / "memory.stat")
+        # The first version tells the limits of the groups above, which a container cannot see.
+        limits = [figures.get("hierarchical_memory_limit", _NO_LIMIT)]
+        limit = min(limits + [int(text) for text in texts if text != "max"])
         if limit >= _NO_LIMIT:
-            return _NO_LIMIT
+            return None
         used = int((directory / layout.usage).read_text())
-        lines = (line.split() for line in (directory / "memory.stat").read_text().splitlines())
-        return limit - used + sum(int(words[1]) for words in lines if words and words[0] in layout.caches)
-    except (FileNotFoundError, PermissionError, ValueError, IndexError):
-        return _NO_LIMIT  # the group is gone, or a sandbox shows only a part of it
+        used -= sum(figures.get(name, 0) for name in layout.caches)
+        if layout.kernel_cache and (directory / layout.kernel_cache).exists():
+            used -= int((directory / layout.kernel_cache).read_text())
+        return limit - max(0, used), limit
+    except (FileNotFoundError, PermissionError, ValueError):
+        return None  # the group is gone, or a sandbox shows only a part of it
+
+
+def _zfs_cache(file: Path) -> int:
+    """Returns how much ZFS would give up. Linux does not count that as available."""
+    try:
+        figures = _figures(file)
+    except (FileNotFoundError, PermissionError):
+        return 0
+    return max(0, figures.get("size", 0) - figures.get("c_min", 0))
+
+
+def _figures(file: Path) -> dict[str, int]:
+    """Reads the lines that begin with a name and end with a number."""
+    lines = (line.split() for line in file.read_text().splitlines())
+    return {words[0]: int(words[-1]) for words in lines if words and words[-1].isdecimal()}

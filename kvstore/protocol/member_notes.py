@@ -1,6 +1,6 @@
 """What a cluster that mends itself remembers of each member, as part of its address in a configuration.
 
-So a note is committed together with the change that it is about, and a restored cluster begins without any.
+So a note is committed together with the change that it is about, and a restore keeps no earlier one.
 An address with a note looks like "tcp://10.0.0.2:7101#note:voters=3,founder=1#0123456789abcdef". Notes are
 written only once every member knows them. Fields that a later version adds are ignored.
 """
@@ -24,6 +24,7 @@ class Note(NamedTuple):
     retired: int = 0  # a learner that stayed silent. It counts for nothing until it returns
     rebuilding: int = 0  # it has begun again without data, and has not caught up since
     rebuilt_at: int = 0  # when it last began again, in seconds since 1970
+    restored_to: int = 0  # the moment from which the founders restored this cluster, in the same unit
 
 
 def note_of(address: str) -> Note:

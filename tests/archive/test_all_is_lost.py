@@ -72,5 +72,6 @@ def test_all_is_lost_means_start_the_nodes(tmp_path):
         cluster.wait_for("the alarm", lambda: "users_unconfirmed" in cluster.alarms(), WAIT_SECONDS)
         with cluster.client() as client:
             cluster.wait_for("its metric", lambda: "users_unconfirmed" in str(client.metrics()["alarm"]))
-        assert "assent user confirm" in assent.run("doctor", expect=None).stdout
+        told = assent.run("doctor", expect=None).stdout
+        assert "assent user confirm" in told and "was restored to its state of 2" in told
         assert [assent.json("user", "confirm")["confirmed"] for _ in range(2)] == [True, False]

@@ -1,4 +1,4 @@
-"""user confirm: ends the alarm of a cluster whose restore may have brought removed users back."""
+"""user confirm: ends the alarm of a cluster that has restored itself, and may have removed users again."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvstore.cli.options import Invocation
 @YES
 @click.pass_context
 def confirm(ctx: click.Context, yes: bool) -> None:
-    """Confirm that the users are right after a restore, which ends its alarm.
+    """Confirm that data and users are checked after a restore, which ends its alarm.
 
     A backup has the users, keys and passwords of its time. So look at `assent user list` first, and repeat
     all removals and changes since then. On a terminal, the command names the users, and asks.

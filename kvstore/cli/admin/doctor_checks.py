@@ -33,6 +33,7 @@ _IF_LOST: Final = (
     ' If their data is lost for good, follow "A lost majority" in docs/operations.md: stop a node that is '
     "left, and make it a new cluster with `assent cluster recover`."
 )
+_IF_NOT_NEW: Final = "If these nodes have had data before, first check that their disks are mounted."
 # Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
 _LOST_FRAMES: Final = {
     "connection_refused": "It has as many clients as its open files allow. Raise that limit.",
@@ -61,6 +62,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     for found, remedy in remarks(cluster.statuses):
         if found not in (absence.why for absence in absent.values()):
             yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
+    yield from doctor_time.rebuilds(cluster)
     yield from _quorum(cluster, absent)
     if all(status.role == "waiting" for status in cluster.statuses):
         return  # such nodes have no log or store to check
@@ -78,6 +80,10 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 def _listed(names: Iterable[str]) -> str:
     return ", ".join(sorted(names))
+
+
+def _mounted(names: Iterable[str]) -> str:
+    return f"First check that the right disk is mounted at the data directory of {_listed(names)}."
 
 
 # ---------------------------------------------------------------- who answers
@@ -152,15 +158,19 @@ def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
     return absent
 
 
-def _who_rebuilds(node: str, cluster: SeenCluster) -> str:
+def _who_rebuilds(status: NodeStatus, cluster: SeenCluster) -> str:
     """The remedy for a member with seeds that needs new data."""
-    newest = cluster.newest
+    node, newest = status.node, cluster.newest
     if not newest.leader:
-        return "Only a leader can rebuild it, so the other voters need a majority first."
+        return f"{_mounted([node])} Only a leader can rebuild it, so the other voters need a majority first."
     if newest.role == "leader" and not newest.has_seeds:
         return f"The leader has no --seeds, so it does not rebuild it unasked: `assent member replace {node}`"
     if any(alarm[:2] == ("node_waits", node) for status in cluster.statuses for alarm in status.alarms):
         return "It is rebuilt once the reason for which it waits is gone. Leave its data where it is."
+    if status.refused_by and not status.waits_for:  # nothing shows that it has asked the leader
+        return (
+            f"{_mounted([node])} If it is, and no rebuild begins in a minute: `assent member replace {node}`"
+        )
     return "The leader rebuilds it within seconds. If not, an alarm says why."
 
 
@@ -174,7 +184,7 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
     match finding.name:
         case "fenced" | "refused" | "waiting" if status.has_seeds:
             why = status.waits_for or ("it is fenced" if status.fenced else "it lacks the data of a member")
-            return Absence(why, _who_rebuilds(node, cluster))
+            return Absence(why, _who_rebuilds(status, cluster))
         case "fenced":
             return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
         case "refused":
@@ -182,8 +192,8 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
             return Absence(why, f"If it was replaced just now, wait. {_advice('refused', node)}")
         case "waiting":
             remedy = (
-                "If it was added just now, wait. Otherwise start it on its old data directory. If that is "
-                f"lost: `assent member replace {node}`"
+                "If it was added just now, wait. Otherwise check that its disk is mounted, and start it on "
+                f"its old data directory. If that is lost: `assent member replace {node}`"
             )
             return Absence("it does not know that it is a member", remedy)
         case "other_leader":
@@ -204,14 +214,20 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         remedy = (
             f"Start {missing}." if missing else "Look whether the nodes reach each other: `assent status`."
         )
+        if empty := {each.node for each in cluster.statuses if each.member == "waiting"} & voters:
+            remedy = f"{_mounted(empty)} A node without its data has no vote."
+            remedy += f" Start {missing}." if missing else ""
         if any(isinstance(node.error, ClusterMismatch) for node in cluster.nodes):
             remedy = f"First find out which of the clusters is the right one. If it is this one: {remedy}"
-        elif len(heard) <= len(voters) // 2:
+        elif len(heard - empty) <= len(voters) // 2:
             remedy += _IF_LOST
         if not voters and newest.has_seeds:
-            remedy = "See above what the nodes wait for."
+            remedy = f"{_IF_NOT_NEW} See above what the nodes wait for."
         elif not voters:
-            remedy = "Begin a cluster with `assent cluster init`, or add the node: `assent member add`."
+            remedy = (
+                f"{_IF_NOT_NEW} Otherwise begin a cluster with `assent cluster init`, or add the node: "
+                "`assent member add`."
+            )
         yield CheckResult(ERROR, "quorum", f"no majority answers: {cluster.read_error}", remedy)
         return
     if newest.leader is None:
@@ -360,6 +376,10 @@ def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence
     result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
     if alarm.name in ("member_silent", "no_leader", "fenced") and alarm.subject in absent:
         return result, absent[alarm.subject].remedy
+    if alarm.name == "no_leader" and (
+        empty := [each.node for each in cluster.statuses if each.member == "waiting"]
+    ):
+        return result, f"{_mounted(empty)} {_advice(alarm.name, alarm.subject)}"
     if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
         return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
     revision = max(status.revision for status in cluster.statuses)

@@ -1,4 +1,4 @@
-"""The checks of `assent doctor` that concern time: the clocks, the history, and the age of archives. Pure."""
+"""The checks of `assent doctor` that concern time: clocks, history, and the ages of rebuilds and archives."""
 
 from __future__ import annotations
 
@@ -72,6 +72,17 @@ def history(cluster: SeenCluster) -> Iterator[CheckResult]:
             warnings.append(CheckResult(WARNING, "history", found, remedy))
     found = f"times and authors are recorded; kept paths: {len(cluster.kept)}"
     yield from warnings or [CheckResult(OK, "history", found)]
+
+
+def rebuilds(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """A rebuild needs nobody, but several of them may mean that the machines start without their disks."""
+    begun = sorted(cluster.newest.rebuilt_at.items())
+    listed = ", ".join(f"{name} {_roughly(cluster.now_seconds - at)} ago" for name, at in begun)
+    if len(begun) > 1:
+        remedy = "If you did not replace these disks, check that they are mounted, and read the nodes' logs."
+        yield CheckResult(WARNING, "rebuilds", f"in the last day: {listed}", remedy)
+    elif begun:
+        yield CheckResult(OK, "rebuilds", f"in the last day: {listed}")
 
 
 def archives(cluster: SeenCluster) -> Iterator[CheckResult]:

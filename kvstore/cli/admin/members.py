@@ -286,13 +286,16 @@ def voters(invocation: Invocation, count: int | None) -> None:
     """Show or set how many nodes have a vote, in a cluster with --seeds.
 
     Votes go to the founders, and then in the order of names. Further nodes are learners. Before you stop
-    nodes for good, set the smaller number: the command ends when the cluster has no more voters than that.
+    nodes for good, set the smaller number: the command succeeds only once the votes are where they will
+    stay. A number above that of the members is kept for nodes that start later.
     """
     with invocation.client() as client:
         if count is not None:
             with Progress("moving votes"):
                 changed = _unless_old(lambda: client.cluster.want_voters(count))
             _show(invocation, changed)
+            if (present := sum(one.role == "voter" for one in changed.members)) < count:
+                output.say(f"assent: only {present} of {count} can vote so far: start more nodes")
             return
         membership = client.cluster.members()
         leader = next(one for one in membership.members if one.name == membership.leader)

@@ -41,7 +41,16 @@ _SPACE = (
     "quota_exceeded",
 )
 _NOT_SHOWN = ("asked_at", "lists_clients")  # for other commands
-_SEEDS = ("waits_for", "voters_wanted", "rebuilding", "retired", "aside", "incoming", "outgoing")
+_SEEDS = (
+    "waits_for",
+    "voters_wanted",
+    "rebuilding",
+    "rebuilt_at",
+    "retired",
+    "aside",
+    "incoming",
+    "outgoing",
+)
 _WATCH = ("watchers", "memory_bytes", "gateway_processes")
 
 

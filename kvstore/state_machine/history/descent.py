@@ -26,7 +26,7 @@ class Descent:
 
     def __init__(self) -> None:
         self.replaced: list[Identity] = []  # the oldest first
-        self.has_unconfirmed_users = False  # the restore may have brought removed users back
+        self.has_unconfirmed_users = False  # nobody has checked the last restore, which may bring users back
 
     def replace(self, clusters: Iterable[Identity]) -> None:
         newest_first = dict.fromkeys(reversed([*self.replaced, *clusters]))

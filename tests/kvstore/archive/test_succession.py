@@ -20,6 +20,7 @@ from kvstore.archive.place import Directory
 from kvstore.backup.encryption import EncryptionKey, WrongKey
 from kvstore.key_files import write_encryption_key
 from kvstore.node.first_state import SourceUnusable
+from kvstore.node.restore_source import read_source
 from kvstore.protocol.archives import confirm_users_body
 from kvstore.protocol.users import user_body
 from kvstore.protocol_codes import ADD_USER, CLUSTER_VERSION, REMOVE_USER
@@ -51,7 +52,8 @@ class Site:
 
     def restores(self, cluster, *, is_sure=True):
         probe = self.after(cluster)
-        assert probe.machine.history.descent.has_unconfirmed_users != is_sure
+        assert probe.machine.history.descent.has_unconfirmed_users
+        assert bool(Line(self.root).left_out()) != is_sure
         assert values(probe.machine) == values(cluster.machine)
 
     def refuses(self, why, source=None):
@@ -113,7 +115,7 @@ def test_a_loss_before_the_first_base_restores_the_predecessor_and_raises_the_al
     site.restores(first, is_sure=False)
     third = site.after(second)
     second.live()  # its first base was still on its way
-    site.restores(third.join().live(), is_sure=False)
+    site.restores(third.join().live())
 
 
 def _cut(file):
@@ -253,13 +255,14 @@ def test_a_moment_of_a_lost_cluster_lacks_the_users_that_its_heir_removed(site):
             line.store_at(when)
 
 
-def test_a_single_file_leaves_the_users_unconfirmed_through_further_losses(site, tmp_path):
+def test_each_restore_needs_a_confirmation_of_its_own(site, tmp_path):
     first = site.first()
     packed = tmp_path / "backup.gz"
     packed.write_bytes(gzip.compress(backup_of(first, tmp_path / "backup").read_bytes()))
     second = site.after(first, packed).join().live()
-    site.restores(second, is_sure=False)
+    assert second.machine.history.descent.has_unconfirmed_users
     second.write(confirm_users_body(0, 0, 0))
+    assert not second.machine.history.descent.has_unconfirmed_users
     site.restores(second.live())
 
 
@@ -304,3 +307,20 @@ def test_a_changed_record_is_read_or_refused(site, seed):
         file.write_text(json.dumps(fields | {generator.choice(sorted(fields)): value}))
         with suppress(DamagedArchive, WrongArchive, WrongKey):
             assert Line(site.root).newest().folder == ""
+
+
+def test_a_source_tells_what_it_is_without_a_restore(site, tmp_path):
+    def read(path=site.path, key=None):
+        return read_source(str(path), key)
+
+    assert (read().kind, read(tmp_path / "missing").kind) == ("empty", "unreadable")
+    first = site.first()
+    backup = backup_of(first, tmp_path / "backup")
+    assert (read().kind, read().why, read(backup).kind) == ("archive", "", "backup")
+    write_encryption_key(tmp_path / "key", b"k" * 32)
+    assert read(key=tmp_path / "key").kind == read(backup, tmp_path / "key").kind == "unreadable"
+    old = read().newest.cluster_id
+    second = site.after(first).join()
+    second.live()
+    new = read().newest.cluster_id
+    assert read().successor_of(old) == new != old and not read().successor_of(new)

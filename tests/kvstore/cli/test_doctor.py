@@ -422,3 +422,26 @@ def test_an_open_node_is_told_what_it_lacks(has_keys: bool, remedy: str) -> None
     alarms = [Alarm(*key, text, 0) for key, text in causes(view).items()]
     [found] = [each for each in findings(seen(1, alarms=alarms)) if each.check == "alarm"]
     assert remedy in found.remedy and ("all data" in found.found) != has_keys
+
+
+def test_empty_voters_are_asked_about_their_mounts_first() -> None:
+    nodes = seen(1, **LEADERLESS), seen(2, **WAITS), seen(3, **WAITS)
+    found = findings(*nodes, read_error=errors.NoLeader("no leader is known at the moment"))
+    remedies = [each.remedy for each in found if each.check in ("members", "quorum")]
+    assert len(remedies) == 3 and all("mounted" in each.partition(". ")[0] for each in remedies)
+
+
+def test_data_that_was_moved_aside_is_to_be_kept() -> None:
+    [found] = [each for each in findings(seen(1, aside=("/aside/first",)), seen(2), seen(3)) if each.remedy]
+    assert "only copy" in found.remedy and "delete" not in found.remedy
+
+
+def test_a_refused_node_is_not_said_to_be_rebuilt() -> None:
+    refused = seen(3, has_seeds=True, refused_by={"n1": "another data directory"})
+    told = str(findings(seen(1, has_seeds=True, rebuilding=("n3",)), seen(2), refused))
+    assert "is being rebuilt" not in told and "within seconds" not in told
+
+
+def test_several_rebuilds_in_a_day_are_a_warning() -> None:
+    assert troubles(seen(1, rebuilt_at={"n2": 5}), seen(2), seen(3)) == []
+    assert troubles(seen(1, rebuilt_at={"n2": 5, "n3": 9}), seen(2), seen(3)) == [(WARNING, "rebuilds")]

@@ -9,8 +9,10 @@ import pytest
 import kvstore.node.node
 from kvstore.client.results import Alarm, decode_status
 from kvstore.gateway.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, causes
+from kvstore.gateway.founder_checks import Founders, founders_at
 from kvstore.health.remedies import remedy_name
 from kvstore.protocol.limits import Bound
+from kvstore.protocol.member_notes import Note, with_note
 from raft import Configuration
 from raft.applier.fingerprint_comparison import CHECK_EVERY
 from tests.harness import memory_cluster
@@ -59,8 +61,11 @@ def test_each_alarm_has_a_cause() -> None:
         certificate_seconds={"etcd.pem": 5.0},
         waiting={"n6": "two nodes are named n6"},
         strangers={"n7": 9},
+        source_trouble="it cannot be read",
+        founders=Founders(["n1"]),
     )
-    assert {name for name, _ in causes(everything)} == ALARMS.keys()
+    found = causes(everything) | causes(view(founders=Founders(["n9"])))
+    assert {name for name, _ in found} == ALARMS.keys()
     assert causes(everything._replace(role="removed")) == {}
 
 
@@ -191,3 +196,24 @@ def test_alarms_that_make_no_sense_are_left_out() -> None:
 def test_a_full_path_has_another_remedy_than_a_greedy_user(kind: str, remedy: str) -> None:
     [((name, subject), text)] = causes(view(nearly_full=[Bound(kind, "/app", 9, 10, "web", 9)])).items()
     assert (subject, remedy_name(name, subject, text)) == (kind, remedy)
+
+
+def test_founders_must_be_a_majority_of_the_voters_also_while_one_is_rebuilt() -> None:
+    three = Founders(["n1", "n2", "n3"])
+    assert names(founders=three) == []
+    assert names(founders=Founders(["n1", "n2"])) == [("founders_few", "n1")]
+    for note, found in (Note(founder=1, auto=1), []), (Note(founder=1), [("founders_few", "n1")]):
+        now = Configuration(FIVE.voters - {"n3"}, {"n3"}, addresses={"n3": with_note("tcp://n3:1", note)})
+        assert names(founders=three, configuration=now) == found
+
+
+def test_a_silent_seed_is_missed_only_if_it_cannot_be_a_member() -> None:
+    at_seeds = {"tcp://a:1": ["n1"], "tcp://b:1": [""]}
+    assert names(founders=founders_at(at_seeds, are_all_heard=False)) == []
+    assert names(founders=founders_at(at_seeds, are_all_heard=True)) == [("founder_missing", "n1")]
+
+
+def test_the_alarm_of_a_restore_names_its_moment() -> None:
+    now = Configuration({"n1"}, addresses={"n1": with_note("tcp://n1:1", Note(restored_to=86_461))})
+    [text] = causes(view(configuration=now, has_unconfirmed_users=True)).values()
+    assert "1970-01-02 00:01:01 UTC" in text

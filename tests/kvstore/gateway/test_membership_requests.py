@@ -7,9 +7,17 @@ import pytest
 
 from kvstore import protocol
 from kvstore.gateway.membership_requests import MembershipRequests
-from kvstore.protocol.admin import AdminRequest, MoveLeader, RemoveMember, SetMembers
+from kvstore.protocol.admin import (
+    AdminRequest,
+    MoveLeader,
+    RemoveMember,
+    ReplaceMember,
+    SetMembers,
+    WantVoters,
+)
+from kvstore.protocol.member_notes import Note, with_note
 from raft import Configuration
-from raft.actor_messages import LeadershipTransferred
+from raft.actor_messages import ConfigurationChanged, LeadershipTransferred
 
 
 class Asked:
@@ -24,6 +32,7 @@ class Asked:
             answer=lambda _, result: self.answers.append(msgpack.unpackb(result)),
             client_endpoint=lambda _: None,
         )
+        self.membership.mends = True
         self.follow(Configuration(["n1", "n2", "n3"]))
         self.membership.open(5, request, now=0.0, expires_at=1.0)
 
@@ -78,6 +87,7 @@ def test_a_voter_that_learns_of_its_lost_disk_is_not_told_to_be_added(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     asked = Asked(MoveLeader("n2"))
+    asked.membership.mends = False
     asked.follow(Configuration())
     assert asked.membership.role_of("n1") == "waiting"
     assert "member add" not in caplog.text
@@ -94,3 +104,33 @@ def test_a_node_that_starts_without_members_is_told_once_which_command_is_for_wh
     [said] = caplog.messages
     assert "if n1 is new, run `assent member add n1 ENDPOINT`" in said
     assert "lost its disk, run `assent member replace n1`" in said
+
+
+def five(voters: str, **of_n2: int) -> Configuration:
+    notes = {f"n{number}": Note(voters=3, auto=1, founder=number <= 3) for number in range(1, 6)}
+    notes["n2"] = notes["n2"]._replace(**of_n2)
+    addresses = {name: with_note(f"tcp://{name}:1", note) for name, note in notes.items()}
+    return Configuration(voters.split(), notes.keys() - voters.split(), addresses=addresses)
+
+
+@pytest.mark.parametrize(
+    ("request_", "now", "text"),
+    [
+        (WantVoters(3), five("n1 n2 n3"), ""),
+        (WantVoters(3), five("n1 n3 n4"), "do not stop n4"),
+        (WantVoters(3), five("n1 n3 n4", retired=1), "n2 must run"),
+        (WantVoters(3), five("n1 n3"), "n2 must run"),
+        (ReplaceMember("n2", "n2", ""), five("n1 n3 n4"), ""),
+        (ReplaceMember("n2", "n2", ""), five("n1 n3 n4", retired=1), "n2 has not caught up"),
+        (ReplaceMember("n2", "n2", ""), five("n1 n3 n4", rebuilding=1), "n2 has not caught up"),
+    ],
+)
+def test_a_change_succeeds_only_in_the_state_that_lasts(
+    request_: AdminRequest, now: Configuration, text: str
+) -> None:
+    asked = Asked(request_)
+    asked.follow(now)
+    asked.membership.on_changed(ConfigurationChanged(5, 9, now.encode(), is_complete=True))
+    asked.membership.sweep(1.0)
+    [[code, told, *_]] = asked.answers
+    assert code == (protocol.CHANGE_UNFINISHED if text else protocol.OK) and text in str(told)

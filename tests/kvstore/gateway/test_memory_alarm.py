@@ -109,3 +109,18 @@ def test_a_restored_store_shares_the_records_that_have_not_changed():
     old = machine._store
     restorer.finish()
     assert machine._store is not old and machine._store._records[b"old"] is record
+
+
+def test_other_programs_stop_puts_only_if_no_majority_has_room():
+    cluster, leader, gauge = with_gauged_follower()
+    gauge.read = lambda: Memory(60 * MIB, MIB, 900 * MIB)
+    cluster.crash("n3")
+    cluster.start("n3")
+    cluster.run(13.0)
+    assert [each[:2] for each in cluster.status(leader)["alarms"]] == [["memory_low", "n3"]]
+    assert put(cluster, leader)[0] == protocol.OK
+    cluster.gauges["n2"] = gauge
+    cluster.crash("n2")
+    cluster.start("n2")
+    cluster.run(5.0)
+    assert put(cluster, cluster.leader())[0] == protocol.SPACE_EXCEEDED

@@ -53,6 +53,25 @@ def test_a_container_may_be_resized_and_odd_files_are_no_limit(tmp_path):
     assert gauge.read().free_bytes > 70 * MIB
 
 
+def test_the_first_version_tells_of_a_limit_above_and_of_the_kernels_caches(tmp_path):
+    group = {
+        "memory.limit_in_bytes": 1 << 62,
+        "memory.usage_in_bytes": 900 * MIB,
+        "memory.kmem.usage_in_bytes": 30 * MIB,
+        "memory.stat": f"hierarchical_memory_limit {910 * MIB}",
+    }
+    lay_out(tmp_path, "4:memory:/", {"memory": group})
+    memory = MemoryGauge(root=tmp_path).read()
+    assert (memory.free_bytes, memory.others_bytes) == (40 * MIB, max(0, 870 * MIB - memory.own_bytes))
+
+
+def test_the_cache_of_zfs_is_free(tmp_path):
+    figures = tmp_path / "proc/spl/kstat/zfs/arcstats"
+    figures.parent.mkdir(parents=True)
+    figures.write_text(f"name type data\nc_min 4 {1 << 50}\nsize 4 {3 << 50}\n")
+    assert 2 << 50 <= MemoryGauge(root=tmp_path).read().free_bytes < 3 << 50
+
+
 def run(program):
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr

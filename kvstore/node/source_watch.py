@@ -1,0 +1,123 @@
+"""Finds out today whether `--restore-from` would bring this cluster back after the loss of all disks.
+
+Knows what a source is and what the cluster knows of its archives. A thread reads the source, so that storage
+which hangs holds up no heartbeat.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from actors import Actor, Address
+from kvstore.node.restore_source import NO_BASE_YET, Source
+from kvstore.state_machine.history.history import History
+
+READ_EVERY_SECONDS: Final = 300.0
+FIRST_RETRY_SECONDS: Final = 2.0  # after a bad result; each further pause is twice as long
+LAST_RETRY_SECONDS: Final = 30.0
+DEADLINE_SECONDS: Final = 60.0
+STALE_MS: Final = 3_600_000  # the times of a base backup in its name and in the cluster are of two clocks
+
+
+class Known(NamedTuple):
+    """What a cluster knows of itself."""
+
+    cluster_id: str
+    replaced: tuple[str, ...] = ()  # the ids of the clusters that it was restored from
+    archives: tuple[str, ...] = ()  # the names of its own
+    base_ms: int = 0  # each of those has a base backup that is at least this new
+
+    @classmethod
+    def of(cls, cluster_id: int, history: History) -> Known:
+        own = {name: notes.base_ms for name, notes in history.archives.by_name.items() if name}
+        replaced = tuple(each for each, _ in history.descent.replaced)
+        return cls(f"{cluster_id:016x}", replaced, tuple(sorted(own)), min(own.values(), default=0))
+
+
+def fault_of(source: Source, known: Known) -> str:
+    """Returns what is wrong with a source, as the rest of a sentence about it, or nothing."""
+    archived = f"this cluster is archived at {' and '.join(known.archives)}"
+    if source.kind == "unreadable":
+        return f"cannot be read: {source.why}"
+    if source.kind != "archive":
+        what = "empty" if source.kind == "empty" else "a single backup"
+        return f"is {what}, but {archived}" if known.archives else ""
+    if successor := source.successor_of(known.cluster_id):
+        return f"has gone on with the cluster {successor}, which was restored in the place of this one"
+    writers = [each.cluster_id for each in source.clusters]
+    if writers and not {known.cluster_id, *known.replaced}.intersection(writers):
+        return f"is the archive of another cluster, {writers[-1]}"
+    if source.why not in ("", NO_BASE_YET):  # an archiver may need long for its first base backup
+        return f"cannot be restored without a person: {source.why}"
+    if known.archives and known.cluster_id not in writers:
+        return f"ends before this cluster began, and {archived}"
+    is_newest = source.newest is not None and source.newest.cluster_id == known.cluster_id
+    if is_newest and source.base_ms and source.base_ms + STALE_MS < known.base_ms:
+        return f"lacks the newest base backup, so it is an old copy: {archived}"
+    return ""
+
+
+class SourceWatch(Actor):
+    """One per node with --restore-from. It gets no messages."""
+
+    name = "source"
+
+    def __init__(self, address: str, read: Callable[[], Source], *, may_be_empty: bool) -> None:
+        super().__init__()
+        self._address, self._read, self._may_be_empty = address, read, may_be_empty
+        self._wake = threading.Event()
+        self._is_ending = False
+        self._known: Known | None = None
+        # The thread replaces these two. A source is judged by what was known before it was read, because an
+        # archiver first writes its files, and then tells the cluster.
+        self._last: tuple[Source, Known] | None = None
+        self._reading_since: float | None = None
+
+    def on_start(self) -> None:
+        threading.Thread(target=self._watch, name=self.name, daemon=True).start()
+
+    def on_stop(self) -> None:
+        self._is_ending = True
+        self._wake.set()
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        pass
+
+    def trouble(self, known: Known | None) -> str:
+        """Returns what is wrong with the settings of the restore, or nothing. Never blocks."""
+        if known != self._known:
+            self._known = known
+            self._wake.set()
+        setting, since = f"--restore-from {self._address}", self._reading_since
+        if since is not None and time.monotonic() - since > DEADLINE_SECONDS:
+            return f"{setting} cannot be read: it has not answered within {DEADLINE_SECONDS:.0f} s"
+        if self._last is None or known is None:
+            return ""
+        source, known = self._last
+        found = [f"{setting} {fault}"] if (fault := fault_of(source, known)) else []
+        if self._may_be_empty and (known.archives or source.newest):
+            found.append("--allow-empty-source is still on, so a missing archive would give an empty cluster")
+        elif not self._may_be_empty and source.kind == "empty" and not found:
+            found.append(f"{setting} is empty, and no archiver writes to it")
+        return "; ".join(found)
+
+    def _watch(self) -> None:
+        pause_seconds, retry_seconds = READ_EVERY_SECONDS, FIRST_RETRY_SECONDS
+        while not self._is_ending:
+            self._wake.wait(pause_seconds)
+            self._wake.clear()
+            if self._is_ending or (known := self._known) is None:
+                continue
+            self._reading_since = time.monotonic()
+            try:
+                source = self._read()
+            except Exception as error:  # the watch must outlive whatever a storage sends
+                source = Source("unreadable", repr(error))
+            self._last, self._reading_since = (source, known), None
+            if fault_of(source, known):
+                pause_seconds, retry_seconds = retry_seconds, min(2 * retry_seconds, LAST_RETRY_SECONDS)
+            else:
+                pause_seconds, retry_seconds = READ_EVERY_SECONDS, FIRST_RETRY_SECONDS

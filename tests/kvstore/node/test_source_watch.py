@@ -1,0 +1,67 @@
+"""A running node tells what is wrong with the source of a restore that may never come."""
+
+import threading
+import time
+
+import pytest
+
+from kvstore.archive.owner import Owner
+from kvstore.node import source_watch
+from kvstore.node.restore_source import NO_BASE_YET, Source
+from kvstore.node.source_watch import STALE_MS, Known, SourceWatch, fault_of
+
+OLD, OWN = Owner("old", 1), Owner("own", 2)
+NEW, RESTORED = Known("own"), Known("own", ("old",))
+ARCHIVED = Known("own", ("old",), ("/archive",), 2 * STALE_MS)
+
+
+def archive(*clusters, base_ms=2 * STALE_MS, why=""):
+    replaced = tuple(each.cluster_id for each in clusters[:-1])
+    return Source("archive", why, clusters, clusters[-1], replaced, base_ms)
+
+
+@pytest.mark.parametrize(
+    ("source", "known", "fault"),
+    [
+        (Source("empty"), NEW, ""),
+        (Source("backup"), RESTORED, ""),
+        (Source("archive", NO_BASE_YET, (OWN,)), ARCHIVED, ""),
+        (archive(OLD), RESTORED, ""),
+        (archive(OLD, OWN), ARCHIVED, ""),
+        (Source("unreadable", "no key"), NEW, "no key"),
+        (Source("empty"), ARCHIVED, "/archive"),
+        (Source("backup"), ARCHIVED, "/archive"),
+        (archive(OLD), NEW, "another cluster"),
+        (archive(OLD), ARCHIVED, "ends before"),
+        (archive(OWN, OLD), NEW, "gone on"),
+        (archive(OWN, base_ms=1), ARCHIVED, "old copy"),
+        (archive(OWN, why="newest is damaged"), ARCHIVED, "damaged"),
+    ],
+)
+def test_a_source_is_compared_with_what_the_cluster_knows(source, known, fault):
+    found = fault_of(source, known)
+    assert fault in found and bool(found) == bool(fault)
+
+
+def test_the_trouble_follows_a_source_that_hangs_fails_and_is_mended(monkeypatch):
+    monkeypatch.setattr(source_watch, "FIRST_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(source_watch, "DEADLINE_SECONDS", 0.05)
+    answers, sources = threading.Event(), [Source("unreadable", "no key")]
+    watch = SourceWatch("/archive", lambda: answers.wait() and sources[-1], may_be_empty=True)
+
+    def until(is_right):
+        give_up_at = time.monotonic() + 30
+        while not is_right(watch.trouble(ARCHIVED)):
+            assert time.monotonic() < give_up_at
+            time.sleep(0.005)
+
+    watch.on_start()
+    try:
+        until(lambda text: "has not answered" in text)
+        answers.set()
+        until(lambda text: "no key" in text)
+        sources.append(archive(OWN))
+        until(lambda text: text.startswith("--allow-empty-source"))
+    finally:
+        answers.set()
+        watch.on_stop()
