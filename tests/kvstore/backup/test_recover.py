@@ -196,8 +196,8 @@ class Disk:
 
     CALLS = ("mkdir", "rmdir", "unlink", "rename", "fsync", "fdatasync", "pwrite")
 
-    def __init__(self, patch: pytest.MonkeyPatch, number: int, failure: BaseException) -> None:
-        self.left, self.failure = number, failure
+    def __init__(self, patch: pytest.MonkeyPatch, root: Path, number: int, failure: BaseException) -> None:
+        self.root, self.left, self.failure = root, number, failure
         self.renames: list[tuple[Path, Path, set[int]]] = []
         self.unsynced: set[int] = set()
         for name in self.CALLS:
@@ -210,7 +210,8 @@ class Disk:
             if self.left == -1 or (self.left < 0 and isinstance(self.failure, Death)):
                 raise self.failure
             if name == "rename":
-                call(*arguments)
+                call(*arguments, **others)
+                arguments = [self._whole(each, others.get("src_dir_fd")) for each in arguments]
                 return self.renames.append((*arguments, {each.parent.stat().st_ino for each in arguments}))
             if name == "pwrite":
                 self.unsynced.add(os.fstat(arguments[0]).st_ino)
@@ -221,6 +222,12 @@ class Disk:
             return call(*arguments, **others)
 
         return wrapped
+
+    def _whole(self, name: Path, directory: int | None) -> Path:
+        if directory is None:
+            return name
+        folders = self.root, *self.root.rglob("*")
+        return next(each for each in folders if os.path.samestat(each.stat(), os.fstat(directory))) / name
 
     def lose_power(self, path: Path) -> None:
         """The oldest rename that is not durable is lost, while later ones have come through."""
@@ -250,7 +257,7 @@ def test_an_interruption_at_any_call_leaves_one_state_or_a_refusal(
         failure = OSError(errno.ENOSPC, "No space left on device") if fault == "full" else Death()
         is_done = False
         with pytest.MonkeyPatch.context() as patch:
-            disk = Disk(patch, number, failure)
+            disk = Disk(patch, copy, number, failure)
             try:
                 attempt(copy)
                 is_done = True
