@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (dcf2f57f995b).
+# `make manifests` has made this file from the chart in deploy/helm (4de5eba308f4).
 ---
 apiVersion: v1
 kind: Service

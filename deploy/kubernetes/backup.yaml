@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (dcf2f57f995b).
+# `make manifests` has made this file from the chart in deploy/helm (4de5eba308f4).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
