@@ -11,7 +11,6 @@ the others report the same of it.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
@@ -49,7 +48,6 @@ ALARMS: Final = {
     "founder_missing": 60.0,  # a new machine may be among the seeds a moment before it starts
 }
 DAY_SECONDS: Final = 86_400
-LATEST_SECONDS: Final = 253_370_764_800  # the year 9999: a wrong clock must not make a time unprintable
 CERTIFICATE_SECONDS: Final = 14 * DAY_SECONDS  # before a certificate expires, its alarm begins
 MOST_HOLDERS: Final = 3  # that one alarm about a limit names
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
@@ -88,6 +86,7 @@ class View(NamedTuple):
     low_on_memory: Mapping[str, bool] = {}  # and whether puts are refused for that
     source_trouble: str = ""  # what is wrong with this node's --restore-from
     founders: Founders = Founders()  # by this node's settings
+    time_text: Callable[[int], str] = str  # puts milliseconds since 1970 into words
 
 
 def causes(view: View) -> dict[Key, str]:
@@ -141,7 +140,7 @@ def _of_restores(view: View) -> dict[Key, str]:
     """Returns what is wrong with the last restore, and with the settings for the next one."""
     node, now = view.node, view.configuration
     found = {
-        ("users_unconfirmed", ""): _restore_text(now) if view.has_unconfirmed_users else "",
+        ("users_unconfirmed", ""): _restore_text(now, view.time_text) if view.has_unconfirmed_users else "",
         ("restore_source", node): view.source_trouble and f"on {node}, {view.source_trouble}",
         ("founders_few", node): too_few(node, view.founders, now),
         ("founder_missing", node): missing(node, view.founders, now),
@@ -149,9 +148,9 @@ def _of_restores(view: View) -> dict[Key, str]:
     return {key: text for key, text in found.items() if text}
 
 
-def _restore_text(now: Configuration) -> str:
+def _restore_text(now: Configuration, time_text: Callable[[int], str]) -> str:
     seconds = max((note_of(address).restored_to for address in now.addresses.values()), default=0)
-    moment = time.strftime("its state of %Y-%m-%d %H:%M:%S UTC", time.gmtime(min(seconds, LATEST_SECONDS)))
+    moment = f"its state of {time_text(1000 * seconds)}"
     return (
         f"the cluster was restored to {moment if seconds else 'an earlier state'}: later writes are lost, "
         "and users and keys that were removed later work again"

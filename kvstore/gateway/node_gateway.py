@@ -174,6 +174,7 @@ class NodeGateway(GatewayActor):
             has_unconfirmed_users=self._overview.sources.has_unconfirmed_users(),
             source_trouble=self._overview.sources.source_trouble(),
             founders=self._founders(now),
+            time_text=self._overview.sources.time_text,
             certificate_seconds={
                 file: expiry - self._unix_time()
                 for file, expiry in self._overview.sources.certificate_expiries().items()

@@ -60,6 +60,7 @@ class Sources:
     is_time_doubtful: Callable[[], bool] = lambda: False
     has_unconfirmed_users: Callable[[], bool] = lambda: False
     source_trouble: Callable[[], str] = str  # what is wrong with --restore-from
+    time_text: Callable[[int], str] = str  # of milliseconds since 1970; the gateway knows no calendar
     certificate_expiries: Callable[[], Mapping[str, float]] = dict  # Unix times, by file
     memory: Callable[[], tuple[int, int, int, int]] | None = None  # the arguments of MemoryJudge.judge()
 

@@ -36,6 +36,7 @@ from actors import (
 )
 from actors.reserve import with_reserve
 from kvstore import protocol
+from kvstore.archive.catalog import time_of
 from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.clocks import ClockReading, Clocks
@@ -341,6 +342,7 @@ def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGa
         nearly_full=applier.nearly_full,
         is_time_doubtful=applier.is_time_doubtful,
         has_unconfirmed_users=applier.has_unconfirmed_users,
+        time_text=lambda time_ms: f"{time_of(time_ms):%Y-%m-%d %H:%M:%S} UTC",
     )
     if gauge is not None:
         applier.read_memory = gauge.read

@@ -45,7 +45,6 @@ _SEEDS = (
     "waits_for",
     "voters_wanted",
     "rebuilding",
-    "rebuilt_at",
     "retired",
     "aside",
     "incoming",

@@ -216,4 +216,4 @@ def test_a_silent_seed_is_missed_only_if_it_cannot_be_a_member() -> None:
 def test_the_alarm_of_a_restore_names_its_moment() -> None:
     now = Configuration({"n1"}, addresses={"n1": with_note("tcp://n1:1", Note(restored_to=86_461))})
     [text] = causes(view(configuration=now, has_unconfirmed_users=True)).values()
-    assert "1970-01-02 00:01:01 UTC" in text
+    assert "its state of 86461000" in text
