@@ -18,6 +18,13 @@ class Address(NamedTuple):
     actor: str
 
 
+class Sender(Address):
+    """The address of an actor on another node, as the receiver of its frame gets it."""
+
+    # From the frame itself: by the time that an actor reads its mail, another id may be let in for that name.
+    storage_id = 0
+
+
 @lru_cache(maxsize=1024)
 def address_of(node: str, actor: str) -> Address:
     """Returns an address without making a new object each time."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import collections
 import logging
 
+from actors.address import ANYBODY
 from actors.clock import Clock
 
 logger = logging.getLogger("actors")
@@ -37,4 +38,5 @@ class Counters(collections.Counter[str]):
             return
         count = self[reason]
         self._logged[reason] = (now, count)
+        detail = detail.replace(ANYBODY, "")  # with a NUL byte, grep takes the log for a binary file
         logger.warning("event=%s count=%d since_last=%d %s", reason, count, count - logged_count, detail)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import count
 
-from actors.address import ANYBODY, Address
+from actors.address import ANYBODY, Address, Sender
 from actors.drop_counters import Counters
 from actors.errors import MalformedFrame
 from actors.frame_header import (
@@ -185,6 +185,9 @@ class FrameFilter:
         """Remembers the header, so that the next one like it needs no check but that of its sequence."""
         if len(self._known) >= MOST_KNOWN_PREFIXES:
             self._known.clear()
+        source = Sender(*header.source)
+        source.storage_id = header.storage_id
+        header = header._replace(source=source)
         is_express = encoded[-SEQUENCE_BYTES] >= FIRST_EXPRESS_BYTE
         known = self._known[encoded[:_VARYING]] = (life.express if is_express else life.ordinary), header
         return known

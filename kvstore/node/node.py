@@ -441,7 +441,8 @@ def _make_replication(
     config = replace(settings.raft_config, incarnation=rng.getrandbits(31))
     members = origin.members or {}
     founding = Configuration(members, addresses=members)
-    core = Core(settings.name, founding, recovered, config)
+    core = Core(settings.name, founding, recovered, config, storage_id=origin.storage_id)
+    core.storages.may_be_replacement = origin.seeding is not None
     if config.priority == 0 and origin.members == {} and core.configuration.electorate == {settings.name}:
         # A recovered survivor has its old settings, and without a leader no other voter could be added.
         core.config = replace(config, priority=1)

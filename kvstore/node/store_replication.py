@@ -90,7 +90,6 @@ class StoreReplication(ReplicationActor):
         this node waits to be added. Without `clocks`, revisions get no times.
         """
         super().__init__(core, storage, **others)
-        core.is_same_member = self._is_same_member
         self._local[ChangeConfiguration] = self._change_members
         self._local[ChangeVoters] = self._change_voters
         self._local[Heard] = self._note_heard
@@ -206,8 +205,13 @@ class StoreReplication(ReplicationActor):
 
     def _note_heard(self, heard: Heard) -> None:
         self._news = heard, self.now()
-        ours = (hello for hello in heard.hellos if hello.cluster_id == heard.hellos[0].cluster_id)
-        if self._is_blank() and any(self._is_in(hello.configuration) for hello in ours):
+        if not self._is_blank() and self._core.is_same_member(self._core.configuration):
+            return
+        ours = (each.configuration for each in heard.hellos if each.cluster_id == heard.hellos[0].cluster_id)
+        naming = [configuration for configuration in ours if self._is_in(configuration)]
+        # The founders of a restored cluster begin without a configuration, and elect the one that has it.
+        self._core.storages.is_named_voter |= any(self.node in each.voters for each in naming)
+        if naming:
             self._unheard.clear()
             self._waits = False
 
@@ -302,7 +306,7 @@ class StoreReplication(ReplicationActor):
         """
         if self._is_refused:
             return
-        self._is_refused = True
+        self._is_refused = self._core.storages.is_replacement = True
         name = self.node
         log.error(
             "event=disk_lost reason=%r remedy=%r",
@@ -316,8 +320,3 @@ class StoreReplication(ReplicationActor):
             self._forget_founders()
             self._core.forget_founders()
             self._waits = True
-
-    def _is_same_member(self, configuration: Configuration) -> bool:
-        """See Core.is_same_member."""
-        _, known = split_address(configuration.addresses.get(self._core.node_id, ""))
-        return known in (0, self._storage_id)

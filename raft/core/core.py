@@ -27,6 +27,8 @@ from raft.core.messages import (
     Message,
     ReadIndexRefused,
     ReadIndexRequest,
+    ReadIndexResponse,
+    Removed,
     RequestPreVote,
     RequestVote,
     TimeoutNow,
@@ -36,6 +38,7 @@ from raft.core.raft_config import RaftConfig
 from raft.core.ready import Forgotten, Ready, Role, RoleChange
 from raft.core.snapshot_schedule import Snapshots
 from raft.core.stale_terms import answer_stale
+from raft.core.storages import Storages
 from raft.core.vote_granting import HANDLERS as _ELECTION_HANDLERS
 
 if TYPE_CHECKING:
@@ -59,10 +62,13 @@ class Core:
         configuration: Configuration,
         storage_state: Recovered,
         config: RaftConfig | None = None,
+        *,
+        storage_id: int | None = None,
     ) -> None:
         """`configuration` applies until the log has one. It holds the founding members, or nobody if this
-        node waits to be added to a cluster."""
+        node waits to be added to a cluster. With a `storage_id`, members are told apart by theirs, too."""
         self.node_id = node_id
+        self.storages = Storages(node_id, storage_id)
         self.config = config or RaftConfig()
         self.log = Log(storage_state.first_index, storage_state.entries, storage_state.previous_term)
         self.log.bodiless_index = storage_state.bodiless_index
@@ -75,7 +81,7 @@ class Core:
         self.is_withdrawn = False  # this node ignores all messages and sends none; see withdraw()
         # Tells whether the member with this name in a configuration is this node. A member that had another
         # disk is not. Its votes are not this node's, so this node then neither votes nor campaigns.
-        self.is_same_member: Callable[[Configuration], bool] = _is_always
+        self.is_same_member: Callable[[Configuration], bool] = self.storages.is_own
         hard_state = storage_state.hard_state
         self.term: Term = hard_state.term  # never decreases
         self.voted_for: NodeId | None = hard_state.voted_for  # changes only with the term, or from None
@@ -132,8 +138,8 @@ class Core:
 
     # -- input: messages -------------------------------------------------------------------------------
 
-    def step(self, sender: NodeId, message: object) -> None:
-        """Take in a message of a peer. The caller has checked the types of its fields.
+    def step(self, sender: NodeId, message: object, storage_id: int | None = None) -> None:
+        """Take in a message of a peer with `storage_id`. The caller has checked the types of its fields.
 
         A message that breaks the rules is only counted, in ignored_messages. Raises InvariantBroken when
         safety is proved to be lost.
@@ -153,6 +159,11 @@ class Core:
         ):
             # The configuration here may be out of date, so leaders and candidates need not be members
             # (dissertation 4.1). Answers come only from nodes that were asked: members or the leader.
+            self.ignored_messages += 1
+            return
+        # A blank node asks with term 0 whether it is the member of its name. An answer would say yes.
+        is_counted = kind not in _NEVER_COUNTED or (kind is RequestPreVote and term == 0)
+        if is_counted and not self.storages.counts(self.configuration, sender, storage_id):
             self.ignored_messages += 1
             return
         if kind in _ELECTION_HANDLERS:
@@ -533,9 +544,6 @@ class Core:
         return batch
 
 
-def _is_always(_configuration: Configuration) -> bool:
-    return True
-
-
 _OPEN_TO_STRANGERS = frozenset({RequestPreVote, RequestVote}) | _FROM_LEADERS
+_NEVER_COUNTED = _OPEN_TO_STRANGERS | {ReadIndexResponse, ReadIndexRefused, Removed}
 _KINDS = frozenset(get_args(Message))

@@ -8,6 +8,7 @@ travel in the log. Equal ones have equal bytes on all nodes."""
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -15,6 +16,7 @@ from raft.core.entries import MAX_CONFIGURATION_BYTES, NodeId
 from raft.core.majority import VoteResult, has_majority, majority_value, vote_result
 
 LONGEST_NAME_BYTES = 255  # of a node's name; messages have no room for longer ones
+_STORAGE_ID = re.compile(r"#(?!0{16})([0-9a-f]{16})\Z")
 
 
 class CorruptConfiguration(ValueError):
@@ -51,6 +53,7 @@ class Configuration:
         "quorums",
         "removed",
         "retiring",
+        "storage_ids",
         "voters",
     )
 
@@ -71,8 +74,14 @@ class Configuration:
         self.learners: frozenset[NodeId] = frozenset(learners)
         self.outgoing: frozenset[NodeId] = frozenset(outgoing)  # the old voters while joint, otherwise empty
         self.members: frozenset[NodeId] = self.voters | self.learners | self.outgoing
-        # The addresses of members only; some may be missing. This file does not know what an address means.
+        # The addresses of members only; some may be missing.
         self.addresses: Mapping[NodeId, str] = dict(addresses or {})
+        # An address may end with "#" and 16 hex digits: the member's storage id (see storages.py).
+        self.storage_ids: Mapping[NodeId, int] = {
+            node: int(found[1], 16)
+            for node, at in self.addresses.items()
+            if (found := _STORAGE_ID.search(at))
+        }
         # Names of former members, which are never used again: a node that lost its disk must not vote under
         # the name with which it voted before.
         self.removed: frozenset[NodeId] = frozenset(removed)

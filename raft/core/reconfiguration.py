@@ -85,9 +85,15 @@ class Reconfiguration:
         _refuse_unless_readable(step)
         if step == now:
             raise ConfigurationRefused(ConfigurationReason.UNCHANGED, "it is so already")
+        replaced = self._core.storages.changed(now, step)
+        if voting := replaced & step.electorate:
+            raise ConfigurationRefused(
+                ConfigurationReason.BAD_REQUEST,
+                f"{sorted(voting)} would vote with another data directory, and must be learners first",
+            )
         if not force:
             self._refuse_unless_safe_for_service(target)
-        for node_id in renewed:
+        for node_id in {*renewed, *replaced}:
             self._catching_up.pop(node_id, None)
             self._leader.progress.pop(node_id, None)  # _append() has the leader make a new one
         return self._append(step)

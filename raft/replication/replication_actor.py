@@ -134,11 +134,12 @@ class ReplicationActor(Actor):
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         core, own_node = self._core, self._core.node_id
         local = []
-        for (node, _), message in batch:
+        for sender, message in batch:
+            node = sender.node
             if node == own_node:
                 local.append(message)
             else:
-                core.step(node, message)
+                core.step(node, message, getattr(sender, "storage_id", None))
                 if self._measured.awaited and type(message) is AppendResponse:
                     self._measured.note_answer(node, message.match_index, self.now())
         for message in local:

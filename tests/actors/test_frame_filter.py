@@ -200,3 +200,18 @@ def test_losses_are_logged_at_most_once_in_an_interval(caplog: pytest.LogCapture
         "event=peer_malformed_header count=1 since_last=1",
         "event=peer_malformed_header count=1001 since_last=1000",
     ]
+
+
+def test_a_sender_keeps_the_storage_id_of_its_frame_when_another_one_is_let_in() -> None:
+    lives, senders = Lives(), []
+    for storage_id in (5, 6):
+        lives.filter.allow("n2", storage_id)
+        header = Prefixes("n2", 7, storage_id, storage_id).header("replication", HERE)
+        senders.append(lives.filter.admit(header, 0.0).source)
+    assert [sender.storage_id for sender in senders] == [5, 6]
+    assert senders[0] == Address("n2", "replication")
+
+
+def test_the_link_of_a_call_is_logged_without_its_nul_byte(caplog: pytest.LogCaptureFixture) -> None:
+    Lives().counters.report("peer_unreachable", "peer=\0tcp://n2:7101")
+    assert "peer=tcp://n2:7101" in caplog.text
