@@ -111,6 +111,7 @@ class Lives:
             settings.founders,
             settings.voters,
             settings.no_repair,
+            lambda: home.lack_of_room(settings.disk_reserve_mib << 20),
         )
 
     def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:

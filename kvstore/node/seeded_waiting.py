@@ -164,6 +164,7 @@ class SeededWaiting(WaitingActor):
             storage_id,
             ticket.storage_id,
             has_seeds=True,
+            voters=settings.voters,
             no_repair=settings.no_repair,
             may_lead=settings.priority > 0,
             restores=bool(settings.restore_from),

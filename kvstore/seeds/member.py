@@ -36,6 +36,7 @@ class Seeding(NamedTuple):
     founders: tuple[str, ...] = ()
     voters: int = 0
     no_repair: bool = False
+    lacks_room: Callable[[], str] = lambda: ""  # why its disk could not take a second copy
 
 
 class Facts(NamedTuple):
@@ -81,6 +82,7 @@ class Member:
         self._others: list[Hello] = []
         self._void_since: float | None = None
         self._reason, self._tell_at = "", inf
+        self._lacks_room = ""
         # Another node runs on the same data, in the member's place. This one may lack what that one has
         # acknowledged, so it never speaks as the member again.
         self.is_copy = False
@@ -93,6 +95,10 @@ class Member:
         """Calls the others. Returns None if there are none, and this node has no seeds."""
         self._others = others = self.neighbours.others(now)
         self._own = own = self._hello(facts)
+        is_giving_up = own.state in (State.FENCED, State.REPLACED)
+        self._lacks_room = self._seeding.lacks_room() if self._seeding and is_giving_up else ""
+        if self._lacks_room:
+            self._own = own = own._replace(asks=0)
         addresses = facts.configuration.addresses
         gone = retired_among(addresses)
         members = [
@@ -125,6 +131,8 @@ class Member:
             for name, hold in zip(each.held, each.holds)
             if each.cluster_id == self._own.cluster_id and hold is not Hold.BUSY
         }
+        if self._lacks_room:
+            found[self._own.name] = self._lacks_room
         # While neither of two copies of a directory is at the member's endpoint, no leader holds them.
         directories = [(each.name, each.storage_id) for each in (self._own, *self._others) if each.storage_id]
         twice = {name for name, its in directories if directories.count((name, its)) > 1}
@@ -174,10 +182,13 @@ class Member:
         return None
 
     def _is_replaced(self, own: Hello) -> bool:
+        """A configuration from a snapshot has the snapshot's index, so a higher index is not always newer. It
+        speaks against a leader's word only if it names this directory."""
+        is_named = storage_in(own.configuration, own.name) in (0, own.storage_id)
         return any(
             hello.leads
             and hello.cluster_id == own.cluster_id
-            and hello.committed_index >= own.committed_index
+            and (hello.committed_index >= own.committed_index or not is_named)
             and storage_in(hello.configuration, own.name) not in (0, own.storage_id)
             for hello in self._others
         )
@@ -191,6 +202,8 @@ class Member:
 
     def _follow_leader(self, seeding: Seeding, now: float) -> None:
         decision = admission(self._own, self._others)
+        if isinstance(decision, Wait) and self._lacks_room:
+            decision = Wait(self._lacks_room)
         if isinstance(decision, Join):
             seeding.leave(decision)
         elif isinstance(decision, Redraw):

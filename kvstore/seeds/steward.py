@@ -206,7 +206,8 @@ def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:
     places = {name: _address(now, hello, hello.offered_id)}
     if name not in notes:
         any_note = notes[min(notes)]
-        note = Note(_settled(notes), any_note.setting, founder=name in scene.founders, auto=1)
+        # Its --voters is recorded and not followed: one new machine must not take the votes of the others.
+        note = Note(_settled(notes), any_note.setting, hello.voters, founder=name in scene.founders, auto=1)
         target = _change(now, {**notes, name: note}, places=places)
         return Step("member_admitted", f"member={name} peer={hello.endpoint}", target)
     note = notes[name]

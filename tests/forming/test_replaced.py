@@ -1,0 +1,68 @@
+"""Simulated clusters with seeds in which a node's disk was replaced while another node was away."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvstore import protocol
+from kvstore.protocol.admin import ReplaceMember
+from tests.forming import stories
+from tests.forming.simulated import SimulatedWorld
+from tests.forming.world import NAMES, THREE, Seen
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def world() -> SimulatedWorld:
+    return SimulatedWorld(1, is_calm=True)
+
+
+def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
+    world.start_in_any_order(NAMES[:4])
+    world.settle(THREE, ["n4"])
+    world.kill("n1")
+    world.settle(["n2", "n3", "n4"], retired=["n1"])
+    world.wipe("n3")
+    world.start("n3")
+    while not world.machines["n3"].serves:
+        world.schedule.run_until(world.schedule.now + 0.001)
+        assert world.schedule.now < 600
+    world.kill("n2")
+    world.kill("n4")
+    world.start("n1")
+    for _ in range(80):
+        world.step()
+        assert world.leader() is None
+    world.start("n2")
+    world.start("n4")
+    world.settle(THREE, ["n4"])
+
+
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_a_node_on_a_replaced_volume_asks_after_the_log_was_compacted(world, is_retired):
+    world.start_in_any_order(NAMES[:4])
+    world.settle(THREE, ["n4"])
+    name = "n4" if is_retired else "n3"
+    world.kill(name)
+    old = world.swap_volume(name)
+    world.start(name)
+    world.settle(THREE, ["n4"])
+    world.kill(name)
+    world.swap_volume(name, old)
+    world.wait(20 if is_retired else 3)
+    leader = world.leader().label
+    world.kill(leader)
+    world.start(leader)
+    world.wait(5)
+    world.start(name)
+    world.until("an alarm", lambda seen: ("node_waits", name) in seen.get("n1", Seen()).alarms)
+    assert world.ask(ReplaceMember(name, name, ""))[0] == protocol.OK
+    world.settle(THREE, ["n4"])
+
+
+def test_the_setting_of_a_new_node_takes_no_votes(world):
+    stories.begin(world)
+    world.start("n4", voters=1)
+    world.wait(20)
+    world.settle(THREE, ["n4"])
