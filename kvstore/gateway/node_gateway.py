@@ -240,7 +240,7 @@ class NodeGateway(GatewayActor):
             self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
 
     def _founders(self, now: float) -> Founders:
-        if self._seeding is None:
+        if self._seeding is None or self._seeding.no_founding:
             return Founders()
         if self._seeding.founders or not self._member.neighbours.is_list:
             return Founders(self._seeding.founders)

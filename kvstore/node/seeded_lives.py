@@ -112,6 +112,7 @@ class Lives:
             settings.voters,
             settings.no_repair,
             lambda: home.lack_of_room(settings.disk_reserve_mib << 20),
+            settings.no_founding,
         )
 
     def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:

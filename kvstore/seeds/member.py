@@ -37,6 +37,7 @@ class Seeding(NamedTuple):
     voters: int = 0
     no_repair: bool = False
     lacks_room: Callable[[], str] = lambda: ""  # why its disk could not take a second copy
+    no_founding: bool = False
 
 
 class Facts(NamedTuple):

@@ -1,4 +1,4 @@
-"""Simulated clusters with seeds in which a node's disk was replaced while another node was away."""
+"""Simulated clusters with seeds in which a node's disk is replaced, or its settings no longer fit."""
 
 from __future__ import annotations
 
@@ -66,3 +66,16 @@ def test_the_setting_of_a_new_node_takes_no_votes(world):
     world.start("n4", voters=1)
     world.wait(20)
     world.settle(THREE, ["n4"])
+
+
+def test_too_few_founders_are_no_alarm_on_a_node_that_founds_nothing(world):
+    world.founders = ("n1",)
+    world.start_in_any_order(THREE)
+    world.settle(["n1"], ["n2", "n3"])
+    world.want_voters(3)
+    world.settle(THREE)
+    world.kill("n2")
+    world.start("n2", no_founding=True)
+    world.wait(5)
+    alarms = {name: {alarm for alarm, _ in seen.alarms} for name, seen in world.look().items()}
+    assert "founders_few" in alarms["n3"] - alarms["n2"]
