@@ -249,6 +249,10 @@ def test_a_part_that_was_opened_while_the_server_was_away_is_shown_when_it_is_ba
     finally:
         shown.call("Network.setBlockedURLs", urls=[])
         shown.call("Network.disable")
+    # Chromium 150 remembers that a module has failed. There the page offers to load itself again.
+    offer = "[...document.querySelectorAll('button')].find((it) => it.innerText == 'Load the page again')"
+    shown.wait_for(f"Boolean(document.querySelector('table') || {offer})")
+    shown.run(f"{offer}?.click()")
     assert "/services/web" in text_of(shown, "table")
     shown.errors.clear()  # the console tells of each request that has failed
 
