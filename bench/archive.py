@@ -21,10 +21,9 @@ from statistics import median
 
 import psutil
 
-from bench.fill_with_keys import key_of, puts
+from bench.fill_with_keys import key_of, puts, seconds_until_it_serves
 from bench.harness import Row, data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
 from bench.machine_description import machine
-from bench.restart import seconds_until_it_serves
 from kvstore.client import Client
 from kvstore.key_files import write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster

@@ -27,7 +27,6 @@ from typing import IO
 from bench.connection_storm_clients import Served
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, write_rows
 from bench.machine_description import machine
-from bench.watchers import percentile
 from kvstore.client import Client
 from kvstore.key_files import ClientKeys
 from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
@@ -137,6 +136,10 @@ def started(directory: Path) -> Iterator[ProcessCluster]:
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
         yield cluster
+
+
+def percentile(values: Sequence[float], share: float) -> float:
+    return values[min(len(values) - 1, int(len(values) * share))] if values else float("nan")
 
 
 def main(arguments: Sequence[str]) -> int:

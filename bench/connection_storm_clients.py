@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Awaitable
 from dataclasses import asdict, dataclass, field
 
-from bench.idle_connections import raise_descriptor_limit
+from bench.harness import raise_descriptor_limit
 from kvstore.client import AsyncClient
 from kvstore.errors import AssentError
 

@@ -15,8 +15,16 @@ from pathlib import Path
 import zmq
 
 from bench.connection_storm import SteadyPuts
-from bench.harness import LATEST, data_directory, end_orderly, exit_code, row, say, write_rows
-from bench.idle_connections import raise_descriptor_limit
+from bench.harness import (
+    LATEST,
+    data_directory,
+    end_orderly,
+    exit_code,
+    raise_descriptor_limit,
+    row,
+    say,
+    write_rows,
+)
 from bench.machine_description import machine
 from kvstore.client import Client
 from kvstore.client.engine.credentials import encrypt

@@ -7,7 +7,7 @@ prints its 95 % confidence interval. Each round has new clusters, because one pr
 another.
 
 The cluster with host names uses this machine's own name, which must lead to a loopback address: `localhost`
-would never be looked up. Reads through `assent etcd` are left out if h2load is not installed.
+would never be looked up.
 
 Where many puts are in flight, the processor time of the nodes is shown, too. Other processes change it less.
 The exit code is 1 if a goal is missed.
@@ -16,7 +16,6 @@ The exit code is 1 if a goal is missed.
 from __future__ import annotations
 
 import argparse
-import shutil
 import socket
 import sys
 import threading
@@ -28,18 +27,13 @@ from http.client import HTTPConnection
 from math import sqrt
 from pathlib import Path
 from statistics import fmean, median
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
-from bench import watch_latency
-from bench.etcd_front_process import front_of
 from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from bench.metrics_scrape import PERIOD_SECONDS, ObservedCluster
-from bench.mixed_load import mixed_load
-from bench.peers.etcd_load import etcd_load
-from bench.watchers import cpu_seconds
 from kvstore.client import Client
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.key_files import ClientKeys, new_pair
 from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ClusterFailed, ProcessCluster
@@ -54,7 +48,7 @@ PLAIN, KEYS, METRICS, NAMES = SIDES = ("without", "keys and rights", "metrics", 
 class Work(NamedTuple):
     """What a load does in one turn."""
 
-    kind: LoadKind | Literal["mixed", "event", "etcd API get"]
+    kind: LoadKind
     connections: int
     in_flight: int  # requests of each connection
     total: int
@@ -62,8 +56,6 @@ class Work(NamedTuple):
 
     @property
     def name(self) -> str:
-        if self.kind == "event":
-            return "event of a lone put"
         size = "" if self.value_bytes == 256 else f" of {self.value_bytes >> 10} KiB"
         return f"{self.kind} {self.connections}x{self.in_flight}{size}"
 
@@ -81,9 +73,6 @@ WORKS: dict[Work, float | None] = {
     Work("put", 1, 1, 500): 1.15,
     Work("get", 16, 16, 20_000): None,
     Work("get", 1, 1, 800): None,
-    Work("mixed", 16, 16, 16_000): None,
-    Work("event", 1, 1, 150): None,
-    Work("etcd API get", 16, 16, 12_000): None,
 }
 
 
@@ -164,6 +153,11 @@ def collecting(cluster: ObservedCluster) -> Iterator[None]:
         thread.join()
 
 
+def cpu_seconds(cluster: ProcessCluster) -> float:
+    """Returns the processor time of all nodes together."""
+    return sum(map(cluster.cpu_seconds, cluster.names))
+
+
 def measure(side: Side, work: Work) -> Cost:
     cluster, keys = side
     before = cpu_seconds(cluster)
@@ -174,23 +168,6 @@ def measure(side: Side, work: Work) -> Cost:
 def _seconds(cluster: ProcessCluster, keys: ClientKeys | None, work: Work) -> float:
     """Returns how long one request takes."""
     kind, connections, in_flight, total, value_bytes = work
-    if kind == "event":
-        with watch_latency.watched(cluster, keys) as (leader, putter, watchers):
-            return watch_latency.measure(putter, watchers, total)[leader] / 1000
-    if kind == "etcd API get":
-        file = cluster.directory / "user.key"
-        if keys is not None:
-            write_client_keys(file, keys, overwrite=True)
-        with front_of(cluster, *([f"--keys={file}"] if keys else [])) as url:
-            read = etcd_load("get", connections, in_flight, total, url)
-        if read.errors:
-            raise ClusterFailed(f"{read.errors} requests failed")
-        return 1 / read.ops_per_second
-    if kind == "mixed":
-        mixed = mixed_load(cluster.endpoints, connections, in_flight, total, client_keys=keys)
-        if mixed.errors:
-            raise ClusterFailed(f"{mixed.errors} requests failed")
-        return 1 / mixed.ops_per_second
     done = run_load(
         LoadSettings(
             kind=kind,
@@ -283,8 +260,6 @@ def main(arguments: Sequence[str]) -> int:
     chosen = parser.parse_args(arguments)
     end_orderly()
     works = [work for work in WORKS if work.name.startswith(chosen.only)]
-    if shutil.which("h2load") is None:
-        works = [work for work in works if work.kind != "etcd API get"]
     laps: dict[Work, list[Lap]] = {work: [] for work in works}
     with data_directory(chosen.directory) as directory:
         print(machine(directory))

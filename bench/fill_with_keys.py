@@ -1,4 +1,4 @@
-"""Fills clusters with keys, and measures the disk and memory of their nodes."""
+"""Fills clusters with keys, and measures the disk and the restart of their nodes."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.harness import say
+from kvstore.client import Client
+from kvstore.errors import AssentError
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from raft.disk.data_directory import LOG_NAME
@@ -21,6 +23,8 @@ _CHUNK_KEYS = 100_000
 _CHUNK_SECONDS = 120.0
 # A node begins a snapshot about a second after it has detected low load.
 QUIET_SECONDS = LOW_LOAD_SECONDS + 2.0
+SERVE_SECONDS = 120.0
+_TRY_SECONDS = 0.25
 _SETTLE_SECONDS = 300.0
 _LOOK_SECONDS = 0.1
 _BLOCK_BYTES = 512  # the unit of st_blocks, on every file system
@@ -94,6 +98,18 @@ def disk_bytes(directory: Path) -> int:
     return total
 
 
-def resident_bytes(cluster: ProcessCluster) -> list[int]:
-    """Returns the resident memory of each node, in the order of their names."""
-    return [cluster.resident_bytes(name) for name in cluster.names]
+def seconds_until_it_serves(cluster: ProcessCluster, name: str, key: bytes) -> float:
+    """Kill the node, start it, and ask it for the key until it answers."""
+    cluster.kill(name)
+    begun = time.perf_counter()
+    cluster.start(name)
+    with Client([cluster.client_endpoints[name]], timeout_seconds=_TRY_SECONDS) as client:
+        while time.perf_counter() - begun < SERVE_SECONDS:
+            try:
+                if client.get(key) is None:
+                    raise ClusterFailed(f"{key!r} is lost")
+                return time.perf_counter() - begun
+            except AssentError:
+                if not cluster.is_running(name):
+                    raise ClusterFailed(f"{name} ended by itself: {cluster.log_tail(name)}") from None
+    raise ClusterFailed(f"{name} does not serve after {SERVE_SECONDS} s")

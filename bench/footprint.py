@@ -29,7 +29,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.fill_with_keys import disk_bytes, fill, key_of, wait_until_quiet
+from bench.fill_with_keys import (
+    SERVE_SECONDS,
+    disk_bytes,
+    fill,
+    key_of,
+    seconds_until_it_serves,
+    wait_until_quiet,
+)
 from bench.harness import (
     LATEST,
     Row,
@@ -43,8 +50,7 @@ from bench.harness import (
 )
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, call, encoded, etcd_version, find_etcd
-from bench.peers.etcd_load import lengthen_log
-from bench.restart import SERVE_SECONDS, seconds_until_it_serves
+from bench.peers.etcd_log import lengthen_log
 from kvstore.client import Client
 from tests.harness.process_cluster import ProcessCluster
 

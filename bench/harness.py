@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import resource
 import signal
 import sys
 import tempfile
@@ -34,7 +35,6 @@ class Row:
     ratio: float | None = None  # value / peer_value
     target: float | None = None
     limit: float | None = None  # in `unit`
-    others: dict[str, float] | None = None  # figures of further products, without a goal
 
     @property
     def is_rate(self) -> bool:
@@ -124,6 +124,13 @@ def keep_bytecode() -> None:
     Otherwise an environment that forbids it would add seconds to each start.
     """
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
+
+def raise_descriptor_limit() -> int:
+    """Raises the soft limit to the hard one, here and in all child processes. Returns the limit."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    return hard
 
 
 def say(text: str) -> None:

@@ -1,7 +1,7 @@
 """Prints the last table of bench/README.md: the figures of the single programs that have a goal.
 
-`python -m bench.summary` prints it in Markdown, and `make figures` ends with it. Rows of another day or
-machine have a table of their own, because only ratios can be compared between them.
+`python -m bench.summary` prints it in Markdown, and the campaign `figures` ends with it. Rows of another day
+or machine have a table of their own, because only ratios can be compared between them.
 """
 
 from __future__ import annotations
@@ -35,10 +35,7 @@ def table(rows: Sequence[Row]) -> Iterator[str]:
 
 
 def _cells(row: Row) -> tuple[str, ...]:
-    beside = dict(row.others or {})
-    if row.peer is not None and row.peer_value is not None:
-        beside = {row.peer: row.peer_value, **beside}
-    peers = ", ".join(f"{_short(value)} {name}" for name, value in beside.items())
+    peers = "" if row.peer is None or row.peer_value is None else f"{_short(row.peer_value)} {row.peer}"
     ratio = "" if row.ratio is None else f"{row.ratio:.2f}"
     goal = row.goal.removesuffix(row.verdict).rstrip().replace("at least", "≥").replace("at most", "≤")
     missed = row.verdict.replace("reached", "")

@@ -1,1 +1,1 @@
-"""Stores of gigabytes, beside etcd: `make large`."""
+"""Stores of gigabytes, beside etcd: `make campaign NAME=large`."""

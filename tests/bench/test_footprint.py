@@ -13,7 +13,6 @@ from bench import fill_with_keys, footprint
 from bench.fill_with_keys import key_of
 from bench.footprint import Footprint
 from bench.harness import exit_code, keep_bytecode
-from bench.peers.etcd_load import KEY, NO_KEY, request_body
 
 MIB = 2**20
 
@@ -73,7 +72,10 @@ def test_nodes_may_keep_what_was_compiled(monkeypatch: pytest.MonkeyPatch) -> No
     assert "PYTHONDONTWRITEBYTECODE" not in os.environ
 
 
-def test_what_lengthens_the_log_of_etcd_deletes_a_key_that_nobody_writes() -> None:
-    message = request_body("nothing", 0)[5:]
-    assert message == bytes([0x0A, len(NO_KEY)]) + NO_KEY
-    assert NO_KEY != KEY and NO_KEY not in (key_of(1, keys) for keys in (10, 10**6, 10**7))
+def test_disk_use_counts_blocks_and_not_holes(tmp_path: Path) -> None:
+    (tmp_path / "wal").mkdir()
+    with (tmp_path / "wal" / "sparse").open("wb") as sparse:
+        sparse.truncate(1 << 20)
+        sparse.write(b"x" * 8192)
+        sparse.flush()
+    assert 8192 <= fill_with_keys.disk_bytes(tmp_path) < 1 << 19

@@ -1,4 +1,4 @@
-"""What an idle cluster, a call of the command line and each thread cost: what is judged, and small runs."""
+"""What a call of the command line and the collection of metrics cost: what is judged, and small runs."""
 
 from __future__ import annotations
 
@@ -7,17 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bench import command_line, idle_cluster, metrics_scrape, shares
+from bench import command_line, metrics_scrape
 from bench.harness import exit_code
-
-
-@pytest.mark.parametrize(
-    ("used", "code"), [([1.5, 0.1, 1.5], 0), ([1.6, 0.1, 0.1], 1), ([0.1, 0.1, 1.6], 1)], ids=str
-)
-def test_no_node_may_take_more_than_the_limit(used: list[float], code: int) -> None:
-    rows = idle_cluster.rows_of(dict(zip(("n1", "n2", "n3"), used, strict=True)), "n1")
-    assert exit_code(rows) == code
-    assert [each.value for each in rows] == [used[0], max(used[1:])]
 
 
 @pytest.mark.parametrize(("seconds", "code"), [(0.1, 0), (0.101, 1)])
@@ -37,16 +28,6 @@ def test_a_command_that_fails_is_no_figure() -> None:
 
 def rows_in(output: Path) -> dict[str, float]:
     return {each["name"]: each["value"] for each in json.loads(output.read_text())}
-
-
-def test_a_small_run_of_an_idle_cluster(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    output = tmp_path / "rows.json"
-    monkeypatch.setattr(idle_cluster, "machine", lambda directory: "a machine")
-    idle_cluster.main(["--seconds", "0.2", "--directory", str(tmp_path), "--output", str(output)])
-    assert min(rows_in(output).values()) >= 0 and len(rows_in(output)) == 2
-    assert "% of a core" in capsys.readouterr().out
 
 
 def test_scraping_counts_with_all_processes_and_without_what_they_take_anyway() -> None:
@@ -84,20 +65,3 @@ def test_a_small_run_of_commands(
     for name, words in command_line.steps([]).items():  # each row has the last time of its own command
         assert 0 < rows[f"command line, {name}"] == pytest.approx(measured_ms[words[-1]], abs=0.001)
     assert capsys.readouterr().out.count("command line, ") == len(rows) == 4
-
-
-def test_a_small_run_of_shares(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(shares, "machine", lambda directory: "a machine")
-    assert shares.main(["--only", "put 100", "--scale", "0.02", "--directory", str(tmp_path)]) == 0
-    lines = capsys.readouterr().out.splitlines()
-    assert [line.split("  ")[1] for line in lines[3:]] == ["leader", "each follower", "load"]
-    assert sum(float(line[16:24]) for line in lines[3:]) > 1
-
-
-def test_what_a_thread_took_is_told_by_operation() -> None:
-    assert shares.used({"Python": 1.0}, {"Python": 1.5, "libzmq": 0.25}, 1000) == {
-        "Python": 500,
-        "libzmq": 250,
-    }
