@@ -108,6 +108,8 @@ def run_module(tree: Path, arguments: Sequence[str], seconds: float) -> tuple[in
     """`python -m …` in that tree; code -9 if it did not end in time."""
     command = [sys.executable, "-m", *arguments]
     environment = {**os.environ, "PYTHONPATH": str(tree), "COLUMNS": "400", "PYTHONHASHSEED": "0"}
+    # The control run compiles the tree for all its copies. Otherwise each bug would spend seconds on that.
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
     log = tree / "checks.log"
     log.unlink(missing_ok=True)
     with log.open("wb") as output:
