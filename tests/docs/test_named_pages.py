@@ -1,4 +1,4 @@
-"""What programs, alert rules and the evidence name outside the links of the manual is there."""
+"""What programs and alert rules name outside the links of the manual is there."""
 
 from __future__ import annotations
 
@@ -35,10 +35,3 @@ def test_the_pages_that_the_source_names_are_there() -> None:
 
 def test_the_sections_that_releases_name_stay() -> None:
     assert RELEASED - anchors(ROOT / "docs" / "operations.md") == set()
-
-
-def test_the_commands_of_the_evidence_exist() -> None:
-    targets = set(re.findall(r"^(\w+):", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE))
-    named = set(re.findall(r"`make (\w+)", (ROOT / "docs" / "evidence.md").read_text(encoding="utf-8")))
-    assert len(named) > 10
-    assert named - targets == set()

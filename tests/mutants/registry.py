@@ -5,7 +5,6 @@ A file has one section for each bug:
     ## the vote is erased when a leader or candidate steps down
     It stays in its term and votes a second time in it.
     check: tests/raft/test_election.py::test_a4_the_vote_outlives_the_role_within_a_term
-    covers: A4
     seeds: yes
     file: raft/core/core.py
                  self.term = term
@@ -13,8 +12,7 @@ A file has one section for each bug:
     +        self.voted_for = None
 
 The lines below the heading say what goes wrong. Each `check` is a test that must catch the bug, the narrowest
-first. `covers` has its numbers in tests/coverage_map.txt, if it has any. With `seeds: yes` the simulator is
-measured against it, too.
+first. With `seeds: yes` the simulator is measured against it, too.
 
 The lines behind `file:` are a patch without numbers. A line with `-` goes, one with `+` comes, and one with a
 space stays. What stays and goes must be there exactly once. Comments count on neither side.
@@ -75,7 +73,6 @@ class Bug:
     checks: list[str] = field(default_factory=list)
     edits: list[Edit] = field(default_factory=list)
     wants_seeds: bool = False
-    covers: list[str] = field(default_factory=list)  # numbers in tests/coverage_map.txt
 
     def mutate(self, root: Path) -> dict[str, str]:
         """What each file of the tree becomes."""
@@ -105,8 +102,6 @@ def _take(bug: Bug, line: str) -> None:
     word, _, rest = line.partition(": ")
     if word == "check":
         bug.checks.append(rest)
-    elif word == "covers":
-        bug.covers += rest.split()
     elif word == "seeds":
         bug.wants_seeds = True
     elif word == "file":

@@ -1,4 +1,4 @@
-"""The planted bugs fit the tree as it is, so that they cannot rot between two runs of `make mutants`."""
+"""The planted bugs fit the tree as it is, so that they cannot rot between two runs of their campaign."""
 
 from __future__ import annotations
 
@@ -24,13 +24,6 @@ def test_a_planted_bug_fits_the_tree(bug: Bug) -> None:
 def test_there_are_many_and_each_has_a_name_of_its_own() -> None:
     assert len(BUGS) >= 30
     assert len({bug.name for bug in BUGS}) == len(BUGS)
-
-
-def test_a_bug_says_which_known_bugs_it_is() -> None:
-    text = "## a bug\nHarm.\ncheck: t.py::test_x\n{}file: x.py\n-a\n+b\n"
-    [none], [two] = parse("example", text.format("")), parse("example", text.format("covers: A4 B2\n"))
-    assert (none.covers, two.covers, two.harm) == ([], ["A4", "B2"], "Harm.")
-    assert none.edits == two.edits
 
 
 def test_an_edit_must_fit_in_exactly_one_place() -> None:
