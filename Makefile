@@ -20,13 +20,14 @@ HELM   ?= $(VENV)/helm/bin/helm
 WORKERS ?= 2
 SEEDS  ?= 100
 FIRST  ?= 1
+# Only the command line names a campaign: some systems have a NAME in the environment.
+NAME   :=
 SECONDS ?= 30
 PICKS  ?= 24
 ROUNDS ?= 3
 PYTHONS ?= 3.12 3.13 3.14
-FIGURES := footprint watch_latency growth fanout watchers leases idle_cluster command_line pauses restart \
-  snapshots page_latency metrics_scrape overwrite catch_up steps shares timeline \
-  distant_elections elections connection_storm encrypted_watcher_storm feature_costs silent_dns archive
+FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections connection_storm \
+  encrypted_watcher_storm feature_costs silent_dns archive
 UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 # Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
 # click, because the other tests of the command line need the test runner of click 8.2.
@@ -38,99 +39,26 @@ LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_planes.py raft/tes
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs bench/README.md examples/README.md \
   tests/interaction
 
-.PHONY: help run quick test lint types fix docs hooks venv clean \
-  dist lowest pythons workflows constraints manifests screenshots \
-  sim model faults lab chaos forming endurance disasters s3 greed schedules garbage kills mutants coverage \
-  etcd fuzz suites patroni kubernetes move chart celery servers \
-  bench large figures failover steady newest-etcd
+.PHONY: help run quick test lint types fix docs clean dist sim lab bench campaign \
+  venv hooks workflows constraints manifests screenshots newest-etcd
 
 define HELP
-Daily work
-  make run          three nodes on this machine until Ctrl-C, with their data in ./data/;
-                    clients at ports 7001 to 7003, clients of etcd at 2379, 22379 and 32379
-  make quick        lint, types, and the fast tests that start no process; two to three minutes
-  make test         lint, types, documentation and all tests; up to half an hour
-  make lint         check Python with ruff and, if npm is installed, JavaScript with Biome
-  make types        check the types with mypy --strict, except in the tests
-  make fix          let ruff correct and format the source
-  make docs         make a site of the documentation, at build/site/index.html
-  make hooks        let git run `make lint` before each commit
-  make venv         make the virtual environment, with all that tests need
-  make clean        remove the environment, caches and build output, but not ./data/
+make run       three nodes on this machine until Ctrl-C, with their data in ./data/;
+               clients at ports 7001 to 7003, clients of etcd at 2379, 22379 and 32379
+make quick     lint, types, and the fast tests that start no process; two to three minutes
+make test      lint, types, documentation and all tests; up to half an hour
+make lint      check Python with ruff and, if npm is installed, JavaScript with Biome
+make fix       let ruff correct and format the source
+make docs      make a site of the documentation, at build/site/index.html
+make clean     remove the environment, caches and build output, but not ./data/
+make dist      [TAG=v1.2.3] [IMAGE=NAME] build wheel, source archive and chart of the last commit into ./dist/,
+               and try them; publishes nothing; needs micromamba, or HELM=helm
+make sim       [SEEDS=100] [FIRST=1] [SECONDS=30] the simulator, with random faults for each seed, on all cores
+make lab       [MINUTES=5] [SEED=N] real nodes and clients, with a network between them that fails in all ways
+make bench     [ROUNDS=3] three encrypted hosts under load, and etcd beside them; three minutes a round
+make campaign  list the long tests and measurements; NAME=… runs one of them
 
-Release and upkeep
-  make dist [TAG=v1.2.3] [IMAGE=NAME]
-                    build wheel, source archive and chart of the last commit into ./dist/, install the packages
-                    and run the README's tour on each; publishes nothing; needs micromamba, or HELM=helm
-  make lowest       test with the lowest versions of libraries that setup.cfg allows; needs Python 3.11
-  make pythons [PYTHONS=3.13]
-                    a short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.14; needs micromamba
-  make workflows    check the workflows for GitHub and .ci/run; needs micromamba
-  make constraints  pin the newest versions of tools and libraries in constraints.txt
-  make manifests    make deploy/kubernetes from the Helm chart; needs micromamba
-  make screenshots  make the documentation's pictures of the web UI; needs Chromium;
-                    `python -m tests.page.pictures DIR` makes many to look at
-
-Long tests of the cluster
-  make sim [SEEDS=100] [FIRST=1] [SECONDS=30]
-                    the simulator, with random faults for each seed, on all cores; a second for each seed
-  make model        search all states of the models of membership and founding; some minutes; needs spin and gcc
-  make faults [PICKS=24]
-                    every disk fault at every point of the write path, on real files; some minutes
-  make lab [MINUTES=5] [SEED=N]
-                    real nodes and clients, with a network between them that fails in all ways
-  make chaos [MINUTES=5] [SEED=N]
-                    real nodes with seeds lose disks, volumes and links at random; needs namespaces
-  make forming [SEEDS=100]
-                    clusters with seeds lose disks, move and scale, in the simulator and then with real nodes
-                    and names; 25 minutes; needs namespaces
-  make endurance [MINUTES=60] [SEED=N] [PLANT=1]
-                    all features and idle clients on three encrypted hosts, while the runbooks are played;
-                    needs namespaces and openssl
-  make disasters [DISASTERS=50]
-                    destroy a cluster under load and restore it from its archive; 20 s each
-  make s3 [DISASTERS=9]
-                    the same with a real S3 server that is killed and slowed; needs micromamba
-  make greed        one user exhausts each limit of a node and of a proxy while another one works; some minutes
-  make schedules [MINUTES=5] [SEED=N]
-                    five workers share jobs of each second while workers and leaders fail; then the requests
-                    of a thousand idle schedules are counted
-  make garbage      send garbage to every socket of a cluster under load, for a minute
-  make fuzz [SECONDS=600] [FIRST=1]
-                    send broken HTTP/2, protobuf and JSON to the etcd proxy, and read damaged files
-  make kills        kill a node a hundred times while it receives snapshots; half a minute
-  make mutants      plant each known bug in a copy of the source and show which test catches it
-  make coverage     measure which branches of raft/ the tests run; fails below 97 %
-
-Long tests with other programs
-  make etcd         compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl
-                    uses a cluster whose leaders are killed; three minutes; needs etcd's binary, which
-                    `make venv` brings on x86-64 Linux
-  make suites       the tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose leaders
-                    are killed; three minutes
-  make patroni      PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;
-                    needs Debian's packages patroni and postgresql
-  make kubernetes   the API server of Kubernetes before a cluster whose leader is killed, and whose machines
-                    are cut off; some minutes; needs micromamba and 600 MB
-  make move         a running API server of Kubernetes and a lock move from a real etcd to Assent and back;
-                    two minutes; needs Debian with golang-go and golang-etcd-server-dev, and micromamba
-  make chart [STORIES=life]
-                    the Helm chart on Kubernetes' real control plane, and the Compose file; about 25 minutes;
-                    needs root, iproute2, micromamba and a clone with the whole history
-  make celery       three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
-                    needs micromamba
-  make servers      a program with typed settings and a job under real uWSGI and gunicorn, which are reloaded;
-                    two minutes; needs a C compiler and the headers of Python
-
-Measurement
-  make bench [ROUNDS=3]
-                    three encrypted hosts under load, and etcd beside them; three minutes a round
-  make large        stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and 40 of disk
-  make figures      all figures of bench/README.md; two hours
-  make failover     kill the leader 20 times; fails if the next put takes more than 350 ms (median);
-                    then restart it cleanly 20 times; fails if the slowest put takes more than 100 ms (median)
-  make steady       five minutes of full load; fails if there is an election
-  make newest-etcd  fetch the newest etcd that Debian has, for `make bench`
+CONTRIBUTING.md and docs/releasing.md name the targets for upkeep.
 endef
 
 help:
@@ -146,100 +74,6 @@ quick: lint types
 test: lint types docs
 	$(BIN)/python -m pytest -n $(WORKERS)
 
-sim: $(VENV)/.test
-	$(BIN)/python -m tests.simulator --seeds $(SEEDS) --first $(FIRST) --seconds $(SECONDS)
-
-faults: $(VENV)/.test
-	$(BIN)/python -m tests.faults --picks $(PICKS) --jobs $(WORKERS)
-
-lab: $(VENV)/.test
-	$(BIN)/python -m tests.lab --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
-
-chaos: $(VENV)/.test
-	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
-
-model: $(VENV)/.test
-	$(BIN)/python -m tests.model
-
-forming: $(VENV)/.test
-	$(BIN)/python -m tests.forming --seeds $(SEEDS) --first $(FIRST)
-	$(BIN)/python -m tests.forming --lab --first $(FIRST)
-
-endurance: $(VENV)/.test
-	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)
-
-disasters: $(VENV)/.test
-	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50)
-
-s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
-	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed
-
-$(VENV)/seaweed/bin/weed:
-	micromamba create --quiet --yes --prefix $(abspath $(VENV))/seaweed --override-channels --channel conda-forge \
-	  'seaweedfs>=4.18'
-
-greed: $(VENV)/.test
-	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
-
-schedules: $(VENV)/.test
-	$(BIN)/python -m tests.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
-	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/recipes/test_schedule.py -k idle
-
-kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
-	$(BIN)/python -m tests.kubernetes --programs $(VENV)/kubernetes/bin
-
-move: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
-	$(BIN)/python -m tests.move --programs $(VENV)/kubernetes/bin
-
-chart: $(VENV)/.test $(VENV)/chart/bin/helm
-	$(BIN)/python -m tests.chart --programs $(VENV)/chart/bin $(STORIES)
-
-manifests: $(VENV)/.test $(VENV)/chart/bin/helm
-	$(BIN)/python -m tests.chart.manifests $(VENV)/chart/bin/helm
-
-$(VENV)/chart/bin/helm: | $(VENV)/.test
-	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
-	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose etcd openssl 'seaweedfs>=4.18'
-
-celery: $(VENV)/.test $(VENV)/redis/.made
-	$(BIN)/python -m tests.celery_beats --redis $(VENV)/redis/bin/redis-server
-
-$(VENV)/redis/.made: | $(VENV)/.test
-	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server
-	$(BIN)/python $(INSTALL) 'celery[redis]'
-	touch $@
-
-servers: $(VENV)/.test $(BIN)/uwsgi
-	$(BIN)/python -m tests.web_servers
-
-$(BIN)/uwsgi: | $(VENV)/.test
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'uwsgi>=2.0.23'
-
-suites: $(VENV)/.test $(VENV)/suites/.made
-	$(BIN)/python -m tests.etcd.suites --python $(VENV)/suites/bin/python
-
-$(VENV)/suites/.made:
-	python3 -m venv $(VENV)/suites
-	$(VENV)/suites/bin/pip install --quiet --disable-pip-version-check etcd3gw psycopg2-binary \
-	  'tooz[ipc,redis,mysql,zookeeper,memcached,kubernetes]' fixtures testtools oslotest pytest
-	touch $@
-
-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
-	for each in $(PYTHONS); do echo "Python $$each"; \
-	  $(VENV)/pythons/$$each/bin/python -m pytest tests/cluster/test_short_tour.py || exit; done
-
-$(VENV)/pythons/%/.made: setup.cfg $(CONSTRAINTS)
-	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
-	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest
-	touch $@
-
-patroni: $(VENV)/.test
-	$(BIN)/python -m tests.patroni --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
-
-$(VENV)/kubernetes/bin/kube-apiserver:
-	micromamba create --quiet --yes --prefix $(VENV)/kubernetes --override-channels --channel conda-forge \
-	  kubernetes-server=1.34 kubernetes-client=1.34 openssl
-
 lint: $(VENV)/.test $(if $(NPM),$(VENV)/biome/.$(BIOME))
 	$(BIN)/ruff check $(CODE)
 	$(BIN)/ruff format --check $(CODE)
@@ -249,101 +83,12 @@ else
 	$(VENV)/biome/node_modules/.bin/biome lint --error-on-warnings
 endif
 
-$(VENV)/biome/.$(BIOME): | $(BIN)/python
-	$(NPM) install --prefix $(@D) --loglevel error --no-audit --no-fund --ignore-scripts @biomejs/biome@$(BIOME)
-	touch $@
-
-hooks: $(VENV)/.tool-pre-commit
-	$(BIN)/pre-commit install
-
-workflows: $(VENV)/actionlint/bin/actionlint
-	$< -shellcheck $(<D)/shellcheck
-	$(<D)/shellcheck .ci/run bin/assent
-
-$(VENV)/actionlint/bin/actionlint: | $(BIN)/python
-	micromamba create --quiet --yes --prefix $(abspath $(VENV))/actionlint --override-channels --channel conda-forge \
-	  actionlint=1.7 shellcheck
-
-dist: $(VENV)/.test $(VENV)/.tool-build $(VENV)/.tool-twine $(filter $(VENV)/%,$(HELM))
-	$(BIN)/python -m tests.release --helm $(HELM) $(addprefix --tag ,$(TAG)) $(addprefix --image ,$(IMAGE))
-
-$(VENV)/helm/bin/helm: | $(BIN)/python
-	micromamba create --quiet --yes --prefix $(abspath $(VENV))/helm --override-channels --channel conda-forge \
-	  kubernetes-helm=4
-
-# One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
-lowest: $(VENV)/lowest/.made
-	$(VENV)/lowest/bin/python -m pytest -n $(WORKERS) $(addprefix tests/,$(LIBRARY_TESTS)) \
-	  --deselect tests/recipes/test_celery_beat.py::test_a_departure_from_celery_is_logged
-
-# Old versions have no wheels for newer Pythons.
-$(VENV)/lowest/.made: setup.cfg | $(VENV)/.tool-uv
-	$(PYTHON) -c 'import sys; sys.exit(sys.version_info >= (3, 12) and "Python 3.11 is needed: make PYTHON=…")'
-	$(PYTHON) -m venv --clear --without-pip $(@D)
-	$(BIN)/uv pip install --python $(@D)/bin/python --resolution lowest-direct '.[run,test]'
-	touch $@
-
-# One file serves all systems, and all versions of Python from the lowest on.
-constraints: $(VENV)/.tool-uv
-	printf '%s\n' '.[run,test]' $(TOOLS) | $(BIN)/uv pip compile - docs/requirements.txt --quiet --upgrade \
-	  --universal --python-version 3.11 --no-emit-package assentd --no-annotate \
-	  --custom-compile-command 'make constraints' --output-file constraints.txt
-
 types: $(VENV)/.test
 	$(BIN)/mypy --strict $(SOURCE) tests/recipes/typed_recipes.py
 
 fix: $(VENV)/.test
 	$(BIN)/ruff check --fix $(CODE)
 	$(BIN)/ruff format $(CODE)
-
-bench: $(VENV)/.run
-	$(BIN)/python -m bench.deployed --rounds $(ROUNDS)
-
-large: $(VENV)/.run
-	$(BIN)/python -m bench.large
-
-newest-etcd: $(VENV)/.run
-	$(BIN)/python -m bench.deployed.programs
-
-# If a program misses its target, the others still run. The table at the end shows it.
-figures: $(VENV)/.run
-	-$(BIN)/python -m bench.deployed
-	-for each in $(FIGURES); do $(BIN)/python -m bench.$$each; done
-	-$(BIN)/python -m bench.failover --etcd
-	-$(BIN)/python -m bench.failover --clean
-	-$(BIN)/python -m bench.steady --seconds 1800
-	$(BIN)/python -m bench.summary
-
-failover: $(VENV)/.run
-	$(BIN)/python -m bench.failover --kills 20
-	$(BIN)/python -m bench.failover --clean --kills 20
-
-steady: $(VENV)/.run
-	$(BIN)/python -m bench.steady --seconds 300
-
-garbage: $(VENV)/.test
-	ASSENT_GARBAGE_SECONDS=60 $(BIN)/python -m pytest tests/cluster/test_garbage.py
-
-fuzz: $(VENV)/.test
-	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
-	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
-	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py tests/kvstore/archive/test_formats.py \
-	  tests/kvstore/backup/test_bbolt.py
-
-kills: $(VENV)/.test
-	ASSENT_KILLS=100 $(BIN)/python -m pytest tests/cluster/test_compaction.py -k killed_many_times
-
-etcd: $(VENV)/.test
-	$(BIN)/python -m tests.etcd
-
-mutants: $(VENV)/.test
-	$(BIN)/python -m tests.mutants --jobs $(WORKERS)
-
-coverage: $(VENV)/.test
-	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
-	  --cov-fail-under=97 tests/raft tests/paper tests/interaction tests/golden \
-	  tests/kvstore/node/test_*_cluster.py tests/kvstore/node/test_members.py tests/kvstore/backup \
-	  tests/kvstore/cli/test_disk.py tests/kvstore/cli/test_refused_directories.py
 
 # MkDocs reads the pages through links that lie as in the repository, so that what links them works in both.
 docs: $(VENV)/.docs
@@ -352,10 +97,208 @@ docs: $(VENV)/.docs
 	for each in $(PAGES); do ln -s "$(CURDIR)/$$each" build/pages/$$each; done
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
+clean:
+	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	find $(CODE) -name __pycache__ -type d -prune -exec rm -rf {} +
+
+dist: $(VENV)/.test $(VENV)/.tool-build $(VENV)/.tool-twine $(filter $(VENV)/%,$(HELM))
+	$(BIN)/python -m tests.release --helm $(HELM) $(addprefix --tag ,$(TAG)) $(addprefix --image ,$(IMAGE))
+
+sim: $(VENV)/.test
+	$(BIN)/python -m tests.simulator --seeds $(SEEDS) --first $(FIRST) --seconds $(SECONDS)
+
+lab: $(VENV)/.test
+	$(BIN)/python -m tests.lab --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+bench: $(VENV)/.run
+	$(BIN)/python -m bench.deployed --rounds $(ROUNDS)
+
+# Upkeep. The pages that need these targets explain them.
+
+venv: $(VENV)/.test
+
+hooks: $(VENV)/.tool-pre-commit
+	$(BIN)/pre-commit install
+
+workflows: $(VENV)/actionlint/bin/actionlint
+	$< -shellcheck $(<D)/shellcheck
+	$(<D)/shellcheck .ci/run bin/assent
+
+# One file serves all systems, and all versions of Python from the lowest on.
+constraints: $(VENV)/.tool-uv
+	printf '%s\n' '.[run,test]' $(TOOLS) | $(BIN)/uv pip compile - docs/requirements.txt --quiet --upgrade \
+	  --universal --python-version 3.11 --no-emit-package assentd --no-annotate \
+	  --custom-compile-command 'make constraints' --output-file constraints.txt
+
+manifests: $(VENV)/.test $(VENV)/chart/bin/helm
+	$(BIN)/python -m tests.chart.manifests $(VENV)/chart/bin/helm
+
 screenshots: $(VENV)/.test
 	$(BIN)/python -m tests.page.pictures --docs
 
-venv: $(VENV)/.test
+newest-etcd: $(VENV)/.run
+	$(BIN)/python -m bench.deployed.programs
+
+# A campaign is a rule campaign-NAME. The lines with ## above it are its entry in the list.
+
+LIST_CAMPAIGNS = echo 'make campaign NAME=… runs one of these:'; awk ' \
+  /^\#\# / { text = text indent substr($$0, 4); indent = sprintf("\n%14s", "") } \
+  /^campaign-[a-z0-9]+:/ { printf "  %-11s %s\n", substr($$1, 10, length($$1) - 10), text; text = indent = "" }' Makefile
+
+campaign: $(addprefix campaign-,$(NAME))
+	@$(if $(NAME),:,$(LIST_CAMPAIGNS))
+
+campaign-%:
+	@$(LIST_CAMPAIGNS)
+	@echo "There is no campaign $*. Choose one of those above." >&2; exit 2
+
+## Search all states of the models of membership and founding; some minutes; needs spin and gcc
+campaign-model: $(VENV)/.test
+	$(BIN)/python -m tests.model
+
+## [PICKS=24] Every disk fault at every point of the write path, on real files; some minutes
+campaign-faults: $(VENV)/.test
+	$(BIN)/python -m tests.faults --picks $(PICKS) --jobs $(WORKERS)
+
+## [MINUTES=5] [SEED=N] Real nodes with seeds lose disks, volumes and links at random;
+## needs namespaces
+campaign-chaos: $(VENV)/.test
+	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+
+## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
+## then with real nodes and names; 25 minutes; needs namespaces
+campaign-forming: $(VENV)/.test
+	$(BIN)/python -m tests.forming --seeds $(SEEDS) --first $(FIRST)
+	$(BIN)/python -m tests.forming --lab --first $(FIRST)
+
+## [MINUTES=60] [SEED=N] [PLANT=1] All features and idle clients on three encrypted hosts,
+## while the runbooks are played; needs namespaces and openssl
+campaign-endurance: $(VENV)/.test
+	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)
+
+## [DISASTERS=50] Destroy a cluster under load and restore it from its archive; 20 s each
+campaign-disasters: $(VENV)/.test
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50)
+
+## [DISASTERS=9] The same with a real S3 server that is killed and slowed; needs micromamba
+campaign-s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed
+
+## One user exhausts each limit of a node and of a proxy while another one works; some minutes
+campaign-greed: $(VENV)/.test
+	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
+
+## [MINUTES=5] [SEED=N] Five workers share jobs of each second while workers and leaders fail;
+## then the requests of a thousand idle schedules are counted
+campaign-schedules: $(VENV)/.test
+	$(BIN)/python -m tests.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/recipes/test_schedule.py -k idle
+
+## Send garbage to every socket of a cluster under load, for a minute
+campaign-garbage: $(VENV)/.test
+	ASSENT_GARBAGE_SECONDS=60 $(BIN)/python -m pytest tests/cluster/test_garbage.py
+
+## [SECONDS=30] [FIRST=1] Send broken HTTP/2, protobuf and JSON to the etcd proxy, and read
+## damaged files
+campaign-fuzz: $(VENV)/.test
+	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
+	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
+	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py tests/kvstore/archive/test_formats.py \
+	  tests/kvstore/backup/test_bbolt.py
+
+## Kill a node a hundred times while it receives snapshots; half a minute
+campaign-kills: $(VENV)/.test
+	ASSENT_KILLS=100 $(BIN)/python -m pytest tests/cluster/test_compaction.py -k killed_many_times
+
+## Plant each known bug in a copy of the source, and show which test catches it
+campaign-mutants: $(VENV)/.test
+	$(BIN)/python -m tests.mutants --jobs $(WORKERS)
+
+## Measure which branches of raft/ the tests run; fails below 97 %
+campaign-coverage: $(VENV)/.test
+	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
+	  --cov-fail-under=97 tests/raft tests/paper tests/interaction tests/golden \
+	  tests/kvstore/node/test_*_cluster.py tests/kvstore/node/test_members.py tests/kvstore/backup \
+	  tests/kvstore/cli/test_disk.py tests/kvstore/cli/test_refused_directories.py
+
+## Compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl
+## uses a cluster whose leaders are killed; three minutes; needs etcd's binary, which make
+## installs on x86-64 Linux
+campaign-etcd: $(VENV)/.test
+	$(BIN)/python -m tests.etcd
+
+## The tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose leaders
+## are killed; three minutes
+campaign-suites: $(VENV)/.test $(VENV)/suites/.made
+	$(BIN)/python -m tests.etcd.suites --python $(VENV)/suites/bin/python
+
+## PostgreSQL guarded by Patroni before a cluster whose nodes are killed; two minutes;
+## needs Debian's packages patroni and postgresql
+campaign-patroni: $(VENV)/.test
+	$(BIN)/python -m tests.patroni --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
+
+## The API server of Kubernetes before a cluster whose leader is killed, and whose machines
+## are cut off; some minutes; needs micromamba and 600 MB
+campaign-kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
+	$(BIN)/python -m tests.kubernetes --programs $(VENV)/kubernetes/bin
+
+## A running API server of Kubernetes and a lock move from a real etcd to Assent and back;
+## two minutes; needs Debian with golang-go and golang-etcd-server-dev, and micromamba
+campaign-move: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
+	$(BIN)/python -m tests.move --programs $(VENV)/kubernetes/bin
+
+## [STORIES=life] The Helm chart on Kubernetes' real control plane, and the Compose file;
+## about 25 minutes; needs root, iproute2, micromamba and a clone with the whole history
+campaign-chart: $(VENV)/.test $(VENV)/chart/bin/helm
+	$(BIN)/python -m tests.chart --programs $(VENV)/chart/bin $(STORIES)
+
+## Three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
+## needs micromamba
+campaign-celery: $(VENV)/.test $(VENV)/redis/.made
+	$(BIN)/python -m tests.celery_beats --redis $(VENV)/redis/bin/redis-server
+
+## A program with typed settings and a job under real uWSGI and gunicorn, which are reloaded;
+## two minutes; needs a C compiler and the headers of Python
+campaign-servers: $(VENV)/.test $(BIN)/uwsgi
+	$(BIN)/python -m tests.web_servers
+
+## Test with the lowest versions of libraries that setup.cfg allows; needs Python 3.11
+# One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
+campaign-lowest: $(VENV)/lowest/.made
+	$(VENV)/lowest/bin/python -m pytest -n $(WORKERS) $(addprefix tests/,$(LIBRARY_TESTS)) \
+	  --deselect tests/recipes/test_celery_beat.py::test_a_departure_from_celery_is_logged
+
+## [PYTHONS=3.13] A short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.14;
+## needs micromamba
+campaign-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
+	for each in $(PYTHONS); do echo "Python $$each"; \
+	  $(VENV)/pythons/$$each/bin/python -m pytest tests/cluster/test_short_tour.py || exit; done
+
+## Measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and 40 of disk
+campaign-large: $(VENV)/.run
+	$(BIN)/python -m bench.large
+
+## Measure the figures of bench/README.md; up to two hours
+# If a program misses its target, the others still run. The table at the end shows it.
+campaign-figures: $(VENV)/.run
+	-$(BIN)/python -m bench.deployed
+	-for each in $(FIGURES); do $(BIN)/python -m bench.$$each; done
+	-$(BIN)/python -m bench.failover --etcd
+	-$(BIN)/python -m bench.failover --clean
+	-$(BIN)/python -m bench.steady --seconds 1800
+	$(BIN)/python -m bench.summary
+
+## Kill the leader 20 times; fails if the next put takes more than 350 ms (median); then
+## restart it cleanly 20 times; fails if the slowest put takes more than 100 ms (median)
+campaign-failover: $(VENV)/.run
+	$(BIN)/python -m bench.failover --kills 20
+	$(BIN)/python -m bench.failover --clean --kills 20
+
+## Five minutes of full load; fails if there is an election
+campaign-steady: $(VENV)/.run
+	$(BIN)/python -m bench.steady --seconds 300
+
+# Environments and programs, which are installed when a target needs them.
 
 $(BIN)/python:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=…")'
@@ -378,6 +321,52 @@ $(VENV)/.tool-%: $(CONSTRAINTS) | $(BIN)/python
 	$(BIN)/python $(INSTALL) $*
 	touch $@
 
-clean:
-	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
-	find $(CODE) -name __pycache__ -type d -prune -exec rm -rf {} +
+$(VENV)/seaweed/bin/weed:
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/seaweed --override-channels --channel conda-forge \
+	  'seaweedfs>=4.18'
+
+$(VENV)/chart/bin/helm: | $(VENV)/.test
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
+	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose etcd openssl 'seaweedfs>=4.18'
+
+$(VENV)/redis/.made: | $(VENV)/.test
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server
+	$(BIN)/python $(INSTALL) 'celery[redis]'
+	touch $@
+
+$(BIN)/uwsgi: | $(VENV)/.test
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'uwsgi>=2.0.23'
+
+$(VENV)/suites/.made:
+	python3 -m venv $(VENV)/suites
+	$(VENV)/suites/bin/pip install --quiet --disable-pip-version-check etcd3gw psycopg2-binary \
+	  'tooz[ipc,redis,mysql,zookeeper,memcached,kubernetes]' fixtures testtools oslotest pytest
+	touch $@
+
+$(VENV)/pythons/%/.made: setup.cfg $(CONSTRAINTS)
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
+	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest
+	touch $@
+
+$(VENV)/kubernetes/bin/kube-apiserver:
+	micromamba create --quiet --yes --prefix $(VENV)/kubernetes --override-channels --channel conda-forge \
+	  kubernetes-server=1.34 kubernetes-client=1.34 openssl
+
+# Old versions have no wheels for newer Pythons.
+$(VENV)/lowest/.made: setup.cfg | $(VENV)/.tool-uv
+	$(PYTHON) -c 'import sys; sys.exit(sys.version_info >= (3, 12) and "Python 3.11 is needed: make PYTHON=…")'
+	$(PYTHON) -m venv --clear --without-pip $(@D)
+	$(BIN)/uv pip install --python $(@D)/bin/python --resolution lowest-direct '.[run,test]'
+	touch $@
+
+$(VENV)/biome/.$(BIOME): | $(BIN)/python
+	$(NPM) install --prefix $(@D) --loglevel error --no-audit --no-fund --ignore-scripts @biomejs/biome@$(BIOME)
+	touch $@
+
+$(VENV)/actionlint/bin/actionlint: | $(BIN)/python
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/actionlint --override-channels --channel conda-forge \
+	  actionlint=1.7 shellcheck
+
+$(VENV)/helm/bin/helm: | $(BIN)/python
+	micromamba create --quiet --yes --prefix $(abspath $(VENV))/helm --override-channels --channel conda-forge \
+	  kubernetes-helm=4

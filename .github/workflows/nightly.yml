@@ -1,5 +1,5 @@
-# The long targets. Those that judge a speed are not here, because a shared runner has no steady one.
-# Nor is `make move`, which takes its etcd from the machine's mirror of Debian, and a runner has none.
+# The campaigns. Those that judge a speed are not here, because a shared runner has no steady one.
+# Nor is `make campaign NAME=move`, which takes its etcd from the machine's mirror of Debian, and a runner has none.
 name: Nightly
 
 on:
@@ -21,41 +21,41 @@ jobs:
         command:
           # Each night has other seeds. The lab and the other campaigns choose and print their own.
           - make sim SEEDS=1000 FIRST="${GITHUB_RUN_NUMBER}000"
-          - make fuzz SECONDS=600 FIRST="${GITHUB_RUN_NUMBER}000"
-          - make forming FIRST="${GITHUB_RUN_NUMBER}000"
-          - make faults
+          - make campaign NAME=fuzz SECONDS=600 FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=forming FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=faults
           - make lab MINUTES=20
-          - make chaos MINUTES=20
-          - make endurance
-          - make disasters
-          - make s3
-          - make greed
-          - make schedules
-          - make garbage
-          - make kills
-          - make mutants
-          - make coverage
-          - make etcd
-          - make suites
-          - make kubernetes
-          - make celery
-          - make servers
-          - make pythons
-          - make lowest
+          - make campaign NAME=chaos MINUTES=20
+          - make campaign NAME=endurance
+          - make campaign NAME=disasters
+          - make campaign NAME=s3
+          - make campaign NAME=greed
+          - make campaign NAME=schedules
+          - make campaign NAME=garbage
+          - make campaign NAME=kills
+          - make campaign NAME=mutants
+          - make campaign NAME=coverage
+          - make campaign NAME=etcd
+          - make campaign NAME=suites
+          - make campaign NAME=kubernetes
+          - make campaign NAME=celery
+          - make campaign NAME=servers
+          - make campaign NAME=pythons
+          - make campaign NAME=lowest
           - make dist
-          - sudo env "PATH=$PATH" make chart PYTHON="$PYTHON"
+          - sudo env "PATH=$PATH" make campaign NAME=chart PYTHON="$PYTHON"
         include:
           # This shows early what the next `make constraints` will break, and what a new installation gets.
           - command: make test CONSTRAINTS=
             packages: prometheus
-          - command: make model
+          - command: make campaign NAME=model
             packages: spin
-          - command: make patroni
+          - command: make campaign NAME=patroni
             packages: patroni postgresql
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # `make chart` takes the last release from the history
+          fetch-depth: 0 # `make campaign NAME=chart` takes the last release from the history
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - if: matrix.packages

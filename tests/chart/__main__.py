@@ -55,7 +55,7 @@ def play_all(stories, programs, directory):
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.chart", description=__doc__.partition("\n")[0])
-    parser.add_argument("--programs", type=Path, required=True, help="where `make chart` has installed them")
+    parser.add_argument("--programs", type=Path, required=True, help="where make has installed them")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("stories", nargs="*", metavar="STORY", help=f"by default all: {', '.join(STORIES)}")
     options = parser.parse_args()

@@ -20,7 +20,7 @@ from tests.cluster.etcd_garbage import KINDS
 from tests.harness.process_cluster import ProcessCluster
 from tests.kvstore.etcd.served_methods import GrpcClient
 
-# `make fuzz SECONDS=600 FIRST=7` throws for ten minutes, and draws other garbage.
+# `make campaign NAME=fuzz SECONDS=600 FIRST=7` throws for ten minutes, and draws other garbage.
 SECONDS = float(os.environ.get("ASSENT_FUZZ_SECONDS", "3"))
 SEED = int(os.environ.get("ASSENT_FUZZ_SEED", "1"))
 WARM_UP_SECONDS = 2.0

@@ -21,7 +21,7 @@ from tests.cluster.forgery import Forger
 from tests.cluster.garbage import Thrower
 from tests.harness.process_cluster import ProcessCluster
 
-# `make garbage` throws for a minute.
+# `make campaign NAME=garbage` throws for a minute.
 SECONDS = float(os.environ.get("ASSENT_GARBAGE_SECONDS", "6"))
 WARM_UP_SECONDS = 2.0
 # A machine that is busy with the load and with 100 MiB frames shall not be taken for a dead leader: here an

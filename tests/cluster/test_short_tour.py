@@ -1,6 +1,6 @@
 """A node with keys, a front with TLS and the page, used as on a first day.
 
-`make pythons` runs this file on other versions of Python. So it needs no package but Assent's own and pytest.
+The campaign `pythons` runs it on other versions of Python. So it needs no package but Assent's and pytest.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The chart, the manifests and the Compose file, as far as no Helm is needed. `make chart` runs them."""
+"""The chart, the manifests and the Compose file, without Helm. `make campaign NAME=chart` runs them."""
 
 from __future__ import annotations
 

@@ -108,7 +108,8 @@ def main() -> int:
     print(*campaign.complaints, sep="\n")
     print(f"\n{len(campaign.complaints)} complaints. The logs are in {directory}")
     planted = " PLANT=1" * options.plant
-    print(f"To repeat it: make endurance MINUTES={times.minutes:g} SEED={options.seed}{planted}")
+    command = f"make campaign NAME=endurance MINUTES={times.minutes:g} SEED={options.seed}{planted}"
+    print(f"To repeat it: {command}")
     return 1
 
 

@@ -1,4 +1,4 @@
-"""The fault matrix, in a bounded form: each promised cell once. `make faults` runs many more of each."""
+"""The fault matrix with each promised cell once. `make campaign NAME=faults` runs many more of each."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def check(row: Row) -> None:
 
 
 def test_a_promised_cell_that_nothing_was_run_of_is_found() -> None:
-    """`make faults` ends with 1 then, too."""
+    """`make campaign NAME=faults` ends with 1 then, too."""
     found = Row("write entries", {"crash": Counter(["n/a: no such call follows"]), "torn write": Counter()})
     other = Row(
         "write entries", {"crash": Counter(["whole"]), "flip: mark": Counter(["n/a: no such record"])}

@@ -1,4 +1,4 @@
-"""One user exhausts each limit in turn, while another one works. `make greed` does it with the real limits.
+"""One user exhausts each limit in turn, while another one works. The campaign `greed` uses the real limits.
 
 A node and a front run under a cap on memory. Each limit has a greedy user of its own, who is removed
 afterwards, so that `doctor` cannot pass by naming the one before.

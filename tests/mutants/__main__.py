@@ -1,4 +1,4 @@
-"""make mutants: plant each known bug, one at a time, and print which check caught it.
+"""`make campaign NAME=mutants`: plant each known bug, one at a time, and print which check caught it.
 
 Ends with a code other than 0 if a bug survives, or if a check fails on the tree as it is.
 """

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
 # The client gets no hook, as with a fork in C. A real one would now and then freeze the child: it copies the
-# interpreter's lock while a thread of this program waits for it. `make servers` tries uWSGI itself.
+# interpreter's lock while a thread of this program waits for it. The campaign `servers` tries uWSGI itself.
 with patch("os.register_at_fork") as register:
     from kvstore.client import AsyncClient, Client, fork
     from kvstore.recipes import Cache, Registry

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import configparser
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.project.tree import ROOT, source
+from tests.project.tree import ROOT, source, text_files
 
 MAKEFILE = source(Path("Makefile"))
 TARGETS = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
@@ -32,11 +33,6 @@ def named_in_setup() -> list[Requirement]:
     setup.read_string(source(Path("setup.cfg")))
     lists = [setup["options"]["install_requires"], *setup["options.extras_require"].values()]
     return [each for each in requirements("\n".join(lists)) if each.name != "assentd"]
-
-
-def test_the_help_has_each_target_once_and_none_is_taken_for_a_file() -> None:
-    assert sorted(re.findall(r"^  make ([\w-]+)", MAKEFILE, re.MULTILINE)) == sorted(TARGETS - {"help"})
-    assert set(words_after(r"\.PHONY:")) == TARGETS
 
 
 def test_the_tests_for_the_lowest_versions_exist() -> None:
@@ -62,10 +58,19 @@ def test_the_pins_name_no_index_and_no_folder() -> None:
         assert re.fullmatch(r"#[^/]*|[\w.-]+==[\w.]+(?: ; [^/]*)?", line), line
 
 
-@pytest.mark.parametrize("path", [*WORKFLOWS, Path("docs/releasing.md")], ids=str)
-def test_each_target_that_is_named_exists(path: Path) -> None:
-    named = set(re.findall(r"(?:^ *|`|[-\"] )make ([\w-]+)", source(path), re.MULTILINE))
-    assert named and named <= TARGETS
+def test_each_command_of_make_that_a_page_or_workflow_shows_exists() -> None:
+    """The changelog also has those of earlier releases."""
+    for path in set(text_files()) - {Path("CHANGELOG.md"), Path("tests/project/test_workflow.py")}:
+        shown = re.findall(r"(?:`|- |command: |^    )make ([a-z][\w-]*)(?: NAME=(\w+))?", source(path), re.M)
+        assert {f"{target}-{name}" if name else target for target, name in shown} <= TARGETS, path
+
+
+@pytest.mark.parametrize(("name", "code"), [("", 0), ("nothing", 2)])
+def test_without_a_known_name_all_campaigns_are_listed(name: str, code: int) -> None:
+    done = subprocess.run(["make", "campaign", f"NAME={name}"], cwd=ROOT, capture_output=True, text=True)
+    listed = re.findall(r"^  (\w+) +\S", done.stdout, re.MULTILINE)
+    assert done.returncode == code
+    assert {f"campaign-{each}" for each in listed} == {each for each in TARGETS if "campaign-" in each}
 
 
 def test_only_jobs_that_publish_may_write_and_they_run_no_code_of_the_repository() -> None:

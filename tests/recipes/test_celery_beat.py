@@ -1,4 +1,4 @@
-"""The scheduler for Celery beat, with a broker in memory. `make celery` has real beats and a real Redis."""
+"""The scheduler for Celery beat, with a broker in memory. The campaign `celery` has real beats and Redis."""
 
 from __future__ import annotations
 

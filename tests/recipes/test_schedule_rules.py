@@ -304,7 +304,7 @@ def test_a_lost_answer_loses_no_run(worker, connect, clock, unanswered, write):
 @pytest.mark.slow
 @pytest.mark.parametrize("died", ["skip", "retry"])
 def test_five_workers_share_a_job_of_each_second_for_five_minutes(cluster, connect, clock, died):
-    """The short form of `make schedules`. Worker 0 is a minute ahead, and worker 1 a minute behind."""
+    """The short form of the campaign `schedules`. Worker 0 is a minute ahead, and worker 1 one behind."""
     chance, operator = random.Random(died), connect()
     clients = [connect() for _ in range(5)]
     workers = [Schedule(client, "job", 1, missed="all", died=died) for client in clients]

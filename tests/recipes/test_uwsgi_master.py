@@ -1,4 +1,4 @@
-"""In uWSGI's master, caches and schedules start no thread. `make servers` tries the real one."""
+"""In uWSGI's master, caches and schedules start no thread. The campaign `servers` tries the real one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`make schedules`: five workers share jobs of each second, while workers and leaders fail.
+"""`make campaign NAME=schedules`: five workers share jobs of each second, while workers and leaders fail.
 
 One worker's clock is a minute ahead, and another's a minute behind. A watch records each claim that the
 cluster has stored, and the workers write down what they really begin and end, by the true clock.

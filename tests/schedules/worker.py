@@ -1,4 +1,7 @@
-"""A worker of `make schedules`: python -m tests.schedules.worker ENDPOINTS FILE CLOCK_ERROR_SECONDS"""
+"""A worker of the campaign `schedules`.
+
+python -m tests.schedules.worker ENDPOINTS FILE CLOCK_ERROR_SECONDS
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The oracles can fail: classic bugs, put into the production code for a moment, are caught by a few seeds.
 
-A handful, one for each kind of oracle; `make mutants` has many more. The words are those of the oracle that
-sees what is wrong: a run that fails for another reason has caught nothing.
+A handful, one for each kind of oracle; `make campaign NAME=mutants` has many more. The words are those of
+the oracle that sees what is wrong: a run that fails for another reason has caught nothing.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from tests.kvstore.etcd.http2_client import POST, PREFACE, RESPONSE, SETTINGS, T
 from tests.kvstore.etcd.http2_garbage import Onlooker
 from tests.kvstore.etcd.http2_talks import Conversation
 
-# `make fuzz SECONDS=600 FIRST=7` goes on for ten minutes, with other seeds.
+# `make campaign NAME=fuzz SECONDS=600 FIRST=7` goes on for ten minutes, with other seeds.
 FUZZ_SECONDS = float(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))
 FUZZ_SEED = int(os.environ.get("ASSENT_FUZZ_SEED", "1"))
 
