@@ -442,7 +442,6 @@ def _make_replication(
     members = origin.members or {}
     founding = Configuration(members, addresses=members)
     core = Core(settings.name, founding, recovered, config, storage_id=origin.storage_id)
-    core.storages.may_be_replacement = origin.seeding is not None
     if config.priority == 0 and origin.members == {} and core.configuration.electorate == {settings.name}:
         # A recovered survivor has its old settings, and without a leader no other voter could be added.
         core.config = replace(config, priority=1)
@@ -458,7 +457,6 @@ def _make_replication(
         storage,
         connect_seconds=settings.election_timeout_ms / 1000,
         spare_after_timeouts=ceil(settings.spare_after_seconds * 1000 / settings.election_timeout_ms),
-        storage_id=origin.storage_id,
         forget_founders=origin.forget_members,
         clocks=clocks,
         disk_reserve_bytes=settings.disk_reserve_mib * MEBIBYTE,

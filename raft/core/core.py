@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, get_args
 
+from raft.core.blank import blank_of
 from raft.core.candidate import Candidate, PreCandidate
 from raft.core.configuration_history import ConfigurationHistory, Logged, recovered_history
 from raft.core.entries import EntryBatch, HardState, Index, NodeId, SnapshotMeta, Term
@@ -66,7 +67,8 @@ class Core:
         storage_id: int | None = None,
     ) -> None:
         """`configuration` applies until the log has one. It holds the founding members, or nobody if this
-        node waits to be added to a cluster. With a `storage_id`, members are told apart by theirs, too."""
+        node waits to be added to a cluster. With a `storage_id`, members are told apart by theirs, too,
+        and the owner looks after `blank`."""
         self.node_id = node_id
         self.storages = Storages(node_id, storage_id)
         self.config = config or RaftConfig()
@@ -107,6 +109,7 @@ class Core:
         self._announced = RoleChange(Role.FOLLOWER, self.term, None)
         self._awaits_advance = False
         self._watch = Watch(self)
+        self.blank = blank_of(self)  # None, unless this node has a storage id and no data
 
     # -- state that others may read --------------------------------------------------------------------
 
@@ -151,6 +154,8 @@ class Core:
         term: Term = message.term  # type: ignore[attr-defined]  # it is a Message
         if term != self.term and not 0 <= term <= min(self.term + MAX_TERM_JUMP, MAX_TERM):
             self.ignored_messages += 1
+            return
+        if self.blank is not None and self.blank.holds(sender, message, storage_id):
             return
         if (
             kind not in _OPEN_TO_STRANGERS
@@ -268,6 +273,8 @@ class Core:
         A node with many entries left to apply lets one timeout pass. If it led, all clients would wait for it
         to catch up, and another node may be further ahead.
         """
+        if self.blank is not None and self.blank.holds_campaign():
+            return
         stands_back = self.leader_id is not None and self.snapshots.holds_back
         if self.role is not Role.LEADER and self.may_campaign() and not stands_back:
             self.leader_id = None
@@ -361,6 +368,7 @@ class Core:
         """Behave as if this node were down, because it lost entries that it had acknowledged. Messages that
         were about to leave are dropped."""
         self.is_withdrawn = True
+        self.blank = None
         self.become_follower(self.term, None)
         self.upcoming.messages, self.upcoming.messages_after_sync = [], []
         if forgotten is not None:
@@ -371,6 +379,16 @@ class Core:
         assert self.configurations.is_initial_only and not self.term, f"{self.node_id} has taken part"
         self.configurations = ConfigurationHistory(0, Configuration(), (), is_logged=False)
         self._configuration_changed()
+
+    def note_named(self, configuration: Configuration) -> None:
+        """Another member has this configuration. If it has this node's storage id, the node may take part.
+
+        The founders of a restored cluster begin without a configuration, and elect the one that has it.
+        """
+        is_kept_out = self.blank is not None or not self.is_same_member(self.configuration)
+        if is_kept_out and self.storages.is_named_in(configuration):
+            self.blank = None
+            self.storages.is_named_voter |= self.node_id in configuration.voters
 
     def _enter(self, role: Follower | PreCandidate | Candidate | Leader) -> None:
         self._role.retire()

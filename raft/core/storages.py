@@ -14,17 +14,16 @@ from raft.core.membership import Configuration
 class Storages:
     """Owned by one core. With `own_id` None, members are only names, and all of this is without effect."""
 
-    __slots__ = ("_met", "_node_id", "is_named_voter", "is_replacement", "may_be_replacement", "own_id")
+    __slots__ = ("_met", "_node_id", "is_named_voter", "is_replacement", "own_id")
 
     def __init__(self, node_id: NodeId, own_id: int | None) -> None:
         self._node_id = node_id
         self.own_id = own_id
         # For members whose id the configuration lacks: the address, and the first id that has answered.
         self._met: dict[NodeId, tuple[str, int]] = {}
-        # These three only keep this node from voting. They protect a candidate that counts by name, because
+        # These two only keep this node from voting. They protect a candidate that counts by name, because
         # it runs release 0.4 or its configuration has no ids yet.
         self.is_replacement = False  # a member has known another id for this node's name
-        self.may_be_replacement = False  # such a node would get its place without being refused first
         self.is_named_voter = False  # a member's configuration has this very directory as a voter
 
     def counts(self, configuration: Configuration, node_id: NodeId, storage_id: int | None) -> bool:
@@ -52,9 +51,13 @@ class Storages:
             return known == self.own_id
         if self.is_named_voter or self._node_id in configuration.removed:
             return True
-        if self.is_replacement:
-            return False
-        return self._node_id in configuration.members or not self.may_be_replacement
+        # A node that its log does not name yet may be taking a lost member's place, and have forgotten that
+        # in a restart. Nobody needs its vote: it becomes a voter only after it has caught up as a learner.
+        return self._node_id in configuration.members and not self.is_replacement
+
+    def is_named_in(self, configuration: Configuration) -> bool:
+        """Does the configuration have this very directory?"""
+        return bool(self.own_id) and configuration.storage_ids.get(self._node_id) == self.own_id
 
     def changed(self, before: Configuration, after: Configuration) -> set[NodeId]:
         """The members that have another directory afterwards."""

@@ -29,8 +29,8 @@ def members(voters="abc", learners="", **ids) -> Configuration:
     return Configuration(voters, learners, addresses={name: f"{name}#{ids[name]:016x}" for name in "abc"})
 
 
-def core_of(configuration: Configuration, storage_id: int | None = A) -> Core:
-    return Core("a", configuration, Recovered(HardState(), 1, []), storage_id=storage_id)
+def core_of(configuration: Configuration, storage_id: int | None = A, term: int = 0) -> Core:
+    return Core("a", configuration, Recovered(HardState(term), 1, []), storage_id=storage_id)
 
 
 def leader(*, has_committed: bool = True) -> Core:
@@ -82,10 +82,10 @@ def test_a_read_is_confirmed_only_by_the_known_storage():
 
 
 def test_without_an_id_in_the_configuration_the_first_that_answered_counts():
-    core = core_of(Configuration("abc"))
+    core = core_of(Configuration("abc"), term=1)
     core.campaign()
-    core.step("c", PreVoteResponse(1, True), C)
-    core.step("c", VoteResponse(1, True), NEW)
+    core.step("c", PreVoteResponse(2, True), C)
+    core.step("c", VoteResponse(2, True), NEW)
     assert core.role is Role.CANDIDATE
 
 
@@ -110,14 +110,13 @@ def test_a_blank_node_with_another_storage_is_not_told_that_it_is_the_member():
         (members(a=NEW), ["is_named_voter"], False),
         (members(), ["is_replacement"], True),
         (Configuration("abc"), ["is_replacement"], False),
-        (Configuration("abc"), ["may_be_replacement"], True),
-        (Configuration(), [], True),
-        (Configuration(), ["may_be_replacement"], False),
-        (Configuration(), ["may_be_replacement", "is_named_voter"], True),
+        (Configuration("abc"), [], True),
+        (Configuration(), [], False),
+        (Configuration(), ["is_named_voter"], True),
     ],
 )
 def test_a_node_that_is_being_rebuilt_gives_no_vote(configuration, facts, votes):
-    core = core_of(configuration)
+    core = core_of(configuration, term=1)
     for fact in facts:
         setattr(core.storages, fact, True)
     core.step("b", RequestVote(4, 9, 3), B)

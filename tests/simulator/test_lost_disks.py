@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from kvstore.node.store_replication import StoreReplication
 from tests.simulator.run import first_failure, merged, passed
 
 GROUPS = 3
@@ -23,8 +20,5 @@ def test_lost_disks_are_replaced_and_nothing_that_was_acknowledged_is_lost(group
 
 
 def test_a_node_that_takes_part_before_it_is_asked_to_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def let_through(_: Any, batch: object) -> object:
-        return batch
-
-    monkeypatch.setattr(StoreReplication, "_let_through", let_through)
+    monkeypatch.setattr("raft.core.core.blank_of", lambda _: None)
     assert first_failure(range(1, 10), SECONDS, "wiped"), "no seed failed"
