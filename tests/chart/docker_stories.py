@@ -8,7 +8,7 @@ import socket
 import subprocess
 from contextlib import closing
 
-from tests.chart.engine import Container, Forwarder, stop, wait_for
+from tests.chart.engine import Container, Forwarder, stop, wait_long_for
 from tests.chart.installation import PAGE, example
 from tests.project.tree import ROOT
 
@@ -96,7 +96,7 @@ class Compose:
             if name not in self._running:
                 self._running[name] = Service(self._engine, name, described)
         for name, service in self._running.items():
-            wait_for(f"the health of {name}", service.is_healthy)
+            wait_long_for(f"the health of {name}", service.is_healthy)
 
     def _down(self, *names):
         for name in names or list(self._running):
@@ -127,7 +127,7 @@ class Compose:
         self._engine.on_own_machine("assent put /meanwhile yes")
         shutil.rmtree(self._engine.directory / "volumes/compose.n1")
         self._up()
-        wait_for(
+        wait_long_for(
             "three voters", lambda: self._engine.on_own_machine("assent member list").count("voter") == 3
         )
         return "without a command"
@@ -145,7 +145,7 @@ class Compose:
             ports.append(dict(zip(("host_ip", "published", "target"), words[1].split(":"))))
             del words[:2]
         service = Service(self._engine, "single", {"image": words[0], "command": words[1:], "ports": ports})
-        wait_for("its health", service.is_healthy)
+        wait_long_for("its health", service.is_healthy)
         assert self._type(PAGE, "docker compose").endswith("/greeting\nhello\n")
         assert "put" in self._engine.on_own_machine("assent watch /greeting --rev 1 --count 1")
         service.remove()

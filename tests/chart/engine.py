@@ -22,6 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tests.chart.container import enter_network
+from tests.harness.waiting import wait_for
 from tests.lab import namespaces
 from tests.lab.name_server import NameTable
 from tests.project.tree import PACKAGES, ROOT
@@ -254,10 +255,6 @@ class Forwarder:
         self.close()
 
 
-def wait_for(what, condition, seconds=240):
-    """Returns the first result that is true."""
-    give_up_at = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < give_up_at, f"waited {seconds} s for {what}"
-        time.sleep(0.5)
-    return found
+def wait_long_for(what, condition, seconds=240):
+    """Pods take minutes, and the name server keeps its answers."""
+    return wait_for(condition, what, seconds=seconds)

@@ -5,7 +5,7 @@ import shlex
 from itertools import pairwise
 from pathlib import Path
 
-from tests.chart.engine import wait_for
+from tests.chart.engine import wait_long_for
 from tests.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs/containers.md"
@@ -28,7 +28,7 @@ class Installation:
     def remove(self):
         self.run(f"kubectl delete namespace {self.namespace} --wait=false")
         pods = self.machines.pods
-        wait_for("the end of its pods", lambda: all(pod.is_gone for pod in list(pods.values())))
+        wait_long_for("the end of its pods", lambda: all(pod.is_gone for pod in list(pods.values())))
 
     def pod(self, name):
         return self.machines.pod(self.namespace, name)
@@ -72,8 +72,8 @@ class Installation:
             done = self.pod("assent-0").container.run(["assent", "member", "list", "-w", "simple"])
             return sorted(line.split()[0] for line in done.stdout.splitlines() if "voter" in line.split())
 
-        wait_for(f"{count} ready pods", is_settled, 400)
-        wait_for(f"the voters {wanted}", lambda: voters() == wanted)
+        wait_long_for(f"{count} ready pods", is_settled, 400)
+        wait_long_for(f"the voters {wanted}", lambda: voters() == wanted)
         restarted = [pod.name for name in wanted if (pod := self.pod(name)).restarts]
         assert not restarted, f"these nodes have ended by themselves: {restarted}"
 
@@ -83,18 +83,18 @@ class Installation:
             (self.engine.logs / f"{self.namespace}.doctor.log").write_text(done.stdout + done.stderr)
             return done.returncode == 0
 
-        wait_for("a good report of `assent doctor`", is_content)
+        wait_long_for("a good report of `assent doctor`", is_content)
 
     def await_job(self, name):
         def ends():
             return {each["type"] for each in self.get(f"job {name}")["status"].get("conditions", ())}
 
-        assert "Complete" in wait_for(f"the end of {name}", lambda: ends() & {"Complete", "Failed"}, 400)
+        assert "Complete" in wait_long_for(f"the end of {name}", lambda: ends() & {"Complete", "Failed"}, 400)
 
     def replace_pods(self, pods, voters):
         uids = {name: self.pod(name).uid for name in pods}
         self.run(f"kubectl delete pod {' '.join(pods)} --wait=false")
-        wait_for("new pods", lambda: all(self.pod(name).uid != uid for name, uid in uids.items()))
+        wait_long_for("new pods", lambda: all(self.pod(name).uid != uid for name, uid in uids.items()))
         self.await_voters(voters)
 
     def uids(self):
@@ -112,7 +112,7 @@ class Installation:
         }
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "writer"}, "spec": spec}
         self.run("kubectl create --filename -", json.dumps(pod))
-        wait_for("the first write", self.writes)
+        wait_long_for("the first write", self.writes)
 
     def _lines(self):
         pod = self.pod("writer")
@@ -127,7 +127,7 @@ class Installation:
     def lost_writes(self):
         """Waits until the writer goes on."""
         count = len(self.writes())
-        wait_for("more writes", lambda: len(self.writes()) > count + 5)
+        wait_long_for("more writes", lambda: len(self.writes()) > count + 5)
         writes = self.writes()
         stored = {line.partition("\t")[0] for line in self.assent("get --prefix /shop/").splitlines()}
         return {key: time for key, time in writes.items() if key not in stored}

@@ -14,7 +14,7 @@ import yaml
 from tests.archive.seaweed import BUCKET, Seaweed
 from tests.chart import manifests
 from tests.chart.control_plane import ZONES
-from tests.chart.engine import GATEWAY, Forwarder, Image, wait_for
+from tests.chart.engine import GATEWAY, Forwarder, Image, wait_long_for
 from tests.chart.installation import PAGE, example
 from tests.project.tree import ROOT
 
@@ -67,10 +67,10 @@ def bucket(own, secret, **more):
 
 def export_moment(own, revision):
     """Waits until the archive has this revision, and writes it to MOMENT."""
-    pod = wait_for("the archiver", lambda: own.pod("assent-archive"))
-    container = wait_for("its container", lambda: pod.container)
+    pod = wait_long_for("the archiver", lambda: own.pod("assent-archive"))
+    container = wait_long_for("its container", lambda: pod.container)
     export = ["assent", "snapshot", "export", ARCHIVE, MOMENT, "--rev", revision]
-    wait_for(f"revision {revision} in the archive", lambda: container.run(export).returncode == 0)
+    wait_long_for(f"revision {revision} in the archive", lambda: container.run(export).returncode == 0)
 
 
 def values(own):
@@ -154,7 +154,9 @@ def first(own):
     def key_and_data_survive_an_uninstall():
         keys = own.get("secret assent-keys")["data"]
         own.run("helm uninstall assent --wait")
-        wait_for("the end of the pods", lambda: all(own.pod(f"assent-{each}").is_gone for each in range(3)))
+        wait_long_for(
+            "the end of the pods", lambda: all(own.pod(f"assent-{each}").is_gone for each in range(3))
+        )
         own.run("helm install assent deploy/helm")
         own.await_voters(3)
         assert own.get("secret assent-keys")["data"] == keys and own.assent("get /greeting") == "hello\n"
@@ -341,7 +343,7 @@ def small(own):
 
     def from_3_voters_to_1_by_hand():
         own.assent("cluster voters 1")
-        wait_for("one voter", lambda: own.assent("status").count("voter") == 1)
+        wait_long_for("one voter", lambda: own.assent("status").count("voter") == 1)
         own.run("kubectl scale statefulset assent --replicas 1")
         own.run(f"{UPGRADE} --set voters=1")
         own.await_voters(1)
@@ -434,8 +436,8 @@ def plain(own):
         own.await_voters(3)
         own.assent("put /greeting hello")
         own.run("kubectl apply --filename deploy/kubernetes/backup.yaml")
-        pod = wait_for("the pod for backups", lambda: own.pod("assent-backup"))
-        wait_for(
+        pod = wait_long_for("the pod for backups", lambda: own.pod("assent-backup"))
+        wait_long_for(
             "a backup", lambda: pod.container and "last-good" in pod.container.run(["ls", "/backup"]).stdout
         )
         return "three voters and a backup"

@@ -7,7 +7,6 @@ import shutil
 import subprocess
 import sys
 import threading
-import time
 from abc import ABC, abstractmethod
 from pathlib import Path
 from types import TracebackType
@@ -21,6 +20,7 @@ from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.waiting import wait_for
 
 
 class GrowingCluster(ProcessCluster):
@@ -135,10 +135,7 @@ class Load(Writing):
     def wait_for_more(self, count: int = 20) -> None:
         """Until so many further writes were acknowledged."""
         goal = len(self.acknowledged) + count
-        deadline = time.monotonic() + 30
-        while len(self.acknowledged) < goal:
-            assert time.monotonic() < deadline, f"{len(self.acknowledged)} of {goal}; {self.failures[-3:]}"
-            time.sleep(0.01)
+        wait_for(lambda: len(self.acknowledged) >= goal, lambda: f"write {goal}; {self.failures[-3:]}")
 
     def verify(self, client: Client) -> None:
         """Everything that was acknowledged is there. Writes may go on meanwhile: what is acknowledged after

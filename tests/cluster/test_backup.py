@@ -22,6 +22,7 @@ from raft.state_machine import restore_all
 from tests.cluster.backup_commands import environment, restore, save
 from tests.cluster.growing import GrowingCluster, Writing
 from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.waiting import wait_for
 
 
 def content_of(file: Path) -> dict[bytes, KeyValue]:
@@ -57,10 +58,8 @@ class Writer(Writing):
         self.acknowledged = number
 
     def wait_for(self, number: int) -> None:
-        deadline = time.monotonic() + 60
-        while self.acknowledged < number:
-            assert time.monotonic() < deadline and not self.failures, (self.acknowledged, self.failures)
-            time.sleep(0.01)
+        wait_for(lambda: self.acknowledged >= number or self.failures, f"write {number}")
+        assert self.acknowledged >= number, self.failures
 
 
 def check_moment(found: dict[bytes, KeyValue], at_least: int) -> None:

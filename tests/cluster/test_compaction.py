@@ -9,6 +9,7 @@ from random import Random
 
 from kvstore.client import Client
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import WAIT_SECONDS
 
 INTERVAL = 200
 LARGE_BYTES = 9_000_000
@@ -72,7 +73,7 @@ def kill_while_it_receives(cluster: ProcessCluster, name: str, share: float) -> 
         return any(bytes_received(file) > LARGE_BYTES / 2 for file in wal.glob("snapshot-*"))
 
     cluster.start(name)
-    deadline = time.monotonic() + 20.0
+    deadline = time.monotonic() + WAIT_SECONDS
     while bytes_received(wal / "snapshot.tmp") < share * LARGE_BYTES and not is_received():
         assert time.monotonic() < deadline, "no snapshot came"
         time.sleep(0.001)

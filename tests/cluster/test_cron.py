@@ -16,8 +16,8 @@ from tests.cluster.mixed_cluster import MixedCluster
 from tests.golden.releases import unpack_program
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
-from tests.kvstore.client.fake_server import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -44,12 +44,12 @@ def assent(endpoints, *arguments):
 def test_a_failing_command_is_shown_and_an_operator_controls_its_job(endpoints, jobs):
     script = "echo $ASSENT_JOB $ASSENT_JOB_ATTEMPT $ASSENT_LOCK_TOKEN $ASSENT_JOB_DUE; exit 3"
     with started(endpoints, "cron", "report", "@yearly", "--", "sh", "-c", script) as cron:
-        wait_for(jobs.list, WAIT_SECONDS)
+        wait_for(jobs.list)
         assert assent(endpoints, "jobs", "pause", "report")[0] == 0
         assert assent(endpoints, "jobs", "run", "report")[0] == 0
         name, attempt, token, due = line_of(cron).split()
         assert (name, attempt) == ("/jobs/report", "1") and int(token) > 0
-        wait_for(lambda: jobs.get("report").last, WAIT_SECONDS)
+        wait_for(lambda: jobs.get("report").last)
         row = assent(endpoints, "jobs")[1].splitlines()[1]
         assert all(each in row for each in (name, "paused", "failed: exit code 3", f"process {cron.pid}"))
         assert assent(endpoints, "jobs", "resume", "report")[0] == 0
@@ -70,7 +70,7 @@ def test_the_command_of_a_lost_worker_has_ended_when_its_run_is_repeated(endpoin
         schedule = Schedule(client, "job", 0.2, died="retry")
         schedule.start(lambda run: seen.append((run.attempt, is_running(command))))
         cron.send_signal(number)
-        wait_for(lambda: seen, WAIT_SECONDS)
+        wait_for(lambda: seen)
         schedule.stop()
         assert seen[0] == (2, False)
 

@@ -7,8 +7,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from http.client import HTTPConnection
@@ -21,34 +19,28 @@ from kvstore.cli import exit_codes
 from kvstore.testing.ports import free_ports
 from tests.cluster.backup_commands import restore, save
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 30.0
-
-
-def wait_until(is_true: Callable[[], object]) -> None:
-    until = time.monotonic() + WAIT_SECONDS
-    while not is_true():
-        assert time.monotonic() < until
-        time.sleep(0.05)
 
 
 def test_the_process_beside_a_node_is_replaced_and_ends_with_it(tmp_path: Path) -> None:
     [port] = free_ports(1)
     with ProcessCluster(tmp_path, size=1, arguments=["--etcd", f"127.0.0.1:{port}"]) as cluster:
         serves = partial(put_once, f"http://127.0.0.1:{port}", b"a", b"1", 5.0)
-        wait_until(serves)
+        wait_for(serves)
         status = cluster.status("n1")
         assert status is not None and status["etcd"] == f"http://127.0.0.1:{port}"
         [first] = psutil.Process(cluster.pid("n1")).children()
         first.kill()
-        wait_until(serves)
+        wait_for(serves)
         [second] = psutil.Process(cluster.pid("n1")).children()
         cluster.kill("n1")
-        wait_until(lambda: not second.is_running())
+        wait_for(lambda: not second.is_running())
 
         with socket.create_server(("127.0.0.1", port)):
             cluster.start("n1")
-            wait_until(lambda: f"port {port} of 127.0.0.1 is taken" in cluster.log("n1").read_text())
+            wait_for(lambda: f"port {port} of 127.0.0.1 is taken" in cluster.log("n1").read_text())
             assert cluster.wait_for_leader() == "n1"
         assert cluster.terminate("n1") == exit_codes.OK
 
@@ -61,12 +53,12 @@ def test_several_processes_share_a_port_and_end_at_a_signal(tmp_path: Path) -> N
         with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
             try:
                 serves = partial(put_once, f"http://127.0.0.1:{port}", b"a", b"1", 5.0)
-                wait_until(serves)
+                wait_for(serves)
                 workers = psutil.Process(process.pid).children()
                 assert len(workers) == 2
                 workers[0].kill()
-                wait_until(lambda: len(set(psutil.Process(process.pid).children()) - {workers[0]}) == 2)
-                wait_until(serves)
+                wait_for(lambda: len(set(psutil.Process(process.pid).children()) - {workers[0]}) == 2)
+                wait_for(serves)
                 workers = psutil.Process(process.pid).children()
                 process.terminate()
                 assert process.wait(WAIT_SECONDS) == exit_codes.OK
@@ -96,11 +88,11 @@ def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
         subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as front,
     ):
         try:
-            wait_until(serves)
+            wait_for(serves)
             save(cluster, file)
             for _ in range(2):
                 cluster.restart("n1")
-                wait_until(serves)
+                wait_for(serves)
                 watching = HTTPConnection("127.0.0.1", port, timeout=WAIT_SECONDS)
                 with closing(watching):
                     watching.request("POST", "/v3/watch", json.dumps({"create_request": {"key": "YQ=="}}))
@@ -109,7 +101,7 @@ def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
                     replace_cluster()
                     ended = json.loads(lines.readline())["result"]
                     assert ended["canceled"] and int(ended["compact_revision"]) > seen
-                wait_until(serves)
+                wait_for(serves)
             replace_cluster("--keep-revisions")
             said = front.communicate(timeout=WAIT_SECONDS)[1].decode()
             assert front.returncode != exit_codes.OK and said.count("event=cluster_replaced") == 3

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import time
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -18,6 +17,7 @@ from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
 from kvstore.testing.ports import free_ports
 from tests.cluster.etcd_garbage import KINDS
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.etcd.served_methods import GrpcClient
 
 # `make campaign NAME=fuzz SECONDS=600 FIRST=7` throws for ten minutes, and draws other garbage.
@@ -29,9 +29,9 @@ THROWERS = 4
 COMPLAINT = re.compile(
     rb"HTTP/1\.1 .*(invalid character|unexpected EOF|cannot unmarshal|illegal base64)", re.DOTALL
 )
+ANSWER_SECONDS = 30.0
 LEAST_COMPLAINTS = 10
 MAX_GROWTH_BYTES = 48 << 20
-START_SECONDS = ANSWER_SECONDS = 30.0
 
 
 class Attack:
@@ -97,7 +97,7 @@ class Attack:
 def test_garbage_ends_no_front_grows_no_memory_and_falsifies_no_answer(tmp_path: Path) -> None:
     [port] = free_ports(1)
     with ProcessCluster(tmp_path, size=1, arguments=["--etcd", f"127.0.0.1:{port}"]) as cluster:
-        wait_for(port)
+        wait_for(lambda: serves(port))
         [front] = psutil.Process(cluster.pid("n1")).children()
         attack = Attack(port)
         growth = asyncio.run(attack.run(front))
@@ -108,12 +108,9 @@ def test_garbage_ends_no_front_grows_no_memory_and_falsifies_no_answer(tmp_path:
         assert "Traceback" not in log and "event=call_failed" not in log
 
 
-def wait_for(port: int) -> None:
-    deadline = time.monotonic() + START_SECONDS
-    while True:
-        try:
-            call(f"http://127.0.0.1:{port}", "kv/range", {"key": encoded(b"a")})
-            return
-        except OSError:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+def serves(port: int) -> bool:
+    try:
+        call(f"http://127.0.0.1:{port}", "kv/range", {"key": encoded(b"a")})
+    except OSError:
+        return False
+    return True

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import re
 import socket
-import time
-from collections.abc import Callable
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
@@ -16,6 +14,7 @@ from kvstore.cli import exit_codes
 from kvstore.testing.ports import free_ports
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 40.0
 
@@ -39,20 +38,11 @@ class Site:
             connection.close()
 
     def wait_for(self, path: str, code: int, text: str = "") -> str:
-        found = 0, ""
-        until = time.monotonic() + WAIT_SECONDS
-        while found[0] != code or text not in found[1]:
-            assert time.monotonic() < until, f"{path} answers {found}"
-            time.sleep(0.05)
+        def answer() -> tuple[int, str] | None:
             found = self.ask(path)
-        return found[1]
+            return found if found[0] == code and text in found[1] else None
 
-
-def wait_until(is_true: Callable[[], object]) -> None:
-    until = time.monotonic() + WAIT_SECONDS
-    while not is_true():
-        assert time.monotonic() < until
-        time.sleep(0.05)
+        return wait_for(answer, lambda: f"{code} from {path}, which answers {self.ask(path)}")[1]
 
 
 def test_a_node_is_alive_without_a_quorum_and_not_with_a_stopped_loop(tmp_path: Path) -> None:
@@ -122,12 +112,12 @@ def test_the_process_is_replaced_and_keeps_no_node_from_its_work(tmp_path: Path)
         socket.create_server(("127.0.0.1", port)) as other,
         ProcessCluster(tmp_path, size=1, arguments=["--http", site.address]) as cluster,
     ):
-        wait_until(lambda: f"port {port} of 127.0.0.1 is taken" in cluster.log("n1").read_text())
+        wait_for(lambda: f"port {port} of 127.0.0.1 is taken" in cluster.log("n1").read_text())
         other.close()
         site.wait_for("/readyz", 200)
         [first] = psutil.Process(cluster.pid("n1")).children()
         first.kill()
-        wait_until(lambda: not first.is_running())
+        wait_for(lambda: not first.is_running())
         site.wait_for("/readyz", 200)
         [second] = psutil.Process(cluster.pid("n1")).children()
         assert cluster.terminate("n1") == exit_codes.OK

@@ -9,8 +9,8 @@ import pytest
 from kvstore.client import Client
 from kvstore.recipes import Jobs, Schedule
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
-from tests.kvstore.client.fake_server import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -37,21 +37,21 @@ def assent(endpoints, *arguments):
 def test_the_command_of_an_ended_run_is_gone_and_is_not_repeated(endpoints, client):
     jobs, command = Jobs(client), ("sh", "-c", "echo $$; exec sleep 600")
     with started(endpoints, "cron", "report", "@yearly", "--died", "retry", "--", *command) as cron:
-        wait_for(jobs.list, WAIT_SECONDS)
+        wait_for(jobs.list)
         code, _, said = assent(endpoints, "jobs", "end", "report")
         assert code == 1 and "has no run" in said
         jobs.run_now("report")
         process_id = int(line_of(cron))
         code, _, said = assent(endpoints, "jobs", "end", "report")
         assert code == 0 and "is ended" in said
-        wait_for(lambda: not is_running(process_id), WAIT_SECONDS)
+        wait_for(lambda: not is_running(process_id))
         assert "failed: ended by an operator" in assent(endpoints, "jobs")[1]
         assert jobs.get("report").counts == {"ok": 0, "failed": 1, "died": 0}
 
 
 def test_one_of_several_runs_has_to_be_named(endpoints, client):
     schedule, runs = Schedule(client, "often", 0.1, overlap="allow"), []
-    wait_for(lambda: runs.extend(filter(None, [schedule.claim()])) or len(runs) == 2, WAIT_SECONDS)
+    wait_for(lambda: runs.extend(filter(None, [schedule.claim()])) or len(runs) == 2)
     code, _, said = assent(endpoints, "jobs", "end", "often")
     assert code == 2 and runs[0].due.isoformat() in said
     assert assent(endpoints, "jobs", "end", "often", "--due", runs[0].due.isoformat())[0] == 0

@@ -7,13 +7,13 @@ import os
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 from kvstore.cli.formats.tree import encode_value, flatten
 from kvstore.client import Client, Event
 from tests.cluster.packages import installed_packages, package_tree
 from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.waiting import wait_for
 
 PREFIX = "/packages/"
 KILL_AFTER_KEYS = 20
@@ -33,11 +33,8 @@ class Witness(threading.Thread):
         for batch in self._watch:
             self.events += batch.events
 
-    def wait_for(self, count: int, timeout_seconds: float) -> None:
-        deadline = time.monotonic() + timeout_seconds
-        while len(self.events) < count and time.monotonic() < deadline:
-            time.sleep(0.005)
-        assert len(self.events) >= count, f"saw {len(self.events)} events of {count} in {timeout_seconds} s"
+    def wait_for(self, count: int) -> None:
+        wait_for(lambda: len(self.events) >= count, lambda: f"{count} events, and saw {len(self.events)}")
 
     def close(self) -> None:
         self._watch.cancel()
@@ -75,7 +72,7 @@ def test_an_import_survives_the_loss_of_its_leader_and_a_watch_sees_each_key_onc
         try:
             leader = cluster.wait_for_leader()
             importing = assent(cluster, "import", str(file), "--prefix", PREFIX, "--in-flight", "2")
-            witness.wait_for(KILL_AFTER_KEYS, 20)
+            witness.wait_for(KILL_AFTER_KEYS)
             cluster.kill(leader)
             assert len(witness.events) < len(packages) / 2, "the import was nearly over when its leader died"
             finish(importing)
@@ -83,7 +80,7 @@ def test_an_import_survives_the_loss_of_its_leader_and_a_watch_sees_each_key_onc
             exported = finish(assent(cluster, "export", PREFIX, "--format", "json"))
             # A version such as 6.4 comes out as a number.
             assert sorted(flatten(json.loads(exported))) == sorted(flatten(tree))
-            witness.wait_for(len(packages), 20)
+            witness.wait_for(len(packages))
             cluster.restart(leader)
             cluster.wait_until_caught_up(leader)
         finally:

@@ -15,7 +15,7 @@ from kvstore.client import Client, HeldByAnother
 from kvstore.testing.ports import free_ports
 from tests.golden.releases import unpack_program
 from tests.harness.process_cluster import ProcessCluster
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 60.0
 # Tries to enter what each line names, and says whether it could. It leaves at an empty line.
@@ -97,7 +97,7 @@ def test_etcdctl_and_this_version_exclude_each_other(node, kind):
     command = str(find_etcd().with_name("etcdctl")), f"--endpoints={front}", "--dial-timeout=60s"
     held = ours(client, kind, name).acquire()
     with running(*command, "lock", name) as etcdctl:
-        wait_for(lambda: client.prefix(name + "/").count == 2, WAIT_SECONDS)
+        wait_for(lambda: client.prefix(name + "/").count == 2)
         assert client.election(name).leader().key == held.key
         held.release()
         assert etcdctl.stdout.readline().startswith(name)  # its key, once it holds the lock

@@ -14,7 +14,7 @@ from tests.kvstore.node.pretended_systemd import PretendedSystemd
 WAIT_SECONDS = 30.0
 
 
-def wait_for(line: str, pretended: PretendedSystemd) -> list[str]:
+def told_up_to(line: str, pretended: PretendedSystemd) -> list[str]:
     """Returns what the node tells, up to and with this line."""
     told: list[str] = []
     deadline = time.monotonic() + WAIT_SECONDS
@@ -33,12 +33,12 @@ def test_one_node_of_three_is_ready_alone_feeds_the_watchdog_and_says_that_it_st
         monkeypatch.setenv("WATCHDOG_USEC", "300000")
         try:
             cluster.start("n1")
-            told = wait_for("READY=1", pretended)
+            told = told_up_to("READY=1", pretended)
             assert told[0].startswith("EXTEND_TIMEOUT_USEC=")
-            status = cluster.wait_for("an answer", lambda: cluster.status("n1"))
+            status = cluster.told_up_to("an answer", lambda: cluster.status("n1"))
             assert status["leader"] is None
             for _ in range(3):
-                wait_for("WATCHDOG=1", pretended)
+                told_up_to("WATCHDOG=1", pretended)
             assert cluster.terminate("n1", WAIT_SECONDS) == exit_codes.OK
             assert "STOPPING=1" in pretended.told()
         finally:

@@ -8,7 +8,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 
 import pytest
@@ -17,6 +16,7 @@ import yaml
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, shape
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 
 DOCS = ROOT / "docs"
@@ -66,17 +66,10 @@ class Reader:
         run = functools.partial(
             subprocess.run, command, shell=True, cwd=self.folder, env=self.environment, text=True
         )
-        wait_until(lambda: shape(run(stdout=subprocess.PIPE).stdout) == shape(expected), command)
+        wait_for(lambda: shape(run(stdout=subprocess.PIPE).stdout) == shape(expected), command)
 
     def wait_for_chores(self, output):
-        wait_until(lambda: "chores" in (self.folder / output).read_text(), f"chores in {output}")
-
-
-def wait_until(condition, what):
-    deadline = time.monotonic() + COMMAND_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
+        wait_for(lambda: "chores" in (self.folder / output).read_text(), f"chores in {output}")
 
 
 def test_the_tutorial_shows_what_it_says(tmp_path):

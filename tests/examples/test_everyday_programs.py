@@ -19,6 +19,7 @@ from kvstore.client import Client
 from kvstore.recipes import Queue
 from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.project.tree import ROOT
 
 PROGRAMS = ("live_settings", "regular_job", "service_registry", "work_queue", "feature_flags")
@@ -58,13 +59,6 @@ def path_of(name: str) -> str:
     return str(ROOT / f"examples/{name}.py")
 
 
-def wait_until(is_met, *outputs: Path) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not is_met():
-        assert time.monotonic() < deadline, [output.read_text() for output in outputs]
-        time.sleep(0.02)
-
-
 def test_they_are_short() -> None:
     assert sum(len(Path(path_of(name)).read_text().splitlines()) for name in PROGRAMS) <= MOST_LINES
 
@@ -86,6 +80,10 @@ def settings_of_both(port: int) -> list[dict[str, object]]:
     return answers
 
 
+def texts_of(*outputs: Path):
+    return lambda: f"programs that said {[output.read_text() for output in outputs]}"
+
+
 def both_have(port: int, settings: dict[str, str]) -> bool:
     answers = settings_of_both(port)
     pids = {answer.pop("pid") for answer in answers}
@@ -102,10 +100,10 @@ def test_settings_follow_the_store_in_each_worker(client, tmp_path, monkeypatch)
     [port] = free_ports(1)
     client.put("/web/config/colour", "green")
     with running(tmp_path, *web_server(port, "--preload")) as output:
-        wait_until(lambda: both_have(port, {"colour": "green"}), output)
+        wait_for(lambda: both_have(port, {"colour": "green"}), texts_of(output))
         client.put("/web/config/size", "7")
         client.delete("/web/config/colour")
-        wait_until(lambda: both_have(port, {"size": "7"}), output)
+        wait_for(lambda: both_have(port, {"size": "7"}), texts_of(output))
 
 
 def test_a_job_runs_once_in_a_server_with_four_workers(client, tmp_path, monkeypatch) -> None:
@@ -118,8 +116,8 @@ def test_a_job_runs_once_in_a_server_with_four_workers(client, tmp_path, monkeyp
         def reports() -> list[tuple[str, str]]:
             return re.findall(r"process (\d+) makes the report of (.*?\+00:00)", output.read_text())
 
-        wait_until(lambda: output.read_text().count("Booting worker") == 4, output)
-        wait_until(lambda: len(reports()) >= 10 and len(dict(reports())) >= 2, output)
+        wait_for(lambda: output.read_text().count("Booting worker") == 4, texts_of(output))
+        wait_for(lambda: len(reports()) >= 10 and len(dict(reports())) >= 2, texts_of(output))
     times = [due for _, due in reports()]
     assert len(set(times)) == len(times)
 
@@ -137,17 +135,17 @@ def test_they_start_without_the_store_and_outlive_its_absence(tmp_path, monkeypa
         running(tmp_path, path_of("service_registry"), "serve", "web", "h1:80") as service,
         running(tmp_path, path_of("work_queue"), "work") as worker,
     ):
-        wait_until(lambda: both_have(port, {}), web)
+        wait_for(lambda: both_have(port, {}), texts_of(web))
         for text in ("first", "second"):
             with cluster, Client() as client:
                 client.put("/web/config/text", text)
                 client.delete("/cron/last")
                 client.delete("/services/web/h1:80")
                 Queue(client, "/queue/jobs").put(text)
-                wait_until(lambda text=text: both_have(port, {"text": text}), web)
-                wait_until(lambda: client.get("/cron/last") is not None, job)
-                wait_until(lambda: client.get("/services/web/h1:80") is not None, service)
-                wait_until(lambda text=text: f" does {text}" in worker.read_text(), worker)
+                wait_for(lambda text=text: both_have(port, {"text": text}), texts_of(web))
+                wait_for(lambda: client.get("/cron/last") is not None, texts_of(job))
+                wait_for(lambda: client.get("/services/web/h1:80") is not None, texts_of(service))
+                wait_for(lambda text=text: f" does {text}" in worker.read_text(), texts_of(worker))
             assert both_have(port, {"text": text})
 
 
@@ -160,11 +158,16 @@ def test_one_worker_leads_until_another_one_does(client, tmp_path, monkeypatch) 
         return last is not None and leader is not None and last.value.split()[0] == leader.value
 
     with running(tmp_path, program) as one, running(tmp_path, program) as other:
-        wait_until(lambda: is_done_by_leader() and len(client.prefix("/cron/leader/").items) == 2, one, other)
+        wait_for(
+            lambda: is_done_by_leader() and len(client.prefix("/cron/leader/").items) == 2,
+            texts_of(one, other),
+        )
         former = election.leader()
         client.delete(former.key)  # which ends its leadership
-        wait_until(lambda: is_done_by_leader() and election.leader().value != former.value, one, other)
-        wait_until(lambda: "does not lead: " in one.read_text() + other.read_text(), one, other)
+        wait_for(
+            lambda: is_done_by_leader() and election.leader().value != former.value, texts_of(one, other)
+        )
+        wait_for(lambda: "does not lead: " in one.read_text() + other.read_text(), texts_of(one, other))
 
 
 def test_only_healthy_services_are_found(client, tmp_path) -> None:
@@ -174,13 +177,13 @@ def test_only_healthy_services_are_found(client, tmp_path) -> None:
         def last_found() -> str:
             return (found.read_text().splitlines() or [""])[-1]
 
-        wait_until(lambda: last_found() == "nobody", found)
+        wait_for(lambda: last_found() == "nobody", texts_of(found))
         with running(tmp_path, program, "serve", "web", "10.0.0.7:80") as server:
-            wait_until(lambda: last_found() == "10.0.0.7:80", found, server)
+            wait_for(lambda: last_found() == "10.0.0.7:80", texts_of(found, server))
             (tmp_path / "sick").touch()
-            wait_until(lambda: last_found() == "nobody", found, server)
+            wait_for(lambda: last_found() == "nobody", texts_of(found, server))
             (tmp_path / "sick").unlink()
-            wait_until(lambda: last_found() == "10.0.0.7:80", found, server)
+            wait_for(lambda: last_found() == "10.0.0.7:80", texts_of(found, server))
 
 
 def test_two_workers_do_each_job_once(client, tmp_path) -> None:
@@ -188,7 +191,7 @@ def test_two_workers_do_each_job_once(client, tmp_path) -> None:
     texts = [f"job {number}" for number in range(7)]
     with running(tmp_path, program, "work") as one, running(tmp_path, program, "work") as other:
         subprocess.run([sys.executable, program, "put", *texts], check=True, timeout=DEADLINE_SECONDS)
-        wait_until(lambda: not client.prefix("/queue/jobs/jobs/").items, one, other)
+        wait_for(lambda: not client.prefix("/queue/jobs/jobs/").items, texts_of(one, other))
         done = (one.read_text() + other.read_text()).splitlines()
         assert sorted(line.split(" does ")[1] for line in done) == texts
 

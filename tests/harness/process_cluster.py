@@ -23,12 +23,11 @@ import psutil
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.status import node_status
 from kvstore.testing.ports import free_ports
+from tests.harness.waiting import WAIT_SECONDS, WaitedInVain, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
-START_SECONDS = 20.0
-STOP_SECONDS = 5.0
+STOP_SECONDS = 5.0  # at the end, between SIGTERM and SIGKILL
 LOG_TAIL_LINES = 30
-_POLL_SECONDS = 0.02
 _STATUS_SECONDS = 3.0  # a node that runs answers within this time, even on a machine that stalls
 _GLANCE_SECONDS = 0.3  # for those who ask again and again
 
@@ -68,7 +67,7 @@ class ProcessCluster:
         try:
             for name in self.names:
                 self.start(name)
-            self.wait_for_leader(START_SECONDS)
+            self.wait_for_leader(WAIT_SECONDS)
         except BaseException:
             self.print_logs()
             self.stop()
@@ -128,9 +127,9 @@ class ProcessCluster:
         """Sends SIGKILL, and returns when the process has ended."""
         process = self._processes.pop(name)
         process.kill()
-        process.wait(STOP_SECONDS)
+        process.wait(WAIT_SECONDS)
 
-    def terminate(self, name: str, timeout_seconds: float = STOP_SECONDS) -> int:
+    def terminate(self, name: str, timeout_seconds: float = WAIT_SECONDS) -> int:
         """Sends SIGTERM and returns the exit code. Raises ClusterFailed if the node does not end in time."""
         process = self._processes.pop(name)
         process.terminate()
@@ -138,7 +137,7 @@ class ProcessCluster:
             return process.wait(timeout_seconds)
         except subprocess.TimeoutExpired:
             process.kill()
-            process.wait(STOP_SECONDS)
+            process.wait(WAIT_SECONDS)
             raise ClusterFailed(f"{name} did not end within {timeout_seconds} s of SIGTERM") from None
 
     def ask_to_end(self, name: str) -> None:
@@ -151,7 +150,7 @@ class ProcessCluster:
             self.terminate(name)
         self.start(name)
 
-    def restart_all(self, timeout_seconds: float = START_SECONDS) -> None:
+    def restart_all(self, timeout_seconds: float = WAIT_SECONDS) -> None:
         """Restarts all nodes. Returns when each has caught up with a leader that all know."""
         for name in [name for name in self.names if name in self._processes]:
             self.terminate(name)
@@ -210,7 +209,7 @@ class ProcessCluster:
         """The term of each node that answers."""
         return {name: int(status["term"]) for name in self.names if (status := self.status(name))}
 
-    def wait_for_leader(self, timeout_seconds: float = START_SECONDS) -> str:
+    def wait_for_leader(self, timeout_seconds: float = WAIT_SECONDS) -> str:
         """Waits until a quorum answers and all that answer name the same leader. Returns its name."""
 
         def agreed() -> str | None:
@@ -223,7 +222,7 @@ class ProcessCluster:
 
         return str(self._wait("a leader that all agree on", timeout_seconds, agreed))
 
-    def wait_until_caught_up(self, name: str, timeout_seconds: float = START_SECONDS) -> None:
+    def wait_until_caught_up(self, name: str, timeout_seconds: float = WAIT_SECONDS) -> None:
         """Waits until the node has applied all that was committed anywhere at the time of the call."""
         reached = [status["commit_index"] for other in self.names if (status := self.status(other))]
         target = max(reached, default=0)
@@ -234,7 +233,7 @@ class ProcessCluster:
 
         self._wait(f"{name} to apply index {target}", timeout_seconds, caught_up)
 
-    def wait_for_storage_ids(self, timeout_seconds: float = START_SECONDS) -> None:
+    def wait_for_storage_ids(self, timeout_seconds: float = WAIT_SECONDS) -> None:
         """Waits until the log names each member's data directory. From then on, no other one is accepted."""
 
         def are_known() -> bool:
@@ -242,21 +241,22 @@ class ProcessCluster:
 
         self._wait("storage ids", timeout_seconds, are_known)
 
-    def wait_for(self, what: str, ready: Callable[[], Any], timeout_seconds: float = START_SECONDS) -> Any:
+    def wait_for(self, what: str, ready: Callable[[], Any], timeout_seconds: float = WAIT_SECONDS) -> Any:
         """Waits until `ready` returns a true value. Raises ClusterFailed if time is up or a node ends."""
         return self._wait(what, timeout_seconds, ready)
 
     def _wait(self, what: str, timeout_seconds: float, ready: Callable[[], Any]) -> Any:
-        deadline = time.monotonic() + timeout_seconds
-        while time.monotonic() < deadline:
+        def look() -> Any:
             # Looked at first, because `ready` may be waiting for just that end.
             has_ended = any(process.poll() is not None for process in self._processes.values())
-            if answer := ready():
-                return answer
-            if has_ended:
+            if not (answer := ready()) and has_ended:
                 self._check_processes()
-            time.sleep(_POLL_SECONDS)
-        raise ClusterFailed(f"waited {timeout_seconds} s for {what}, in vain; logs in {self.directory}")
+            return answer
+
+        try:
+            return wait_for(look, what, seconds=timeout_seconds)
+        except WaitedInVain as error:
+            raise ClusterFailed(f"{error}; logs in {self.directory}") from None
 
     def _check_processes(self) -> None:
         for name, process in self._processes.items():
@@ -281,7 +281,7 @@ class ProcessCluster:
         for process in processes:
             if process.poll() is None:
                 process.kill()
-                process.wait(STOP_SECONDS)
+                process.wait(WAIT_SECONDS)
 
     def log_tail(self, name: str, lines: int = LOG_TAIL_LINES) -> str:
         """The last lines of the node's log, of at most 64 KiB."""

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.waiting import wait_for
 from tests.lab.hosts import ROOT, Lab, warn_if_missing
 from tests.lab.switch import Settings
 
@@ -36,11 +37,8 @@ def output(lab: Lab, name: str, code: str, **options: object) -> str:
     return log.read_text()
 
 
-def wait_for(text: str, log: Path) -> None:
-    ends_at = time.monotonic() + DEADLINE_SECONDS
-    while text not in log.read_text():
-        assert time.monotonic() < ends_at, f"no {text!r} in: {log.read_text()}"
-        time.sleep(0.01)
+def wait_for_text(text: str, log: Path) -> None:
+    wait_for(lambda: text in log.read_text(), lambda: f"{text!r} in: {log.read_text()}")
 
 
 @pytest.mark.parametrize("isolated", [None, False])
@@ -78,10 +76,7 @@ sys.stdin.read()  # until this test ends
         pids = [int(each) for each in owner.stdout.readline().split()]
         owner.kill()
     assert len(pids) >= 2
-    ends_at = time.monotonic() + DEADLINE_SECONDS
-    while left := [pid for pid in pids if _lives(pid)]:
-        assert time.monotonic() < ends_at, f"{left} live on"
-        time.sleep(0.01)
+    wait_for(lambda: not any(map(_lives, pids)), f"the end of {pids}")
 
 
 def _lives(pid: int) -> bool:
@@ -192,10 +187,10 @@ def test_a_reset_breaks_connections_and_refuses_new_ones(lab, tmp_path):
         return
     caller, partner = lab.hosts.values()
     partner.start([sys.executable, "-c", PARTNER], tmp_path / "partner")
-    wait_for("ready", tmp_path / "partner")
+    wait_for_text("ready", tmp_path / "partner")
     log = tmp_path / "caller"
     process = caller.start([sys.executable, "-c", CALLER, partner.address, partner.address6], log)
-    wait_for("connected", log)
+    wait_for_text("connected", log)
     lab.switch.change("n1", "n2", Settings(resets=True))
     assert process.wait(DEADLINE_SECONDS) == 0
     assert log.read_text() == "connected\nreset\nreset\nrefused\n"

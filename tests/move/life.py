@@ -13,10 +13,11 @@ from pathlib import Path
 
 from kvstore.cli.transfer.etcd_gateway import Access, Gateway
 from kvstore.cli.transfer.to_etcd import MARGIN
+from tests.harness.waiting import wait_for
 from tests.kubernetes.api_server import ApiServer, Caller, FrontedCluster, Refused
 from tests.kubernetes.campaign import config_map
 from tests.move import stores
-from tests.move.stores import Address, assent, etcdctl, side_of, url_of, wait_until
+from tests.move.stores import Address, assent, etcdctl, side_of, url_of
 from tests.move.waiters import LEASES, Contender
 
 OBJECTS = 1000
@@ -101,7 +102,7 @@ class Life:
         with ExitStack() as contenders:  # they stop for a move, and their keys stay
             self._queue = [Contender(contenders, self._url, LOCK, lease).key for lease in LEASES]
         self._users = Users(self._stack, self._server)
-        wait_until(lambda: self._users.made and self._users.lists, "objects are made and listed")
+        wait_for(lambda: self._users.made and self._users.lists, "the first objects and their list")
         return f"{OBJECTS} objects, a holder and two waiters"
 
     def _make(self, numbers: range) -> None:
@@ -171,9 +172,9 @@ class Life:
         assert new.revision() > old.revision()
         self._address.lead_to(self._url)
         closed_seconds, count = time.monotonic() - began, len(users.made)
-        wait_until(lambda: len(users.made) > count + 20, "objects are made again")
+        wait_for(lambda: len(users.made) > count + 20, "further objects")
         made = dict(users.made)
-        wait_until(lambda: users.known >= made.keys(), "the informer knows every object")
+        wait_for(lambda: users.known >= made.keys(), "the informer to know every object")
         assert users.lists > lists and len(users.known) >= OBJECTS + len(made), "it has not listed again"
         stored = {row.key.rpartition(b"/")[2].decode() for row in new.rows()}
         assert stored >= made.keys(), f"acknowledged and lost: {made.keys() - stored}"

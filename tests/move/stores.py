@@ -7,8 +7,6 @@ import os
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -143,10 +141,3 @@ def assert_same_order(before: list[Row], after: list[Row]) -> None:
     )
     for (older, older_after), (younger, younger_after) in pairwise(created):
         assert older == younger or older_after < younger_after, f"revision {younger} has overtaken {older}"
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    give_up_at = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        assert time.monotonic() < give_up_at, f"waited in vain until {what}"
-        time.sleep(0.05)

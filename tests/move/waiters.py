@@ -10,9 +10,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from bench.deployed.programs import go_load
+from tests.harness.waiting import wait_for
 from tests.kubernetes.api_server import FrontedCluster
 from tests.move import stores
-from tests.move.stores import Address, etcdctl, side_of, url_of, wait_until
+from tests.move.stores import Address, etcdctl, side_of, url_of
 
 TTL_SECONDS = 3600
 LEASES = (0x3000, 0x2000, 0x1000)  # so the order of the keys is the reverse of their order of creation
@@ -30,7 +31,7 @@ class Contender:
         pipe, nowhere = subprocess.PIPE, subprocess.DEVNULL
         self.process = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=nowhere))
         stack.callback(self.process.kill)
-        wait_until(lambda: side.values([self.key.encode()]), f"{self.key} is there")
+        wait_for(lambda: side.values([self.key.encode()]), self.key)
 
     def said(self, timeout_seconds: float) -> str:
         is_ready = select.select([self.process.stdout], [], [], timeout_seconds)[0]

@@ -13,9 +13,10 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from contextlib import suppress
 from pathlib import Path
+
+from tests.harness.waiting import wait_for
 
 PROGRAM = shutil.which("chromium") or shutil.which("google-chrome")
 WAIT_SECONDS = 30.0
@@ -151,13 +152,7 @@ class Browser:
 
     def wait_for(self, code: str) -> object:
         """Returns the first value of the expression that is true."""
-        give_up_at = time.monotonic() + WAIT_SECONDS
-        while not (value := self.run(code)):
-            assert time.monotonic() < give_up_at, (
-                f"never true: {code}\n{self.run('document.body?.innerText')}"
-            )
-            time.sleep(0.05)
-        return value
+        return wait_for(lambda: self.run(code), lambda: f"{code}\n{self.run('document.body?.innerText')}")
 
     def press(self, key: str) -> None:
         """Presses a key such as "Tab" or "Enter"."""

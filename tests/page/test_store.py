@@ -9,8 +9,8 @@ from difflib import SequenceMatcher
 
 import pytest
 
-from tests.kvstore.client.fake_server import wait_for
-from tests.page.browser import WAIT_SECONDS, Browser
+from tests.harness.waiting import wait_for
+from tests.page.browser import Browser
 from tests.page.looking import FAINT, text_of
 from tests.page.store_server import MANY, ODD_NAMES, StoreServer
 
@@ -221,7 +221,7 @@ def test_a_value_is_downloaded_whole_and_exact(page, tmp_path):
         shown.call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
         text_of(shown, "[download]")
         shown.run("document.querySelector('[download]').click()")
-        wait_for((tmp_path / name).exists, WAIT_SECONDS)
+        wait_for((tmp_path / name).exists)
         assert (tmp_path / name).read_bytes() == value
 
 

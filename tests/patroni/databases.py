@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 import psutil
 
 from kvstore.testing.ports import free_ports
+from tests.harness.waiting import wait_for
 
 T = TypeVar("T")
 
@@ -195,8 +196,4 @@ class Databases:
 
     def _wait(self, ask: Callable[[], T | None], what: str) -> T:
         """Returns the first answer that is true."""
-        until = time.monotonic() + WAIT_SECONDS
-        while not (answer := ask()):
-            assert time.monotonic() < until, f"waited in vain for {what}: {self._members()}"
-            time.sleep(0.2)
-        return answer
+        return wait_for(ask, lambda: f"{what}: {self._members()}", seconds=WAIT_SECONDS)

@@ -6,7 +6,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.recipes.faces import FACES, WAIT_SECONDS, Face, in_thread
 
 
@@ -35,7 +36,7 @@ def unanswered(request, cluster):
         cluster.do(lambda: node.plan.extend([None] * write + [request.param]))
 
         def follow():
-            wait_for(lambda: not node.plan, WAIT_SECONDS)
+            wait_for(lambda: not node.plan)
             if request.param is Plan.DIE_AFTER:
                 cluster.lead(follower)
                 cluster.revive(leader)

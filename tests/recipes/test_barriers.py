@@ -9,7 +9,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client import NotHeld
 from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 SIZE = 3
@@ -34,10 +34,10 @@ def test_a_barrier_is_closed_while_anybody_holds_it(face, cluster):
 
     before = looks()
     waiting = [face.begin(Barrier(face.client(), "/barrier").wait) for _ in range(5)]
-    wait_for(lambda: looks() == before + 5, WAIT_SECONDS)
+    wait_for(lambda: looks() == before + 5)
     face.do(second.release)
     # The change wakes them all, and each looks whether anybody is left.
-    wait_for(lambda: looks() == before + 10 or any(each.done() for each in waiting), WAIT_SECONDS)
+    wait_for(lambda: looks() == before + 10 or any(each.done() for each in waiting))
     cluster.kill("n1")
     cluster.lead("n2")
     assert not face.do(barrier.wait, wait_seconds=0.05)
@@ -54,7 +54,7 @@ def test_rounds_begin_and_end_together(face):
         def body(held):
             with lock:
                 inside[number] += 1
-            wait_for(lambda: inside[number] == SIZE, WAIT_SECONDS)
+            wait_for(lambda: inside[number] == SIZE)
             assert number == 0 or finished[number - 1] == SIZE
             with lock:
                 finished[number] += 1
@@ -88,8 +88,8 @@ def test_no_member_leaves_its_block_before_all_have_finished(face):
     quick = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda held: held.token)
     slow = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda _: goes_on.wait(WAIT_SECONDS))
     client = face.client()
-    wait_for(lambda: face.do(client.get, "/rounds/round") is not None, WAIT_SECONDS)
-    wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == 1, WAIT_SECONDS)
+    wait_for(lambda: face.do(client.get, "/rounds/round") is not None)
+    wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == 1)
     assert not quick.done()
     goes_on.set()
     assert quick.result(WAIT_SECONDS) and slow.result(WAIT_SECONDS)
@@ -120,7 +120,7 @@ def test_a_member_that_was_killed_while_it_waited_does_not_count(face):
     client = face.client()
 
     def waiting(count):
-        wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == count, WAIT_SECONDS)
+        wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == count)
 
     killed = face.begin(DoubleBarrier(face.client(), "/rounds", 2).acquire)
     waiting(1)

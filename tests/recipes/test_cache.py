@@ -10,7 +10,8 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, ClusterMismatch, Operation
 from kvstore.recipes import Cache, Changed, cache
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.forked_child import told_by_child
 from tests.recipes.faces import WAIT_SECONDS
 from tests.recipes.started_cache import caught_up, read, started
@@ -70,10 +71,10 @@ def test_on_change_is_told_of_each_change_and_first_of_what_is_there(face, write
         writer.txn().then(Operation.put("/app/b", "2"), Operation.delete("/app/a")).commit()
         writer.put("/app/b", "3")
         caught_up(face, following)
-        wait_for(lambda: len(told) == 4, WAIT_SECONDS)
+        wait_for(lambda: len(told) == 4)
     assert set(told[1:3]) == {Changed(b"a", None, b"1"), Changed(b"b", b"2", None)}
     assert told[3] == Changed(b"b", b"3", b"2")
-    wait_for(lambda: caplog.text.count("event=callback_failed callback=on_change") == 4, WAIT_SECONDS)
+    wait_for(lambda: caplog.text.count("event=callback_failed callback=on_change") == 4)
 
 
 @pytest.mark.slow
@@ -168,12 +169,12 @@ def test_its_age_tells_of_an_outage(face, cluster, writer, monkeypatch):
             fresh_at.append(following._fresh_at)
             return following.age_seconds() > 0.2
 
-        wait_for(is_older, WAIT_SECONDS)
+        wait_for(is_older)
         assert fresh_at[-1] == fresh_at[len(fresh_at) // 2], "nothing made it younger"
         assert read(face, following, "copy") == {b"a": b"1"}, "it can be read all the same"
         for name in cluster.nodes:
             cluster.revive(name)
-        wait_for(lambda: following.age_seconds() < 0.2, WAIT_SECONDS)
+        wait_for(lambda: following.age_seconds() < 0.2)
 
 
 def test_wait_for_a_name_or_a_condition(face, writer):
@@ -193,7 +194,7 @@ def test_closing_ends_all_waiting_and_it_can_be_started_again(face, cluster, wri
     client = face.client()
     with started(face, "/app", client=client) as following:
         waiting = face.begin(following.wait_for, "a")
-        wait_for(lambda: bool(following._bell._events), WAIT_SECONDS)
+        wait_for(lambda: bool(following._bell._events))
         face.do(following.close)
         with pytest.raises(errors.ClientClosed):
             waiting.result(WAIT_SECONDS)
@@ -204,11 +205,11 @@ def test_closing_ends_all_waiting_and_it_can_be_started_again(face, cluster, wri
         writer.put("/app/b", "2")
         assert face.do(following.wait_for, "b", timeout_seconds=WAIT_SECONDS) == b"2"
         waiting = face.begin(following.wait_for, "c")
-        wait_for(lambda: bool(following._bell._events), WAIT_SECONDS)
+        wait_for(lambda: bool(following._bell._events))
         face.do(client.close)
         with pytest.raises(errors.ClientClosed):
             waiting.result(WAIT_SECONDS)
-    wait_for(lambda: all(thread.name != "assent-cache" for thread in threading.enumerate()), WAIT_SECONDS)
+    wait_for(lambda: all(thread.name != "assent-cache" for thread in threading.enumerate()))
 
 
 def test_on_change_that_waits_for_its_own_cache_is_told_so(cluster, writer, caplog):
@@ -216,7 +217,7 @@ def test_on_change_that_waits_for_its_own_cache_is_told_so(cluster, writer, capl
         following = Cache(client, "/app", on_change=lambda change: following.wait_for("b"))
         with following:
             writer.put("/app/a", "1")
-            wait_for(lambda: "RuntimeError: on_change cannot wait" in caplog.text, WAIT_SECONDS)
+            wait_for(lambda: "RuntimeError: on_change cannot wait" in caplog.text)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -278,7 +279,7 @@ def test_it_may_begin_empty_and_has_the_keys_as_soon_as_the_cluster_is_back(
     for name in cluster.nodes:
         cluster.revive(name)
     assert face.do(following.wait_for, "a", timeout_seconds=WAIT_SECONDS) == b"1"
-    wait_for(lambda: told == [Changed(b"a", b"1", None)], WAIT_SECONDS)
+    wait_for(lambda: told == [Changed(b"a", b"1", None)])
     face.do(following.close)
 
 

@@ -15,7 +15,8 @@ from kvstore.client import Client, KeyValue
 from kvstore.errors import RequestRefused
 from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
 from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.recipes.faces import WAIT_SECONDS
 from tests.recipes.started_cache import caught_up, started
 
@@ -66,7 +67,7 @@ def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, w
         assert face.do(second.copy) == {b"a": b"1", b"b": b"2"} and second.item("b") == first.item("b")
         assert 3600 <= second.age_seconds() < 4000
         cluster.lead("n1")
-        wait_for(lambda: len(changes) == 3, WAIT_SECONDS)
+        wait_for(lambda: len(changes) == 3)
         assert changes == [Changed(b"a", b"1", None), Changed(b"b", b"2", None), Changed(b"a", None, b"1")]
         assert second.age_seconds() < 3600 and loaded(file).items.keys() == {b"b"}
 
@@ -76,10 +77,10 @@ def test_changes_and_the_time_reach_the_file_while_it_follows(face, writer, file
     monkeypatch.setattr("kvstore.recipes.cache.CHECK_SECONDS", 0.05)
     with started(face, "/app", file=file):
         writer.put("/app/b", "2")
-        wait_for(lambda: b"b" in loaded(file).items, WAIT_SECONDS)
+        wait_for(lambda: b"b" in loaded(file).items)
         now = time.monotonic()
         monkeypatch.setattr(cache_file, "REFRESH_SECONDS", 0.01)
-        wait_for(lambda: loaded(file).fresh_at > now, WAIT_SECONDS)
+        wait_for(lambda: loaded(file).fresh_at > now)
 
 
 def test_without_a_good_file_an_outage_is_an_error(cluster, writer, file):
@@ -117,7 +118,7 @@ def test_a_full_disk_leaves_the_former_file_and_a_cache_that_works(writer, file,
         writer.put("/app/b", "2")
         assert following.wait_for("b", timeout_seconds=WAIT_SECONDS) == b"2"
     assert loaded(file).items.keys() == {b"a"} and caplog.text.count("cache_file_not_written") == 1
-    wait_for(lambda: list(file.parent.iterdir()) == [file], WAIT_SECONDS)
+    wait_for(lambda: list(file.parent.iterdir()) == [file])
 
 
 @pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))

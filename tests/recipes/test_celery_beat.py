@@ -19,7 +19,7 @@ from kvstore.errors import PermissionDenied
 from kvstore.recipes import Jobs, Schedule, celery_beat
 from kvstore.recipes.celery_entries import part_of, timetable_of
 from kvstore.recipes.timetable import Timetable
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 YEARLY = crontab(0, 0, day_of_month=1, month_of_year=1)
@@ -50,7 +50,7 @@ class Beats:
             self.sent.append((message.headers["task"], *message.payload[:2]))
 
     def tick_until(self, is_met):
-        wait_for(lambda: self.tick() or is_met(), WAIT_SECONDS)
+        wait_for(lambda: self.tick() or is_met())
 
     def request(self, name):
         """Asks for a run of an entry, and returns how it has ended."""

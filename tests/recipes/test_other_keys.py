@@ -20,7 +20,7 @@ from kvstore.recipes import (
     Semaphore,
     WriteLock,
 )
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 from tests.recipes.stepping import go_on
@@ -107,7 +107,7 @@ def test_a_holder_whose_key_is_put_without_its_lease_has_lost_the_lock(face):
     held = face.do(client.election("/chief").campaign, "one")
     face.do(held.proclaim, "two")
     face.do(client.put, held.key, "three")
-    wait_for(held.lost.is_set, WAIT_SECONDS)
+    wait_for(held.lost.is_set)
 
 
 @pytest.mark.slow
@@ -157,6 +157,6 @@ def test_partitions_and_jobs_go_to_the_only_member(face):
     assert sorted(face.do(share.partitions)) == [0, 1, 2, 3]
     queue = Queue(client, "/films")
     taking = face.begin(queue.take)
-    wait_for(lambda: bool(face.do(Party(client, "/films/takers").members)), WAIT_SECONDS)
+    wait_for(lambda: bool(face.do(Party(client, "/films/takers").members)))
     face.do(queue.put, "job")
     assert taking.result(WAIT_SECONDS).value == b"job"

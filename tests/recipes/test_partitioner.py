@@ -13,7 +13,7 @@ from kvstore.client.ops.txn import Tree
 from kvstore.client.steps import Change
 from kvstore.protocol import leases
 from kvstore.recipes import Partitioner, Share
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 
@@ -184,7 +184,7 @@ def test_a_member_that_is_none_any_more_has_no_partitions(face):
     late = share.is_owner(0)
     client = face.client()
     face.do(client.revoke_lease, share._held._lease.id)
-    wait_for(share.lost.is_set, WAIT_SECONDS)
+    wait_for(share.lost.is_set)
     with pytest.raises(NotHeld):
         face.do(share.partitions)
     assert not face.do(client.txn().when(late).then(Operation.put("/x", "late")).commit)

@@ -6,8 +6,7 @@ import pytest
 
 from kvstore.client import NotHeld
 from kvstore.recipes import Party
-from tests.kvstore.client.fake_server import wait_for
-from tests.recipes.faces import WAIT_SECONDS
+from tests.harness.waiting import wait_for
 
 
 def test_members_see_each_other_in_the_order_of_joining_until_they_leave(face):
@@ -26,6 +25,6 @@ def test_a_member_learns_that_it_is_none_any_more(face):
     member = face.do(party.acquire)
     face.do(face.client().revoke_lease, member._lease.id)  # as the cluster does if nobody renews it
     assert face.do(party.members) == []
-    wait_for(member.lost.is_set, WAIT_SECONDS)
+    wait_for(member.lost.is_set)
     with pytest.raises(NotHeld):
         face.do(member.release)

@@ -16,7 +16,7 @@ from kvstore.errors import QuotaExceeded, TooLarge
 from kvstore.recipes import Party, Queue, QueueCounts, QueueEmpty
 from kvstore.recipes.queue_keys import MOST_JOB_BYTES, MOVED_BYTES, MOVED_JOBS, QueueKeys
 from tests.golden.releases import unpack_program
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS, in_thread
 
 OLD_WORKER = """
@@ -97,7 +97,7 @@ def test_a_worker_that_waits_wakes_for_a_delayed_job(face):
     queue = Queue(client, "/queue", ttl_seconds=600)
     face.do(queue.put, "much later", delay_seconds=600)
     taking = face.begin(queue.take)
-    wait_for(lambda: bool(face.do(Party(client, "/queue/takers").members)), WAIT_SECONDS)
+    wait_for(lambda: bool(face.do(Party(client, "/queue/takers").members)))
     face.do(queue.put, "soon", delay_seconds=0.1)
     assert taking.result(WAIT_SECONDS).value == b"soon"
 
@@ -248,9 +248,9 @@ def test_a_worker_of_the_last_release_at_the_head_of_the_line_gets_a_delayed_job
             assert (job.value, job.attempt) == (b"old", 2)
             job.fail()
             print(file=old.stdin, flush=True)
-            wait_for(lambda: bool(Party(client, "/queue/takers").members()), WAIT_SECONDS)
+            wait_for(lambda: bool(Party(client, "/queue/takers").members()))
             behind = in_thread(queue.take)
-            wait_for(lambda: len(Party(client, "/queue/takers").members()) == 2, WAIT_SECONDS)
+            wait_for(lambda: len(Party(client, "/queue/takers").members()) == 2)
             assert queue.counts() == QueueCounts(0, 0, 1, 0)
             clock.now += 10
             assert old.stdout.readline() == job.key.decode() + "\n"
@@ -352,7 +352,7 @@ def test_a_job_that_is_held_too_long_has_failed(face, retry_seconds):
     dead = face.do(queue.dead.take)
     assert (dead.last_error, dead.failed_attempts) == ("ended at its limit of 0.05 s", 2)
     for job in (first, second):
-        wait_for(job.lost.is_set, WAIT_SECONDS)
+        wait_for(job.lost.is_set)
         with pytest.raises(NotHeld):
             face.do(job.done)
 

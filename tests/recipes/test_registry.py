@@ -13,7 +13,8 @@ import pytest
 
 from kvstore.client import AsyncClient, Client, Operation
 from kvstore.recipes import Registry, registry
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.kvstore.client.forked_child import told_by_child
 from tests.project.tree import ROOT
 from tests.recipes.faces import WAIT_SECONDS, in_thread
@@ -61,7 +62,7 @@ def test_who_looks_for_a_service_finds_and_chooses_one(face, other):
     assert {face.do(found.choose, b"h1:80") for _ in range(100)} == {b"h2:80"}
     face.do(first.deregister)
     face.do(found.wait_for, lambda web: "h1:80" not in web, timeout_seconds=WAIT_SECONDS)
-    wait_for(lambda: len(changes) == 3, WAIT_SECONDS)
+    wait_for(lambda: len(changes) == 3)
     assert [(change.name, change.value) for change in changes] == [
         (b"h1:80", b"v1"),
         (b"h2:80", b""),
@@ -84,7 +85,7 @@ def test_it_is_registered_only_while_it_is_healthy(face, other, monkeypatch, cap
     assert not instance.is_registered and registered(other) == {}
     for state, expected in ((True, {"h1:80": b""}), (None, {}), (True, {"h1:80": b""}), (False, {})):
         health[0] = state
-        wait_for(lambda expected=expected: registered(other) == expected, WAIT_SECONDS)
+        wait_for(lambda expected=expected: registered(other) == expected)
     assert "event=callback_failed callback=is_healthy" in caplog.text
     face.do(instance.deregister)
 
@@ -95,7 +96,7 @@ def test_it_registers_again_after_a_lost_lease(face, other):
     [former] = other.leases().ids
     other.revoke_lease(former)
     assert registered(other) == {}
-    wait_for(lambda: registered(other) == {"h1:80": b""} and instance.is_registered, WAIT_SECONDS)
+    wait_for(lambda: registered(other) == {"h1:80": b""} and instance.is_registered)
     assert former not in other.leases().ids
     face.do(instance.deregister)
     assert registered(other) == {} and other.leases().ids == []
@@ -109,7 +110,7 @@ def test_the_body_of_its_block_goes_on_after_a_lost_lease(face, other):
     def body(_):
         [lease] = other.leases().ids
         other.revoke_lease(lease)
-        wait_for(lambda: instance.token > former and instance.is_registered, WAIT_SECONDS)
+        wait_for(lambda: instance.token > former and instance.is_registered)
         return registered(other)
 
     assert face.within(instance, body).result(WAIT_SECONDS) == {"h1:80": b""}
@@ -124,10 +125,10 @@ def test_it_goes_on_trying_while_the_cluster_is_away(face, cluster, other, monke
     cluster.lead(None)
     instance._lease._held.expires_at = float("-inf")  # as when no renewal was answered in time
     face.do(instance._lease._lose)
-    wait_for(lambda: "event=registration_failed" in caplog.text, WAIT_SECONDS)
+    wait_for(lambda: "event=registration_failed" in caplog.text)
     assert not instance.is_registered
     cluster.lead("n2")
-    wait_for(lambda: instance.is_registered, WAIT_SECONDS)
+    wait_for(lambda: instance.is_registered)
     assert registered(other) == {"h1:80": b""}
     assert caplog.text.count("event=registration_failed") == 1
     face.do(instance.deregister)
@@ -138,7 +139,7 @@ def test_the_loss_of_a_former_lease_does_not_count_when_it_is_reported_late(face
     instance = face.do(Registry(face.client(), "/services").register, "web", "h1:80")
     former, token = instance._lease, instance.token
     other.revoke_lease(former.id)
-    wait_for(lambda: instance.token > token and instance.is_registered, WAIT_SECONDS)
+    wait_for(lambda: instance.token > token and instance.is_registered)
     face.do(former._lose)
     assert instance.is_registered and registered(other) == {"h1:80": b""}
     face.do(instance.deregister)
@@ -168,7 +169,7 @@ def test_a_slow_question_about_its_health_does_not_bring_it_back_when_it_has_lef
     face.do(instances[0].deregister)
     assert registered(other) == {}
     answers.set()
-    wait_for(lambda: not instances[0]._is_busy, WAIT_SECONDS)
+    wait_for(lambda: not instances[0]._is_busy)
     assert registered(other) == {} and other.leases().ids == []
 
 
@@ -178,7 +179,7 @@ def test_a_client_that_is_closed_is_no_failure(face, cluster, caplog):
     instance = face.do(Registry(client, "/services").register, "web", "h1:80")
     cluster.nodes["n1"].plan.extend([Plan.LOSE] * 10)
     face.do(client.close)
-    wait_for(lambda: not instance._is_busy and not instance.is_registered, WAIT_SECONDS)
+    wait_for(lambda: not instance._is_busy and not instance.is_registered)
     face.do(instance.deregister)
     assert caplog.text == ""
 
@@ -229,15 +230,15 @@ def test_an_instance_that_lost_its_address_has_it_again_when_the_later_one_leave
     assert not first.lost.is_set()
     second = face.do(Registry(face.client(), "/services").register, "web", "h1:80", value="second")
     assert second.token > first.token
-    wait_for(lambda: first.lost.is_set() and not first.is_registered, WAIT_SECONDS)
+    wait_for(lambda: first.lost.is_set() and not first.is_registered)
     assert not other.txn().when(first.is_held()).commit()
     assert other.txn().when(second.is_held()).commit()
     face.do(second.deregister)
     assert second.lost.is_set()
-    wait_for(lambda: first.is_registered and not first.lost.is_set(), WAIT_SECONDS)
+    wait_for(lambda: first.is_registered and not first.lost.is_set())
     assert registered(other) == {"h1:80": b"first"} and first.token > second.token
     other.delete("/services/web/h1:80")  # by mistake
-    wait_for(lambda: registered(other) == {"h1:80": b"first"}, WAIT_SECONDS)
+    wait_for(lambda: registered(other) == {"h1:80": b"first"})
     face.do(first.deregister)
     assert registered(other) == {} and other.leases().ids == []
 
@@ -249,9 +250,9 @@ def test_an_instance_that_was_stopped_for_longer_than_its_lease_lasts_takes_no_a
     stopped._lease._held.expires_at = float("-inf")
     assert not stopped.is_registered
     present = face.do(Registry(face.client(), "/services").register, "web", "h1:80", value="new")
-    wait_for(stopped.lost.is_set, WAIT_SECONDS)
+    wait_for(stopped.lost.is_set)
     assert not other.txn().when(late).commit()
-    wait_for(lambda: len(waiting(other)) == 1, WAIT_SECONDS)
+    wait_for(lambda: len(waiting(other)) == 1)
     assert registered(other) == {"h1:80": b"new"} and present.is_registered
     for each in (stopped, present):
         face.do(each.deregister)
@@ -270,14 +271,14 @@ def test_the_end_of_an_instance_wakes_two_others_however_many_wait(face, cluster
     instances = []
     for number in range(count):
         instances.append(face.do(services.register, "web", "http://h1/", value=str(number)))
-        wait_for(lambda number=number: len(waiting(other)) == number, WAIT_SECONDS)
+        wait_for(lambda number=number: len(waiting(other)) == number)
 
     def asked():
         return sum(len(request.bodies) for node in cluster.nodes.values() for request in node.seen)
 
     before = asked()
     for instance in [instances.pop(), *instances]:
-        wait_for(lambda instance=instance: instance.is_registered, WAIT_SECONDS)
+        wait_for(lambda instance=instance: instance.is_registered)
         face.do(instance.deregister)
     assert registered(other) == {} and other.leases().ids == []
     assert (asked() - before) / count < 10
@@ -288,18 +289,18 @@ def test_an_instance_that_looks_while_the_address_is_free_lets_those_before_it_g
     for number in range(3):
         services = Registry(face.client(), "/services", ttl_seconds=3600)
         instances.append(face.do(services.register, "web", "h1:80"))
-        wait_for(lambda number=number: len(waiting(other)) == number, WAIT_SECONDS)
+        wait_for(lambda number=number: len(waiting(other)) == number)
     first, second, present = instances
-    wait_for(lambda: not (first._is_busy or second._is_busy), WAIT_SECONDS)
+    wait_for(lambda: not (first._is_busy or second._is_busy))
     first._on_end, wakes = lambda: None, first._on_end  # its machine is slow
     face.do(present.deregister)
     second._on_end()
-    wait_for(lambda: not second._is_outdated and not second._is_busy, WAIT_SECONDS)
+    wait_for(lambda: not second._is_outdated and not second._is_busy)
     assert registered(other) == {} and len(waiting(other)) == 2
     wakes()
-    wait_for(lambda: first.is_registered, WAIT_SECONDS)
+    wait_for(lambda: first.is_registered)
     face.do(first.deregister)
-    wait_for(lambda: second.is_registered, WAIT_SECONDS)
+    wait_for(lambda: second.is_registered)
 
 
 def test_an_instance_finds_out_that_it_has_the_address_though_nobody_told_it(face, other):
@@ -307,11 +308,11 @@ def test_an_instance_finds_out_that_it_has_the_address_though_nobody_told_it(fac
     address = "/services/web/h1:80"
     instance = face.do(Registry(face.client(), "/services", ttl_seconds=3600).register, "web", "h1:80")
     other.put(address, "another one", lease=other.lease(3600))
-    wait_for(lambda: len(waiting(other)) == 1 and not instance._is_busy, WAIT_SECONDS)
+    wait_for(lambda: len(waiting(other)) == 1 and not instance._is_busy)
     take = Operation.put(address, "", lease=instance._lease.id)
     other.txn().then(take, Operation.delete(waiting(other)[0].key)).commit()
     instance._on_end()
-    wait_for(lambda: instance.is_registered, WAIT_SECONDS)
+    wait_for(lambda: instance.is_registered)
     face.do(instance.deregister)
     assert registered(other) == {}
 
@@ -323,21 +324,21 @@ def test_an_instance_in_the_middle_of_the_line_may_be_killed_or_sick(face, other
         services = Registry(face.client(), "/services", ttl_seconds=3600)
         is_healthy = (lambda: health[0]) if number == 2 else None
         instances.append(face.do(services.register, "web", "h1:80", is_healthy=is_healthy))
-        wait_for(lambda number=number: len(waiting(other)) == number, WAIT_SECONDS)
+        wait_for(lambda number=number: len(waiting(other)) == number)
     first, killed, sick, last, present = instances
     killed._is_over = True
     killed._lease.release()
     other.revoke_lease(killed._lease)  # as the cluster does when its time is over
     health[0] = False
-    wait_for(lambda: len(waiting(other)) == 2, WAIT_SECONDS)
+    wait_for(lambda: len(waiting(other)) == 2)
     for leaving, following in ((present, first), (first, last)):
         face.do(leaving.deregister)
-        wait_for(lambda following=following: following.is_registered, WAIT_SECONDS)
+        wait_for(lambda following=following: following.is_registered)
         assert following.token > leaving.token
     health[0] = True
-    wait_for(lambda: len(waiting(other)) == 1, WAIT_SECONDS)
+    wait_for(lambda: len(waiting(other)) == 1)
     face.do(last.deregister)
-    wait_for(lambda: sick.is_registered, WAIT_SECONDS)
+    wait_for(lambda: sick.is_registered)
 
 
 def test_others_may_change_what_an_instance_says_of_itself(face, other):
@@ -345,7 +346,7 @@ def test_others_may_change_what_an_instance_says_of_itself(face, other):
     instance = face.do(Registry(face.client(), "/services").register, "web", "h1:80", value="on")
     token = instance.token
     other.put("/services/web/h1:80", "off", ignore_lease=True)
-    wait_for(lambda: instance.token > token, WAIT_SECONDS)
+    wait_for(lambda: instance.token > token)
     assert registered(other) == {"h1:80": b"off"} and instance.is_registered
     assert other.txn().when(instance.is_held()).commit()
 
@@ -438,8 +439,8 @@ def test_an_instance_whose_check_hangs_is_withdrawn_until_the_check_answers(face
         Registry(client, "/services", ttl_seconds=1).register, "web", "a", is_healthy=check
     )
     responds.clear()
-    wait_for(lambda: face.do(client.get, "/services/web/a") is None, WAIT_SECONDS)
+    wait_for(lambda: face.do(client.get, "/services/web/a") is None)
     assert not registration.is_registered
     responds.set()
-    wait_for(lambda: registration.is_registered, WAIT_SECONDS)
+    wait_for(lambda: registration.is_registered)
     face.do(registration.deregister)

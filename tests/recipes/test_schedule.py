@@ -13,7 +13,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.recipes import Jobs, Schedule
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 from tests.recipes.timed_cluster import TimedCluster
 
@@ -38,7 +38,7 @@ def test_each_due_time_is_run_once_by_one_of_the_workers(face):
     schedules = [Schedule(face.client(), "job", 0.1, missed="all") for _ in range(3)]
     for schedule in schedules:
         assert face.do(schedule, function := lambda run: runs.append(run)) is function
-    wait_for(lambda: len(runs) >= 6, WAIT_SECONDS)
+    wait_for(lambda: len(runs) >= 6)
     assert all(face.do(schedule.stop) for schedule in schedules)
     tenths = [round(run.due.timestamp() * 10) for run in runs]
     assert tenths == list(range(tenths[0], tenths[0] + len(runs)))
@@ -51,7 +51,7 @@ def test_a_worker_wakes_for_a_request_and_outlives_what_its_function_raises(face
     errors = []
     for count in (1, 2, 3):
         jobs.run_now("job")
-        wait_for(lambda count=count: sum(jobs.get("job").counts.values()) == count, WAIT_SECONDS)
+        wait_for(lambda count=count: sum(jobs.get("job").counts.values()) == count)
         errors.append(jobs.get("job").last.error)
     assert errors == ["ZeroDivisionError: division by zero", "RuntimeError: the job called sys.exit(3)", ""]
     assert face.do(schedule.stop) and caplog.text.count("event=run_failed") == 2
@@ -192,7 +192,7 @@ def test_a_coroutine_that_nobody_awaits_is_no_success(cluster, jobs, caplog):
         schedule = Schedule(client, "job", "@yearly")
         schedule.start(lambda: asyncio.sleep(0))
         jobs.run_now("job")
-        wait_for(lambda: jobs.get("job").last, WAIT_SECONDS)
+        wait_for(lambda: jobs.get("job").last)
         schedule.stop()
     assert "AsyncClient" in jobs.get("job").last.error and "event=run_failed" in caplog.text
 

@@ -18,7 +18,7 @@ from kvstore.recipes import Jobs, Schedule, job_ending
 from kvstore.recipes.job_function import JobFunction
 from kvstore.recipes.job_state import Entry, JobState, Plan
 from tests.golden.releases import unpack_program
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS, NoClient, in_thread
 from tests.recipes.timed_cluster import TimedCluster
 
@@ -78,10 +78,10 @@ def test_a_run_that_hangs_fails_and_the_job_goes_on(face, client, jobs, monkeypa
         first = begun.get(timeout=WAIT_SECONDS)
         if limit is None:
             assert [run.due for run in face.do(Jobs(face.client()).end, "job")] == [first.due]
-        wait_for(lambda: jobs.get("job").last and first.lost.is_set(), WAIT_SECONDS)
+        wait_for(lambda: jobs.get("job").last and first.lost.is_set())
         status = jobs.get("job")
         assert (status.last.error, status.counts) == (why, {"ok": 0, "failed": 1, "died": 0})
-        wait_for(lambda: client.get(first.key) is None, WAIT_SECONDS)  # so its fence holds
+        wait_for(lambda: client.get(first.key) is None)  # so its fence holds
         jobs.run_now("job")
         assert begun.get(timeout=WAIT_SECONDS).attempt == 1
     finally:
@@ -108,7 +108,7 @@ def test_no_run_begins_while_an_ended_one_winds_down(client, jobs, monkeypatch, 
 def test_a_run_within_its_limit_leaves_no_timer(client, jobs):
     _, run = claimed(client, max_seconds=3600)
     run.finish()
-    wait_for(lambda: all(each.name != "assent-time-limit" for each in threading.enumerate()), WAIT_SECONDS)
+    wait_for(lambda: all(each.name != "assent-time-limit" for each in threading.enumerate()))
     assert jobs.get("job").last.outcome == "ok" and jobs.end("job") == []
 
 
@@ -116,7 +116,7 @@ def test_one_of_several_runs_is_ended_and_cannot_record_a_success_later(client, 
     monkeypatch.setattr(job_ending, "ENDING_SECONDS", 0)
     schedule = Schedule(client, "job", 0.1, overlap="allow", missed="all")
     runs = []
-    wait_for(lambda: runs.extend(filter(None, [schedule.claim()])) or len(runs) == 2, WAIT_SECONDS)
+    wait_for(lambda: runs.extend(filter(None, [schedule.claim()])) or len(runs) == 2)
     with pytest.raises(TypeError, match="zone"):
         jobs.end("job", due=datetime(2030, 1, 1))
     assert len(jobs.end("job", due=runs[0].due)) == 1

@@ -17,7 +17,7 @@ from kvstore.cli.formats.tree import flatten
 from kvstore.client import Client, Operation
 from kvstore.recipes.settings import InvalidSettings, Settings
 from kvstore.recipes.settings_fields import fields_of
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 
@@ -66,7 +66,7 @@ def test_an_invalid_change_is_logged_without_its_value_and_the_last_valid_model_
         assert (settings.current, settings.revision) == (Shop(host="db1", pool=Pool(least=8, most=9)), valid)
         assert settings.error.startswith("pool/most: Input should be a valid integer")
         writer.put("/shop/pool/most", "10")
-        wait_for(lambda: len(seen) == 3, WAIT_SECONDS)
+        wait_for(lambda: len(seen) == 3)
         assert [(each.host, each.pool.most) for each in seen] == [("db1", 5), ("db1", 9), ("db2", 10)]
         assert settings.error is None and settings.current is seen[-1]
     author = writer.history.log("/shop/pool/most").entries[1].stamp.author
@@ -97,7 +97,7 @@ def test_a_program_that_starts_after_an_invalid_change_gets_the_last_valid_model
         assert settings.current == running.current == Shop(host="db1", pool=Pool(most=7))
         assert settings.error == "host: Field required"
         writer.put("/shop/host", "db3")
-        wait_for(lambda: settings.current == Shop(host="db3", pool=Pool(least=2, most=7)), WAIT_SECONDS)
+        wait_for(lambda: settings.current == Shop(host="db3", pool=Pool(least=2, most=7)))
 
 
 def test_it_starts_from_its_file_unless_that_is_of_another_model(face, cluster, writer, tmp_path):

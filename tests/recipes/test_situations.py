@@ -28,7 +28,8 @@ from kvstore.recipes import (
     Semaphore,
     WriteLock,
 )
-from tests.kvstore.client.fake_server import Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import Plan
 from tests.recipes.faces import WAIT_SECONDS, in_thread
 
 CLIENTS = 4
@@ -168,7 +169,7 @@ def test_the_leader_is_killed_after_it_committed(face, client, cluster, name):
         node = cluster.nodes[leader]
         cluster.do(lambda node=node, write=write: node.plan.extend([None] * write + [Plan.DIE_AFTER]))
         asked = in_thread(uses.many, client)
-        wait_for(lambda node=node: not node.is_alive, WAIT_SECONDS)
+        wait_for(lambda node=node: not node.is_alive)
         cluster.lead(follower)
         tokens += asked.result(WAIT_SECONDS)
         cluster.revive(leader)
@@ -201,7 +202,7 @@ def test_a_holder_stands_still_for_longer_than_its_lease_lasts(face, client, nam
         assert each.remaining() == 0.0
         late = client.txn().when(each.is_held()).then(Operation.put("/y", "late"))
         assert not face.do(late.commit)
-        wait_for(each.lost.is_set, WAIT_SECONDS)
+        wait_for(each.lost.is_set)
         with pytest.raises(NotHeld):
             face.do(getattr(each, RECIPES[name].finish if recipe.rival is None else "release"))
         assert each.token < successor.token
@@ -215,7 +216,7 @@ def test_a_client_is_killed_while_it_holds_and_another_while_it_waits(face, clie
     uses = Uses(face, RECIPES[name])
     held = taken(face, client, uses.recipe)
     waiting = [in_thread(uses.use, face.client()) for _ in range(3)]
-    wait_for(lambda: len(leased(face, client)) == len(held) + 3, WAIT_SECONDS)
+    wait_for(lambda: len(leased(face, client)) == len(held) + 3)
     killed = {lease_of(each).id for each in held}
     for each in held:
         lease_of(each).release()  # nobody renews it any more
@@ -236,7 +237,7 @@ def test_a_client_is_killed_before_its_write_arrives(face, client, cluster, name
     tokens = [uses.use(client)]
     cluster.do(lambda: node.plan.extend([Plan.LOSE] * 1000))
     asked = in_thread(uses.use, victim)
-    wait_for(lambda: len(node.plan) < 1000, WAIT_SECONDS)
+    wait_for(lambda: len(node.plan) < 1000)
     face.do(victim.close)
     assert isinstance(asked.exception(WAIT_SECONDS), AssentError)
     cluster.do(node.plan.clear)

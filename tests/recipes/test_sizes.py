@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore.recipes import DoubleBarrier, Partitioner, Party, Semaphore, SizesDiffer
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.recipes.faces import WAIT_SECONDS, NoClient
 
@@ -50,7 +50,7 @@ def test_a_member_with_another_size_begins_no_round(face):
     client = face.client()
     barrier = DoubleBarrier(client, "/rounds", 2)
     first = face.within(barrier, lambda _: "done")
-    wait_for(lambda: bool(face.do(Party(client, "/rounds/members").members)), WAIT_SECONDS)
+    wait_for(lambda: bool(face.do(Party(client, "/rounds/members").members)))
     with pytest.raises(SizesDiffer):
         face.do(DoubleBarrier(client, "/rounds", 1).acquire)
     assert face.do(client.get, "/rounds/round") is None

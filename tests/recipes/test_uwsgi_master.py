@@ -11,7 +11,7 @@ import pytest
 from kvstore.client import Client
 from kvstore.client import fork as forks
 from kvstore.recipes import Cache, Schedule
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
 
@@ -36,7 +36,7 @@ def test_a_cache_follows_in_the_workers_and_in_a_master_that_waits_for_it(cluste
         assert awaited.wait_for("b", timeout_seconds=WAIT_SECONDS) == b"1"
         assert cache.get("b") is None and cache._following._thread is None
         fork()
-        wait_for(lambda: cache.get("b") == b"1", WAIT_SECONDS)
+        wait_for(lambda: cache.get("b") == b"1")
 
 
 def test_a_schedule_begins_in_the_workers_unless_it_was_stopped(cluster, fork):
@@ -48,7 +48,7 @@ def test_a_schedule_begins_in_the_workers_unless_it_was_stopped(cluster, fork):
         stopped.stop()
         assert not client.prefix("/jobs/").items
         fork()
-        wait_for(lambda: len(runs) > 2, WAIT_SECONDS)
+        wait_for(lambda: len(runs) > 2)
         wanted.stop()
     assert set(runs) == {"/jobs/wanted"}
 

@@ -16,8 +16,8 @@ from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
 from kvstore.archive.succession import Seat
 from kvstore.errors import DeadlineExceeded, NoLeader
+from tests.harness.waiting import wait_for
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
-from tests.kvstore.client.fake_server import wait_for
 
 
 def check_all_that_is_listed(world):
@@ -298,10 +298,10 @@ def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_wr
     thread = threading.Thread(target=run)
     thread.start()
     try:
-        wait_for(lambda: bases and world.told[-1].age_ms, 20)
+        wait_for(lambda: bases and world.told[-1].age_ms)
         world.place.changes_left = None if can_write else 0
         world.place.files = {}
-        wait_for(lambda: len(bases) > 1 if can_write else not world.told[-1].age_ms, 20)
+        wait_for(lambda: len(bases) > 1 if can_write else not world.told[-1].age_ms)
     finally:
         running._fatal = EOFError()
         running._is_stopping.set()

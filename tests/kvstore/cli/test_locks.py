@@ -25,8 +25,9 @@ from kvstore.cli import cli, exit_codes
 from kvstore.cli.data import guard_process
 from kvstore.client import Client
 from kvstore.client_lease_clock import LOOK_SECONDS
+from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
 # Says its process id and that of a child, and neither ends when it is asked to.
@@ -155,7 +156,7 @@ def test_a_lock_that_is_taken_away_ends_the_command_and_all_that_it_started(
             client.delete(key)
         said = ended(process, exit_codes.LOCK_LOST)
         assert said.startswith("assent: /lock was lost, and sh was ended")
-        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+        wait_for(lambda: not any(is_running(each) for each in running))
 
 
 def test_a_command_ends_though_the_cluster_is_away(cluster: FakeCluster) -> None:
@@ -164,7 +165,7 @@ def test_a_command_ends_though_the_cluster_is_away(cluster: FakeCluster) -> None
     with started(cluster.endpoints, *words) as process:
         running = [int(word) for word in line_of(process).split()]
         cluster.mute("n1")
-        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+        wait_for(lambda: not any(is_running(each) for each in running))
         ended(process, exit_codes.LOCK_LOST)
 
 
@@ -239,7 +240,7 @@ def test_descendants_in_groups_and_sessions_of_their_own_end_with_the_claim(clus
         if how in (signal.SIGTERM, signal.SIGINT):
             process.wait(WAIT_SECONDS)
             assert not any(map(is_running, running)), "they have ended before the claim is released"
-        wait_for(lambda: not any(map(is_running, running)), WAIT_SECONDS)
+        wait_for(lambda: not any(map(is_running, running)))
 
 
 def test_what_a_command_leaves_behind_when_it_ends_by_itself_stays(cluster):
@@ -268,7 +269,7 @@ def test_the_first_process_of_a_container_collects_orphans_and_passes_signals_on
         with subprocess.Popen(starting, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
             try:
                 orphans = [line_of(process) for _ in range(1 + (words[0] == "cron"))]
-                wait_for(lambda: not any(Path("/proc", each).exists() for each in orphans), WAIT_SECONDS)
+                wait_for(lambda: not any(Path("/proc", each).exists() for each in orphans))
                 process.send_signal(signal.SIGUSR1)
                 assert line_of(process) == "heard"
             finally:
@@ -297,7 +298,7 @@ def test_a_command_ends_though_its_holder_is_stopped_or_killed(
     with started(cluster.endpoints, "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN) as process:
         running = [int(word) for word in line_of(process).split()]
         process.send_signal(number)
-        wait_for(lambda: not any(is_running(each) for each in running), 10.0)
+        wait_for(lambda: not any(is_running(each) for each in running))
         if number == signal.SIGSTOP:
             process.send_signal(signal.SIGCONT)
             ended(process, exit_codes.LOCK_LOST)
@@ -308,7 +309,7 @@ def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None
         running = [int(word) for word in line_of(process).split()]
         os.kill(os.getpgid(running[0]), signal.SIGKILL)
         ended(process, exit_codes.LOCK_LOST)
-        wait_for(lambda: not any(is_running(each) for each in running), WAIT_SECONDS)
+        wait_for(lambda: not any(is_running(each) for each in running))
 
 
 LOST_EARLY = """
@@ -427,7 +428,7 @@ os.killpg(0, signal.SIGSTOP)
 """
     with started(cluster.endpoints, "lock", "/lock", "--", sys.executable, "-c", script) as process:
         outside = int(line_of(process))
-        wait_for(lambda: psutil.Process(outside).parent().status() == psutil.STATUS_STOPPED, WAIT_SECONDS)
+        wait_for(lambda: psutil.Process(outside).parent().status() == psutil.STATUS_STOPPED)
         revoke(client, queued(client)[0])
         ended(process, exit_codes.LOCK_LOST)
         assert not is_running(outside)
@@ -479,7 +480,7 @@ def test_who_is_ended_while_it_waits_leaves_its_place(cluster: FakeCluster, clie
     with client.lock("/lock") as lock:
         for number in (signal.SIGINT, signal.SIGTERM):
             with started(cluster.endpoints, "lock", "/lock", "--", "echo", "begun") as process:
-                wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
+                wait_for(lambda: len(queued(client)) == 2)
                 process.send_signal(number)
                 assert ended(process, 128 + number) == ""
             assert queued(client) == [lock.key]

@@ -16,10 +16,10 @@ from kvstore.cli.data.run import Settings
 from kvstore.cli.exit_codes import BadKey
 from kvstore.client import Client
 from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.cli.fake_clients import FakeCluster, WatchBatch, event
 from tests.kvstore.cli.invocation import run
 from tests.kvstore.cli.started_commands import is_running, line_of, started
-from tests.kvstore.client.fake_server import wait_for
 
 WAIT_SECONDS = 30
 
@@ -132,8 +132,8 @@ def test_a_descendant_in_another_group_ends_before_the_next_start(nodes: Process
         first = int(line_of(process))
         client.put("/groups/name", "new")
         second = int(line_of(process))
-        wait_for(lambda: not is_running(first), WAIT_SECONDS)
+        wait_for(lambda: not is_running(first))
         assert is_running(second)
         process.terminate()
         assert process.wait(WAIT_SECONDS) == 128 + signal.SIGTERM
-        wait_for(lambda: not is_running(second), WAIT_SECONDS)
+        wait_for(lambda: not is_running(second))

@@ -387,10 +387,3 @@ class FakeCluster:
         machine = self.nodes[self.leader or ""].machine
         found = msgpack.unpackb(machine.query([protocol.range_body(key)])[0])
         return int(found[4][0][4]) if found[4] else 0
-
-
-def wait_for(condition: Callable[[], bool], seconds: float = 3.0) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "what was waited for did not come"
-        time.sleep(0.002)

@@ -30,12 +30,6 @@ def run(cluster: FakeCluster, scenario: Callable[[AsyncClient], Awaitable[None]]
     asyncio.run(main())
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(3.0):
-        while not condition():
-            await asyncio.sleep(0.002)
-
-
 def test_each_operation_answers_with_what_the_store_did(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient) -> None:
         assert await client.put("/a", "1") == PutResult(2, None)

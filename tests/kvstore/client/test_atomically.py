@@ -12,7 +12,8 @@ import pytest
 
 from kvstore import errors
 from kvstore.client import AsyncClient, Client, Contended, Operation
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 
 
 @pytest.fixture

@@ -14,10 +14,9 @@ from kvstore.client import Client, ClusterMismatch, RevisionWentBack, State
 from kvstore.client.ops import paging
 from kvstore.state_machine import state_machine
 from tests.harness.client_clock import ClientClock, wait_for_end_of_connection
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.nobody import nobody
-
-WAIT_SECONDS = 10.0
 
 
 @pytest.fixture

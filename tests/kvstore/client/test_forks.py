@@ -14,11 +14,10 @@ import pytest
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, Lock, State
 from tests.harness.client_clock import ClientClock
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.forked_child import told_by_child
 from tests.project.tree import ROOT
-
-WAIT_SECONDS = 5.0
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 

@@ -13,8 +13,9 @@ import pytest
 from kvstore.client import AssentError, AsyncClient, Client
 from kvstore.client.engine import sockets
 from tests.actors.world import DEADLINE_SECONDS
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.busy_client import Heard
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 
 # libzmq by itself would try again several times within this. A slow machine can only hide a fault.
 QUIET_SECONDS = 2 * sockets.LONGEST_RETRY_SECONDS
@@ -31,7 +32,7 @@ def is_called(listener: socket.socket, seconds: float) -> bool:
 def await_report(client: Client | AsyncClient) -> None:
     """Waits until a monitor of the client has something to tell, and leaves it there."""
     connections = client._engine.connections._connections.values()
-    wait_for(lambda: any(sockets.has_input(each.monitor) for each in connections), DEADLINE_SECONDS)
+    wait_for(lambda: any(sockets.has_input(each.monitor) for each in connections))
     client._engine.connections.touch_all()  # that look took the descriptor's signal
 
 
@@ -50,10 +51,10 @@ def test_a_refused_connection_is_tried_again_only_while_somebody_looks() -> None
     with socket.socket() as node:
         node.bind(("127.0.0.1", 0))
         heard.connections.open(1, endpoint_of(node))
-        wait_for(lambda: sockets.has_input(heard.connections._connections[1].monitor), DEADLINE_SECONDS)
+        wait_for(lambda: sockets.has_input(heard.connections._connections[1].monitor))
         node.listen()
         assert not is_called(node, QUIET_SECONDS)
-        wait_for(lambda: heard.look() or is_called(node, 0), DEADLINE_SECONDS)
+        wait_for(lambda: heard.look() or is_called(node, 0))
     heard.connections.close_all()
 
 

@@ -23,8 +23,9 @@ from kvstore.key_files import new_pair, write_client_keys
 from kvstore.loadgen.generator import LoadSettings, run_load
 from kvstore.loadgen.status import node_status
 from tests.actors.proxy import Proxy
+from tests.harness.waiting import wait_for
 from tests.kvstore.client.doorkeeper import Doorkeeper
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 
 WAIT_SECONDS = 10.0
 
@@ -223,7 +224,7 @@ def test_a_node_that_is_starting_is_waited_for(
         results: list[object] = []
         thread = threading.Thread(target=lambda: results.append(client.put("/a", "1")))
         thread.start()
-        wait_for(lambda: doorkeeper.asked > 3, WAIT_SECONDS)
+        wait_for(lambda: doorkeeper.asked > 3)
         doorkeeper.known.add(doorkeeper.client.public)
         thread.join(WAIT_SECONDS)
         assert results

@@ -24,7 +24,8 @@ from kvstore.client.results import (
 )
 from kvstore.protocol import MalformedFrame, leases
 from tests.harness.client_clock import ClientClock
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 
 
 @pytest.fixture

@@ -16,7 +16,8 @@ from kvstore.client import Client, HeldByAnother, KeyValue, NotHeld, Operation
 from kvstore.client.locks.queue import Place
 from kvstore.client.steps import Steps
 from tests.harness.client_clock import ClientClock
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.project.tree import ROOT
 
 WAIT_SECONDS = 10.0
@@ -73,7 +74,7 @@ def test_who_waits_has_it_next_with_a_higher_token(client: Client, other: Client
     first = client.lock("/lock").acquire()
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(other.lock("/lock", wait_seconds=WAIT_SECONDS).acquire)
-        wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
+        wait_for(lambda: len(queued(client)) == 2)
         assert not waiting.done()
         first.release()
         second = waiting.result(WAIT_SECONDS)
@@ -142,7 +143,7 @@ def test_a_lock_that_was_lost_can_be_acquired_again(client: Client) -> None:
         lock._lose(former)
         assert lock.remaining() > 0.0
     guards = [thread for thread in threading.enumerate() if thread.name == "assent-client-lock"]
-    wait_for(lambda: sum(guard.is_alive() for guard in guards) == 1, WAIT_SECONDS)
+    wait_for(lambda: sum(guard.is_alive() for guard in guards) == 1)
     assert queued(client) == [lock.key] and not lock.lost.is_set()
     lock.release()
 
@@ -210,7 +211,7 @@ def test_who_is_interrupted_leaves_nothing(cluster: FakeCluster, client: Client)
             [sys.executable, "-c", INTERRUPTED, ",".join(cluster.endpoints)], cwd=ROOT, stderr=subprocess.PIPE
         )
         try:
-            wait_for(lambda: len(queued(client)) == 2, 30.0)
+            wait_for(lambda: len(queued(client)) == 2)
             waiting.send_signal(signal.SIGINT)
             _, told = waiting.communicate(timeout=30.0)
         finally:
@@ -224,7 +225,7 @@ def test_who_waits_leaves_its_place_when_its_client_is_closed(cluster: FakeClust
     closing = Client(cluster.endpoints)
     with client.lock("/lock") as lock, ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(closing.lock("/lock", ttl_seconds=600).acquire)
-        wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
+        wait_for(lambda: len(queued(client)) == 2)
         closing.close()
         assert queued(client) == [lock.key] and len(client.leases().ids) == 1
         assert isinstance(waiting.exception(WAIT_SECONDS), errors.ClientClosed | NotHeld)
@@ -282,7 +283,7 @@ def test_a_lock_that_no_node_watches_is_held_and_looked_at(cluster: FakeCluster,
     with Client(cluster.endpoints) as other:
         lock = client.lock("/lock", ttl_seconds=600).acquire()
         cluster.watch_no_more()
-        wait_for(lambda: client.counters["watch_refusals"] > len(cluster.nodes), WAIT_SECONDS)
+        wait_for(lambda: client.counters["watch_refusals"] > len(cluster.nodes))
         assert not lock.lost.is_set() and lock.remaining() > 0.0
         other.delete(lock.key)
         assert lock.lost.wait(WAIT_SECONDS)
@@ -312,7 +313,7 @@ def test_a_holder_hears_that_an_operator_took_it_away(client: Client, other: Cli
             other.delete(lock.key)
         assert lock.lost.wait(WAIT_SECONDS)
         assert lock.remaining() == 0.0
-    wait_for(lambda: heard == [1], WAIT_SECONDS)
+    wait_for(lambda: heard == [1])
     assert client.leases().ids == []
 
 
@@ -349,7 +350,7 @@ def test_a_put_whose_answer_is_lost_is_one_key(cluster: FakeCluster, client: Cli
     cluster.do(lambda: cluster.nodes["n1"].plan.extend([Plan.GARBAGE, plan]))
     lock = client.lock("/lock", ttl_seconds=60)
     thread = in_background(lock.acquire)
-    wait_for(lambda: not cluster.nodes["n1"].plan, WAIT_SECONDS)
+    wait_for(lambda: not cluster.nodes["n1"].plan)
     cluster.lead("n2")
     thread.join(WAIT_SECONDS)
     assert queued(client) == [lock.key]
@@ -368,10 +369,10 @@ def test_a_cluster_without_a_leader_costs_nobody_its_place_before_its_lease_is_o
     with Client(cluster.endpoints, timeout_seconds=0.2) as hasty, ThreadPoolExecutor(1) as pool:
         first = client.lock("/lock", ttl_seconds=60).acquire()
         waiting = pool.submit(hasty.lock("/lock", ttl_seconds=60).acquire)
-        wait_for(lambda: len(queued(client)) == 2, WAIT_SECONDS)
+        wait_for(lambda: len(queued(client)) == 2)
         cluster.do(end_and_lead_no_more)
         until = client_clock.now() + 0.5
-        wait_for(lambda: client_clock.now() >= until or waiting.done(), WAIT_SECONDS)
+        wait_for(lambda: client_clock.now() >= until or waiting.done())
         assert not waiting.done()
         cluster.lead("n2")
         second = waiting.result(WAIT_SECONDS)
@@ -452,7 +453,7 @@ def test_who_observes_always_comes_to_the_latest(cluster: FakeCluster, client: C
                 return
 
     def comes_to(value: bytes) -> None:
-        wait_for(lambda: bool(seen) and seen[-1].value == value, WAIT_SECONDS)
+        wait_for(lambda: bool(seen) and seen[-1].value == value)
 
     thread = in_background(observe)
     election = client.election("/chief")

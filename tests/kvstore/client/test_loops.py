@@ -10,9 +10,8 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client import AsyncClient, HeldByAnother
+from tests.harness.waiting import WAIT_SECONDS
 from tests.kvstore.client.fake_server import FakeCluster
-
-WAIT_SECONDS = 10.0
 
 
 @pytest.fixture

@@ -16,7 +16,8 @@ from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
 from kvstore.client.engine.hosts import NamedHosts
 from tests.actors.name_server import NameServer, name_server
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 
 SECONDS = 10.0  # for what has to succeed
 
@@ -106,7 +107,7 @@ def test_a_node_is_found_that_the_client_first_needs_when_nobody_knows_names(
         node.client_endpoint = endpoint  # as it tells clients
     with Client(endpoints, timeout_seconds=SECONDS) as client:
         client.put("/a", "1")
-        wait_for(lambda: {f"{name}.test" for name in cluster.nodes} <= set(server.asked), SECONDS)
+        wait_for(lambda: {f"{name}.test" for name in cluster.nodes} <= set(server.asked))
         server.silent = set(server.addresses)
         cluster.kill("n1")
         cluster.lead("n2")

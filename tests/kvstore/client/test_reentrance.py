@@ -18,10 +18,10 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import Client
 from tests.harness.client_clock import ClientClock
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
 
-WAIT_SECONDS = 5.0
 SIGNAL_SECONDS = 0.001  # between two signals
 
 

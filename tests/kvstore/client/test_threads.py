@@ -14,7 +14,8 @@ from kvstore import protocol
 from kvstore.client import Client, State
 from kvstore.client.blocking.waiting_threads import Waiter
 from kvstore.client.ops.kv import put_call
-from tests.kvstore.client.fake_server import FakeCluster, Plan, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.nobody import nobody
 
 
@@ -46,11 +47,7 @@ def test_a_watch_that_is_only_looked_at_now_and_then_delivers(cluster: FakeClust
     with Client(cluster.endpoints) as client, Client(cluster.endpoints) as writer:
         watch = client.watch("/a")
         writer.put("/a", "1")
-        deadline = time.monotonic() + 3.0
-        while (batch := watch.next(0)) is None:
-            assert time.monotonic() < deadline, "it never came"
-            time.sleep(0.02)
-        assert batch.events[0].value == b"1"
+        assert wait_for(lambda: watch.next(0)).events[0].value == b"1"
 
 
 def test_a_watch_that_nobody_looked_at_for_long_was_not_silent(

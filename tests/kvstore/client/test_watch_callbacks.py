@@ -10,10 +10,10 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, Compacted
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.forked_child import told_by_child
 
-WAIT_SECONDS = 10.0
 PUTS = [protocol.put_body(0, 0, 0, b"/a", value) for value in (b"1", b"2")]
 
 
@@ -48,7 +48,7 @@ def test_each_batch_comes_once_in_order_and_in_one_thread(cluster, client):
     cluster.kill("n1")
     cluster.lead("n2")
     revisions += [client.put(f"/a/{number}", "").revision for number in range(20)]
-    wait_for(lambda: len(seen) == len(revisions), WAIT_SECONDS)
+    wait_for(lambda: len(seen) == len(revisions))
     assert seen == revisions
     assert threads == set(callers())
 
@@ -64,8 +64,8 @@ def test_an_exception_is_logged_and_the_watch_goes_on(client, caplog, error):
     client.watch_tree("/a", on_batch=take)
     client.put("/a", "1")
     client.put("/a", "2")
-    wait_for(lambda: len(seen) == 2, WAIT_SECONDS)
-    wait_for(lambda: caplog.text.count("event=callback_failed callback=watch") == 2, WAIT_SECONDS)
+    wait_for(lambda: len(seen) == 2)
+    wait_for(lambda: caplog.text.count("event=callback_failed callback=watch") == 2)
 
 
 def test_a_watch_that_ends_by_itself_says_why(cluster, client, caplog):
@@ -74,8 +74,8 @@ def test_a_watch_that_ends_by_itself_says_why(cluster, client, caplog):
     client.watch("/a", on_batch=seen.append)
     wait_for(lambda: len(callers()) == 2)
     cluster.compact_unseen(*PUTS)
-    wait_for(lambda: len(ends) == 1, WAIT_SECONDS)
-    wait_for(lambda: not callers(), WAIT_SECONDS)
+    wait_for(lambda: len(ends) == 1)
+    wait_for(lambda: not callers())
     assert isinstance(ends[0], Compacted) and seen == []
     assert caplog.text.count("event=watch_ended error=Compacted") == 2
 
@@ -91,11 +91,11 @@ def test_cancel_and_close_end_it_in_silence(cluster, caplog):
         first = client.watch("/a", on_batch=take, on_end=ends.append)
         second = client.watch("/a", on_batch=seen.append, on_end=ends.append)
         client.put("/a", "1")
-        wait_for(lambda: len(seen) == 2 and len(callers()) == 1, WAIT_SECONDS)
+        wait_for(lambda: len(seen) == 2 and len(callers()) == 1)
         with pytest.raises(RuntimeError, match="nobody else can read it"):
             second.next(timeout_seconds=0)
         assert second.revision == 2
-    wait_for(lambda: not callers(), WAIT_SECONDS)
+    wait_for(lambda: not callers())
     assert ends == [] and caplog.text == ""
 
 
@@ -104,7 +104,7 @@ def test_a_forked_child_calls_nothing_and_leaves_the_watch_to_its_parent(client)
     watch = client.watch("/a", on_batch=seen.append)
     assert told_by_child(lambda: [client.put("/a", "1").revision, watch.cancel(), seen]) == "[2, None, []]"
     client.put("/a", "2")
-    wait_for(lambda: [batch.revision for batch in seen] == [2, 3], WAIT_SECONDS)
+    wait_for(lambda: [batch.revision for batch in seen] == [2, 3])
 
 
 def test_a_watch_of_the_cluster_calls_back_too(cluster, client):

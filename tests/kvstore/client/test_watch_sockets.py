@@ -14,7 +14,8 @@ from kvstore import errors
 from kvstore.client import AsyncClient, BlockingWatch, Client
 from kvstore.client.engine.sockets import MOST_UNSENT_FRAMES, Connections
 from kvstore.protocol import MAX_PUBLISHED_BYTES
-from tests.kvstore.client.fake_server import FakeCluster, wait_for
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
 
 PADDING = bytes(1000)
 

@@ -25,6 +25,7 @@ from kvstore.etcd.server.connection import Connection
 from kvstore.etcd.server.http1 import Http1Protocol
 from kvstore.etcd.server.http2 import Http2Protocol
 from kvstore.etcd.server.json_gateway import Gateway
+from tests.harness.waiting import until
 
 WAIT_SECONDS = 30.0
 GOAWAY = 7  # the type of this frame
@@ -167,12 +168,6 @@ def with_served(scenario: Callable[[Served], Awaitable[None]]) -> None:
                 await served.close()
 
     asyncio.run(main())
-
-
-async def until(is_true: Callable[[], object]) -> None:
-    async with asyncio.timeout(WAIT_SECONDS):
-        while not is_true():
-            await asyncio.sleep(0.005)
 
 
 def framed(message: Any) -> bytes:

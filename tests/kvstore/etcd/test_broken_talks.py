@@ -11,6 +11,7 @@ from kvstore.etcd.errors import CANCELLED, TOO_MANY_REQUESTS, UNFINISHED
 from kvstore.etcd.http2.responses import CONNECTION_WINDOW_BYTES
 from kvstore.etcd.proto.messages import PutRequest
 from kvstore.etcd.server import http2, json_gateway
+from tests.harness.waiting import until
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,
@@ -24,7 +25,7 @@ from tests.kvstore.etcd.http2_client import (
     request,
     setting,
 )
-from tests.kvstore.etcd.served_methods import Served, framed, until, with_served
+from tests.kvstore.etcd.served_methods import Served, framed, with_served
 
 INITIAL_WINDOW_SIZE = 4  # the number of this setting
 BROKEN = bytes(Frame(PUSH_PROMISE, 0, 1))  # no client may send it

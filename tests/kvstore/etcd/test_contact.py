@@ -20,8 +20,8 @@ from kvstore.etcd.proto.messages import (
     UnlockRequest,
 )
 from kvstore.etcd.services import lock
+from tests.harness.waiting import until
 from tests.kvstore.etcd.called_front import CalledFront, with_front
-from tests.kvstore.etcd.served_methods import until
 from tests.kvstore.etcd.watch_calls import create, created, put, shown
 
 OBSERVE = "/v3electionpb.Election/Observe"

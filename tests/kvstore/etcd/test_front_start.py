@@ -14,10 +14,10 @@ from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchReq
 from kvstore.etcd.server.server import Server
 from kvstore.etcd.services.health import HealthCheckRequest
 from kvstore.process.listen import bind
+from tests.harness.waiting import until
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.etcd.called_front import CalledFront
 from tests.kvstore.etcd.real_server import status_of
-from tests.kvstore.etcd.served_methods import until
 
 
 @pytest.fixture

@@ -14,7 +14,8 @@ from kvstore.etcd.proto.messages import PutRequest, PutResponse
 from kvstore.etcd.server import http2
 from kvstore.etcd.server.grpc import MOST_REQUEST_BYTES
 from kvstore.etcd.server.http2 import MOST_WAITING_BYTES
-from tests.kvstore.etcd.served_methods import PART, Served, framed, until, with_served
+from tests.harness.waiting import until
+from tests.kvstore.etcd.served_methods import PART, Served, framed, with_served
 
 
 def compressed(message: bytes) -> bytes:

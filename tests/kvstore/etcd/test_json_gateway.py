@@ -10,7 +10,8 @@ import pytest
 
 from kvstore.etcd.errors import UNFINISHED
 from kvstore.etcd.proto.codec import MAX_MESSAGES
-from tests.kvstore.etcd.served_methods import Served, until, with_served
+from tests.harness.waiting import until
+from tests.kvstore.etcd.served_methods import Served, with_served
 
 ECHOED = '{"header":{"revision":"3"}}'
 THREE_BYTES = '{"value":"YWJj"}'

@@ -20,9 +20,10 @@ from kvstore.etcd.server.server import Server
 from kvstore.etcd.services import kv
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.process.listen import bind
+from tests.harness.waiting import until
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.logins import add_users, log_in
-from tests.kvstore.etcd.served_methods import GrpcClient, framed, until
+from tests.kvstore.etcd.served_methods import GrpcClient, framed
 
 RANGE = "/etcdserverpb.KV/Range"
 STREAM = "/etcdserverpb.KV/RangeStream"

@@ -23,10 +23,11 @@ from kvstore.process.listen import AddressUnusable, bind
 from kvstore.process.tls import Certificate, CertificateUnusable
 from tests.actors.backlog import has_room_for
 from tests.actors.name_server import name_server
+from tests.harness.waiting import until
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.http2_client import PREFACE, SETTINGS, Frame, request
 from tests.kvstore.etcd.real_server import AUTHORITY, CERTIFICATES, name_of, trusting, with_server
-from tests.kvstore.etcd.served_methods import GrpcClient, until
+from tests.kvstore.etcd.served_methods import GrpcClient
 
 
 def test_both_versions_of_http_are_served_at_one_port_though_the_first_bytes_come_one_by_one():

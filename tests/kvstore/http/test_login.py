@@ -20,7 +20,7 @@ from kvstore.node.settings import SettingsError, load_settings
 from kvstore.process.tls import Certificate
 from kvstore.protocol_codes import KEY_RANGE, READS
 from kvstore.testing.ports import free_ports
-from tests.kvstore.client.fake_server import wait_for
+from tests.harness.waiting import wait_for
 from tests.kvstore.http.conftest import World
 from tests.kvstore.http.served_site import CERTIFICATES, WAIT_SECONDS, Browser, Site
 
@@ -85,7 +85,7 @@ def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> Non
     boss = site.browser("boss")
     world.root.quotas.set("/hush", keys=1)
     world.root.put("/hush/a", "v")
-    wait_for(lambda: time.sleep(0.1) or "/hush" in repr(boss.ok("cluster")), WAIT_SECONDS)
+    wait_for(lambda: time.sleep(0.1) or "/hush" in repr(boss.ok("cluster")))
     for browser, shows_store in ((site.browser(), False), (site.browser("ann"), True)):
         seen = browser.ok("cluster")
         assert seen["findings"] and "hush" not in repr(seen) and seen["shows_store"] == shows_store
@@ -116,7 +116,7 @@ def test_passwords_are_taken_only_from_the_https_of_the_stated_proxy(world: Worl
     with world.site(proxies=["127.0.0.1"], needs_https=True) as site:
         assert site.browser().log_in("ann").refusal == (403, "unencrypted")
         stranger = site.browser(headers=forwarded | {"x-forwarded-for": "192.0.2.1, 192.0.2.66"})
-        wait_for(lambda: stranger.log_in("ann", "guess").status == 429, WAIT_SECONDS)
+        wait_for(lambda: stranger.log_in("ann", "guess").status == 429)
         assert site.browser(headers=forwarded).log_in("ann").status == 200
 
 
@@ -129,7 +129,7 @@ def test_a_node_serves_logins_over_tls_and_metrics_without_names(world: World) -
             return "assent_up 1" in browser.ok("/metrics")
         return False
 
-    wait_for(lambda: time.sleep(0.1) or is_ready(), WAIT_SECONDS)
+    wait_for(lambda: time.sleep(0.1) or is_ready())
     name, *attributes = browser.log_in("ann").cookie.lower().split("; ")
     assert name.startswith("__host-") and {"httponly", "secure", "samesite=strict", "path=/"} <= {*attributes}
     browser.ok("keys/put", {"key": "/app/tls", "value": "\0" * 1_000_000, "revision": 0})
@@ -161,7 +161,7 @@ def test_handshakes_are_bounded_and_a_certificate_is_renewed(
         with suppress(ConnectionResetError):
             assert silent[0].recv(1) == b""
         install("renewed")
-        wait_for(lambda: "renewed" in served(), WAIT_SECONDS)
+        wait_for(lambda: "renewed" in served())
 
 
 TLS = {"http_tls_cert": str(CERTIFICATES / "server.pem"), "http_tls_key": str(CERTIFICATES / "server.key")}
@@ -232,7 +232,7 @@ def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loop
 
     with subprocess.Popen([*command, f"--listen=0.0.0.0:{port}", *flags]) as process:
         try:
-            wait_for(lambda: time.sleep(0.1) or has_answered(), WAIT_SECONDS)
+            wait_for(lambda: time.sleep(0.1) or has_answered())
         finally:
             process.terminate()
     assert seen["shows_store"] == seen["may_edit"] == is_open

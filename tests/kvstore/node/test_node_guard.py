@@ -19,6 +19,7 @@ from kvstore.node.connection_permissions import OBSERVER_NUMBER, NodeGuard
 from kvstore.node.key_file_watch import KeyFileWatch
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import KEY_RANGE, READS
+from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 10.0
 
@@ -104,10 +105,7 @@ def test_a_bad_file_leaves_the_keys_in_use(guard, tmp_path, monkeypatch, caplog)
     try:
         with caplog.at_level(logging.ERROR):
             path.write_text("kind =")
-            deadline = time.monotonic() + WAIT_SECONDS
-            while "event=key_file_unusable" not in caplog.text:
-                assert time.monotonic() < deadline
-                time.sleep(0.01)
+            wait_for(lambda: "event=key_file_unusable" in caplog.text)
         with pytest.raises(Empty):
             taken.get_nowait()
         changed = guard.keys.rotated()

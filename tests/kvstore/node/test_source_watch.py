@@ -1,7 +1,6 @@
 """A running node tells what is wrong with the source of a restore that may never come."""
 
 import threading
-import time
 
 import pytest
 
@@ -9,6 +8,7 @@ from kvstore.archive.owner import Owner
 from kvstore.node import source_watch
 from kvstore.node.restore_source import NO_BASE_YET, Source
 from kvstore.node.source_watch import STALE_MS, Known, SourceWatch, fault_of
+from tests.harness.waiting import wait_for
 
 OLD, OWN = Owner("old", 1), Owner("own", 2)
 NEW, RESTORED = Known("own"), Known("own", ("old",))
@@ -50,10 +50,7 @@ def test_the_trouble_follows_a_source_that_hangs_fails_and_is_mended(monkeypatch
     watch = SourceWatch("/archive", lambda: answers.wait() and sources[-1], may_be_empty=True)
 
     def until(is_right):
-        give_up_at = time.monotonic() + 30
-        while not is_right(watch.trouble(ARCHIVED)):
-            assert time.monotonic() < give_up_at
-            time.sleep(0.005)
+        wait_for(lambda: is_right(watch.trouble(ARCHIVED)))
 
     watch.on_start()
     try:
