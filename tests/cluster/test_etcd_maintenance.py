@@ -198,9 +198,7 @@ def test_what_members_cannot_do_is_refused_with_a_reason(cluster: ProcessCluster
     with_front(cluster, scenario)
 
 
-def test_a_member_that_died_before_the_first_list_is_listed_with_its_addresses(
-    cluster: ProcessCluster,
-) -> None:
+def test_a_member_that_died_before_the_first_list_is_listed_with_its_addresses(tmp_path: Path) -> None:
     """Its disk is given back to the cluster, too: defragmenting works without it."""
 
     async def scenario(front: Front) -> None:
@@ -217,7 +215,8 @@ def test_a_member_that_died_before_the_first_list_is_listed_with_its_addresses(
         removed = await call(front, "Cluster/MemberRemove", ID=member_number("n3"))
         assert sorted(member.name for member in removed.members) == ["n1", "n2"]
 
-    with_front(cluster, scenario)
+    with ProcessCluster(tmp_path, 3) as cluster:
+        with_front(cluster, scenario)
 
 
 def test_metrics_have_the_names_of_etcd(cluster: ProcessCluster) -> None:

@@ -94,14 +94,27 @@ class World:
             return results
 
 
+def check_that_no_secret_stands_in_the_status_or_the_log(world: World) -> None:
+    """After the last test, the log has all that was refused, and that the users were added."""
+    cluster = world.cluster
+    pairs = [cluster.keys.pair, cluster.keys.root(), *(keys.pair for keys in world.keys.values())]
+    forms = [(key_text(pair.secret), pair.secret.hex(), repr(pair.secret)[2:-1]) for pair in pairs]
+    stored = {user.password.decode() for user in world.root.users.list().users} - {""}
+    log = cluster.log("n1").read_text()
+    said = f"{log} {cluster.status('n1')}"
+    assert "event=user_changed" in log and stored
+    assert not [secret for secret in (*chain(*forms), *stored) if secret in said]
+
+
 @pytest.fixture(scope="module")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     [port] = free_ports(1)
     directory = tmp_path_factory.mktemp("rights")
     with KeyedCluster(directory, 1, ("--etcd", f"127.0.0.1:{port}")) as cluster:
         world = World(cluster, f"http://127.0.0.1:{port}")
-        yield world
-        world.root.close()
+        with world.root:
+            yield world
+            check_that_no_secret_stands_in_the_status_or_the_log(world)
 
 
 def others(allowed: set[str]) -> set[str]:
@@ -350,18 +363,3 @@ def test_each_call_of_etcd_is_refused(world: World) -> None:
                 command = f"stream 1 {path}" if path in streams else path
                 [answer] = answers(world.url, f"{command} {body}", token=token)
                 assert "etcdserver: permission denied" in answer, (name, path)
-
-
-# ---------------------------------------------------------------- what the node says
-
-
-def test_no_secret_stands_in_the_status_or_the_log(world: World) -> None:
-    """The log has what the other tests of this module were refused, and that the users were added."""
-    cluster = world.cluster
-    pairs = [cluster.keys.pair, cluster.keys.root(), *(keys.pair for keys in world.keys.values())]
-    forms = [(key_text(pair.secret), pair.secret.hex(), repr(pair.secret)[2:-1]) for pair in pairs]
-    stored = {user.password.decode() for user in world.root.users.list().users} - {""}
-    log = cluster.log("n1").read_text()
-    said = f"{log} {cluster.status('n1')}"
-    assert "event=user_changed" in log and stored
-    assert not [secret for secret in (*chain(*forms), *stored) if secret in said]

@@ -78,6 +78,7 @@ def tour(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tour]:
         started.assent("keys", "root", "cluster.key", keys="")
         started.assent("user", "add", "web", "--write-prefix", "", "--operate")
         started.assent("user", "password", "web", given="secret\n")
+        started.assent("user", "add", "reader", "--read", "/app", "--write", "/own")
         started.wait_for_servers()
         yield started
         assert "Traceback" not in started.log("n1").read_text()
@@ -96,7 +97,6 @@ def test_a_user_imports_watches_locks_and_saves(tour: Tour) -> None:
 
 
 def test_a_prefix_that_is_more_than_the_own_path_is_refused_with_what_to_write(tour: Tour) -> None:
-    tour.assent("user", "add", "reader", "--read", "/app", "--write", "/own")
     for words, path in ((("get",), "/app"), (("get",), "/own"), (("del",), "/own")):
         said = tour.assent(*words, "--prefix", path, keys="reader.key", code=REFUSED)
         assert f"write {path}/ for the keys below" in said
