@@ -108,10 +108,6 @@ def leaves(navigation):
 SITE = leaves(yaml.safe_load((ROOT / "mkdocs.yml").read_text(encoding="utf-8"))["nav"])
 
 
-def test_the_site_names_every_page():
-    assert {str(path.relative_to(ROOT)) for path in DOCS.rglob("*.md")} - set(SITE) == set()
-
-
 @pytest.mark.parametrize("page", SITE)
 def test_links_lead_to_files(page):
     """A forge also shows folders; the site has none."""

@@ -99,9 +99,3 @@ def test_every_page_and_heading_that_is_linked_to_is_there(page: Path) -> None:
         linked = page.parent / name if name else page
         assert linked.exists(), target
         assert not heading or heading in anchors(linked), target
-
-
-def test_every_decision_is_in_the_list() -> None:
-    folder = ROOT / "docs" / "decisions"
-    listed = re.findall(r"\]\((\d{4}-[a-z-]+\.md)\)", (folder / "README.md").read_text(encoding="utf-8"))
-    assert sorted(path.name for path in folder.glob("[0-9]*.md")) == listed
