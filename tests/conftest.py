@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -15,6 +17,23 @@ if TYPE_CHECKING:
 # A shell ignores SIGINT for what a script runs in the background, and that is inherited.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Images for containers often set this. Then each of some thousand processes would compile its modules anew.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """The plugin that shuffles prints its seed only in the header, which `-q` hides."""
+    seed = config.getoption("random_order_seed", "default:")
+    if config.getoption("random_order_enabled", False) or not seed.startswith("default:"):
+        terminalreporter.line(f"To repeat this order: --random-order-seed={seed.removeprefix('default:')}")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _own_options() -> None:
+    """The options of this run must not reach a pytest that a test starts."""
+    os.environ.pop("PYTEST_ADDOPTS", None)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -29,7 +29,6 @@ FOREIGN_CODE = re.compile(
 )
 
 FILES = python_files(*PACKAGES, "tests", "bench", "examples")
-QUICK = Path("tests/quick.py")  # is no test: it leaves out of `make quick` what `make test` runs
 
 
 def broken_rules(path: Path, code: str) -> Iterator[str]:
@@ -41,7 +40,7 @@ def broken_rules(path: Path, code: str) -> Iterator[str]:
     if not ast.get_docstring(tree):
         yield f"{path}:1: no module docstring"
     for node in ast.walk(tree):
-        for rule in _broken_by(node, in_test=path.parts[0] == "tests" and path != QUICK):
+        for rule in _broken_by(node, in_test=path.parts[0] == "tests"):
             yield f"{path}:{getattr(node, 'lineno', 0)}: {rule}"
 
 

@@ -1,0 +1,68 @@
+"""The plugin that divides the tests between `make test` and `make full`, which runs those marked `full`.
+
+A test gets the marker by its folder, or by the fixture `processes`, or from its author. The marker `smoke`
+keeps it in `make test`. A test with neither marker fails if it starts Python, so `make test` stays short.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+# Nearly every test in these folders starts processes.
+FULL_FOLDERS = [
+    Path(__file__).with_name(name)
+    for name in ("archive", "bench", "cluster", "examples", "greed", "lab", "page", "programs", "testing")
+]
+
+_started: list[object] = []  # the command lines of Python since the present test began
+
+
+@pytest.fixture(scope="session")
+def processes() -> None:
+    """A fixture that starts processes asks for this one, and so marks all its tests as `full`."""
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    in_full_folder = {
+        path: any(map(path.is_relative_to, FULL_FOLDERS)) for path in {item.path for item in items}
+    }
+    for item in items:
+        if (in_full_folder[item.path] or "processes" in item.fixturenames) and not _has(item, "smoke"):
+            item.add_marker(pytest.mark.full)
+
+
+def _has(item: pytest.Item, marker: str) -> bool:
+    return item.get_closest_marker(marker) is not None
+
+
+def _note_python(event: str, arguments: tuple[Any, ...]) -> None:
+    """Other programs, such as git, are quick. Libraries also start them, in whichever test comes first."""
+    if event == "subprocess.Popen" and os.fsdecode(arguments[0]) == sys.executable:
+        _started.append(arguments[1])
+
+
+sys.addaudithook(_note_python)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    _started.clear()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    yield
+    if _started and not _has(item, "full") and not _has(item, "smoke"):
+        pytest.fail(
+            "This test starts Python in another process, which is too slow for `make test`. Mark it with "
+            "@pytest.mark.full. If a fixture starts the process, give that fixture the argument `processes`. "
+            f"The command was: {_started[0]}",
+            pytrace=False,
+        )
