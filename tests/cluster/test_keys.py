@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from bench.encrypted_watcher_storm import connect_again
-from bench.idle_connections import raise_descriptor_limit
+from bench.harness import raise_descriptor_limit
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
 from kvstore.key_files import (

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from bench.idle_connections import raise_descriptor_limit
+from bench.harness import raise_descriptor_limit
 from kvstore import protocol
 from kvstore.client import Client
 from tests.cluster.few_files_node import FEW_FILES

@@ -1,7 +1,4 @@
-"""The same keys written over and over, by a whole node on real files: its disk, log and memory come to rest.
-
-`python -m bench.overwrite` does the same with three processes, and a hundred times as many puts.
-"""
+"""The same keys written over and over, by a whole node on real files: its disk, log and memory come to rest."""
 
 from __future__ import annotations
 
