@@ -1,6 +1,7 @@
 # make run    three nodes on this machine, with their data in ./data/
-# make test   lint, types, documentation and tests
-# Both first make a virtual environment. Only `make fix`, `manifests` and `constraints` change source files.
+# make test   lint, types and the quick tests
+# make help   the other targets
+# A target first makes a virtual environment. Only `make fix`, `manifests` and `constraints` change source files.
 
 # Prefers the system's own Python: distributions build it with profile-guided optimisation, which makes nodes a
 # sixth faster than a Python that was compiled without. To choose another one: make PYTHON=…
@@ -28,7 +29,6 @@ ROUNDS ?= 3
 PYTHONS ?= 3.12 3.13 3.14
 FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections connection_storm \
   encrypted_watcher_storm feature_costs silent_dns archive
-UNITS  := actors raft kvstore recipes paper interaction golden mutants project
 # Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
 # click, because the other tests of the command line need the test runner of click 8.2.
 LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_planes.py raft/test_crc.py kvstore/protocol \
@@ -39,14 +39,14 @@ LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_planes.py raft/tes
 PAGES  := README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs bench/README.md examples/README.md \
   tests/interaction
 
-.PHONY: help run quick test lint types fix docs clean dist sim lab bench campaign \
+.PHONY: help run test full lint types fix docs clean dist sim lab bench campaign \
   venv hooks workflows constraints manifests screenshots newest-etcd
 
 define HELP
 make run       three nodes on this machine until Ctrl-C, with their data in ./data/;
                clients at ports 7001 to 7003, clients of etcd at 2379, 22379 and 32379
-make quick     lint, types, and the fast tests that start no process; two to three minutes
-make test      lint, types, documentation and all tests; up to half an hour
+make test      lint, types and the quick tests; about five minutes
+make full      the documentation, and all tests that `make test` leaves out
 make lint      check Python with ruff and, if npm is installed, JavaScript with Biome
 make fix       let ruff correct and format the source
 make docs      make a site of the documentation, at build/site/index.html
@@ -68,11 +68,11 @@ run: $(VENV)/.run
 	mkdir -p data
 	$(BIN)/honcho start
 
-quick: lint types
-	$(BIN)/python -m pytest -n $(WORKERS) -p tests.quick -m "not slow" $(addprefix tests/,$(UNITS))
+test: lint types
+	$(BIN)/python -m pytest -n $(WORKERS) -m "not full"
 
-test: lint types docs
-	$(BIN)/python -m pytest -n $(WORKERS)
+full: $(VENV)/.test docs
+	$(BIN)/python -m pytest -n $(WORKERS) -m full
 
 lint: $(VENV)/.test $(if $(NPM),$(VENV)/biome/.$(BIOME))
 	$(BIN)/ruff check $(CODE)
@@ -345,7 +345,7 @@ $(VENV)/suites/.made:
 
 $(VENV)/pythons/%/.made: setup.cfg $(CONSTRAINTS)
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
-	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest
+	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest pytest-xdist
 	touch $@
 
 $(VENV)/kubernetes/bin/kube-apiserver:

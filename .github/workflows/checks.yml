@@ -23,7 +23,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - make quick
+          - make test # .ci/run has it, too, but this one answers sooner
           - make workflows
           - .ci/run
     steps:

@@ -46,7 +46,8 @@ jobs:
           - sudo env "PATH=$PATH" make campaign NAME=chart PYTHON="$PYTHON"
         include:
           # This shows early what the next `make constraints` will break, and what a new installation gets.
-          - command: make test CONSTRAINTS=
+          # The order is random, because each test must pass in any.
+          - command: make test full CONSTRAINTS= PYTEST_ADDOPTS=--random-order
             packages: prometheus
           - command: make campaign NAME=model
             packages: spin

@@ -1,6 +1,6 @@
 """docs/three-machines.md, typed from top to bottom on the four hosts of a lab, after the installation.
 
-It needs openssl, curl and etcdctl, so `make test` leaves it out. After a change of the page, run
+It needs openssl, curl and etcdctl, so the suite leaves it out. After a change of the page, run
 
     .venv/bin/python -m pytest tests/docs/three_machines.py
 

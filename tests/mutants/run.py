@@ -43,8 +43,8 @@ TOPS = (
 # For the bugs that no check of their own finds: whatever the suite has for the core and the disk.
 WIDE = ("tests/raft", "tests/actors", "tests/kvstore/node/test_memory_cluster.py")
 CONTROL_SECONDS = 1200.0  # for all checks of all bugs, one after the other
-NARROW_SECONDS = 90.0
-WIDE_SECONDS = 300.0
+NARROW_SECONDS = 200.0  # a check may catch its bug by a wait that gives up after a minute
+WIDE_SECONDS = 400.0
 SEEDS_SECONDS = 240.0
 # The first line of the summary that names a test, and its error in a few words.
 _FAILED = re.compile(

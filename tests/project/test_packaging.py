@@ -68,7 +68,7 @@ def test_what_is_meant_to_be_run_can_be_run(name: str) -> None:
 
 
 def test_the_build_machine_runs_the_tests() -> None:
-    assert re.search(r"^make test\b", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    assert {"test", "full"} <= set(re.findall(r"^make (\w+)", (ROOT / ".ci/run").read_text(), re.MULTILINE))
 
 
 def _procfile() -> list[NodeSettings]:
