@@ -7,9 +7,9 @@ import os
 import sys
 import time
 
-from tests.simulator.campaign import Campaign
+from tests.simulator.campaign import Campaign, usual_shape
 from tests.simulator.run import DEFAULT_SECONDS, Outcome, run_seed
-from tests.simulator.shapes import DRAWN, SHAPES
+from tests.simulator.shapes import SHAPES
 
 
 def main() -> int:
@@ -17,7 +17,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="run this one seed")
     parser.add_argument("--trace", action="store_true", help="with --seed: print every event")
     parser.add_argument(
-        "--shape", choices=SHAPES, default=DRAWN, help="runs of this kind, whatever the seeds draw"
+        "--shape", choices=SHAPES, help="runs of this kind; by default, the nodes of even seeds have --seeds"
     )
     parser.add_argument("--seeds", type=int, default=100, help="how many seeds (default 100)")
     parser.add_argument("--first", type=int, default=1, help="the first of them (default 1)")
@@ -25,7 +25,8 @@ def main() -> int:
     parser.add_argument("--workers", type=int, default=os.cpu_count() or 1, help="processes")
     arguments = parser.parse_args()
     if arguments.seed is not None:
-        return _one(arguments.seed, arguments.seconds, arguments.shape, keep_trace=arguments.trace)
+        shape = arguments.shape or usual_shape(arguments.seed)
+        return _one(arguments.seed, arguments.seconds, shape, keep_trace=arguments.trace)
     campaign = Campaign(
         arguments.first, arguments.seeds, arguments.seconds, arguments.workers, arguments.shape
     )

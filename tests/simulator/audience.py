@@ -23,7 +23,7 @@ from kvstore.client.engine.links import Link
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch, Watches
 from kvstore.watch import streams
-from tests.simulator.cluster import Cluster, SimulatedNode, client_endpoint
+from tests.simulator.cluster import Cluster, SimulatedNode
 from tests.simulator.oracles import Oracles
 from tests.simulator.swarm import Swarm
 from tests.simulator.tracing import Violation
@@ -171,7 +171,7 @@ class Client:
         self._schedule = cluster.schedule
         self._on_turn = on_turn
         self.wire = SimulatedWire(cluster, self)
-        endpoints = [client_endpoint(name) for name in sorted(cluster.nodes)]
+        endpoints = [cluster.client_endpoint(name) for name in sorted(cluster.nodes)]
         rng.shuffle(endpoints)
         self.core = ClientCore(endpoints, self.wire, rng=Random(rng.getrandbits(64)), max_outstanding=64)
         self.core.links.reads_near = endpoints[0] < endpoints[-1]  # every second client
@@ -289,7 +289,7 @@ class Audience:
         return all(spectator.has_seen_all() for spectator in self.spectators)
 
     def check(self) -> None:
-        """Raises Violation unless each watch kept its promises."""
+        """Raises Violation unless each watch kept its promises. After close(), it must have missed nothing."""
         truth = Truth(self.model.compact_revision)
         for revision, key, record in self.model.changes:
             truth.add(revision, key, record)
@@ -299,7 +299,8 @@ class Audience:
             for recorded in spectator.records:
                 counts["watches"] += 1
                 counts["watch batches"] += len(recorded.batches)
-                is_over = recorded is spectator.records[-1] and not spectator.is_stranded()
+                is_last = recorded is spectator.records[-1]
+                is_over = self.is_closing and is_last and not spectator.is_stranded()
                 complaints = complaints_about(recorded, truth, is_over=is_over)
                 if complaints:
                     raise Violation("; ".join(complaints[:MOST_REPORTED]))
@@ -471,7 +472,7 @@ class Spectator:
         """On a node that nobody told of its removal: a learner that was away then, which is a known limit."""
         subscriber = None if self._watch is None else self._watch.subscriber
         node = None if subscriber is None else self._cluster.node_at(subscriber.link.endpoint)
-        if node is None or not node.alive or node.core.is_removed:
+        if node is None or not node.serves or node.core.is_removed:
             return False
         return (
             node.core.leader_id is None

@@ -13,7 +13,7 @@ from functools import partial
 from multiprocessing import get_context
 
 from tests.simulator.run import Outcome, run_seed
-from tests.simulator.shapes import DRAWN
+from tests.simulator.shapes import DRAWN, SEEDED
 
 # What must have happened at least once in a campaign of a few hundred seeds.
 EXPECTED = (
@@ -151,10 +151,18 @@ def missing_coverage(counts: Counter[str]) -> list[str]:
     return missing
 
 
+def usual_shape(seed: int) -> str:
+    return DRAWN if seed % 2 else SEEDED
+
+
+def _run(seed: int, seconds: float, shape: str | None) -> Outcome:
+    return run_seed(seed, seconds, shape=shape or usual_shape(seed))
+
+
 class Campaign:
     """Owned by whoever wants to know."""
 
-    def __init__(self, first: int, count: int, seconds: float, workers: int, shape: str = DRAWN) -> None:
+    def __init__(self, first: int, count: int, seconds: float, workers: int, shape: str | None = None) -> None:
         self._seeds = range(first, first + count)
         self._seconds = seconds
         self._workers = workers
@@ -167,14 +175,14 @@ class Campaign:
         """Every seed; `tell` hears of each when it is done, in order of the seeds."""
         # Spawned, not forked: a process begins with nothing of this one's.
         with ProcessPoolExecutor(self._workers, mp_context=get_context("spawn")) as pool:
-            run = partial(run_seed, seconds=self._seconds, shape=self._shape)
+            run = partial(_run, seconds=self._seconds, shape=self._shape)
             for outcome in pool.map(run, self._seeds, chunksize=4):
                 self._note(outcome)
                 tell(outcome)
 
     def missing(self) -> list[str]:
         """What never happened, or too seldom. In runs of one kind much cannot: of them nothing is missed."""
-        return missing_coverage(self.counts) if self._shape == DRAWN else []
+        return missing_coverage(self.counts) if self._shape is None else []
 
     def _note(self, outcome: Outcome) -> None:
         self.counts.update(outcome.counts)

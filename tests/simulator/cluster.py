@@ -15,7 +15,7 @@ from random import Random
 from typing import cast
 
 from actors import System
-from actors.memory_transport import MemoryFrame
+from actors.memory_transport import MemoryFrame, MemoryTransport
 from actors.transport import PEER_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.node.find_own_cluster import Origin
@@ -52,12 +52,12 @@ class Killed(Exception):
 class SimulatedNode:
     """One member: its disk and clock, and its process while it lives. Owned by the cluster."""
 
-    def __init__(self, name: str, rng: Random) -> None:
+    def __init__(self, name: str, rng: Random, watcher: Watcher) -> None:
         self.name = name
+        self.watcher = watcher
         self.disk = HostileDisk(Random(rng.getrandbits(64)))
         self.storage_id = rng.getrandbits(63)  # of the disk
         self.is_founder = True  # False: it waits to be added
-        self.has_new_disk = False  # it has lost the old one, and was not started since
         self.rng = rng
         self.date_at_start = DATE  # of the run, as this node's calendar has it
         self.life = 0  # counts the starts of the process
@@ -84,7 +84,6 @@ class SimulatedNode:
         self.disk = HostileDisk(Random(self.rng.getrandbits(64)))
         self.storage_id = self.rng.getrandbits(63)
         self.is_founder = True  # its settings still say so
-        self.has_new_disk = True
 
     def forget_founders(self) -> None:
         self.is_founder = False
@@ -94,8 +93,17 @@ class SimulatedNode:
         return self.system is not None
 
     @property
+    def serves(self) -> bool:
+        """It has a core and a store. A node with seeds also runs without them."""
+        return self.system is not None
+
+    @property
+    def data_name(self) -> str:
+        return data_name(self.name, self.storage_id)
+
+    @property
     def leads(self) -> bool:
-        return self.system is not None and self.core.role is Role.LEADER
+        return self.serves and self.core.role is Role.LEADER
 
     @property
     def runs(self) -> bool:
@@ -133,7 +141,7 @@ class Cluster:
 
     def _make_node(self) -> SimulatedNode:
         name = f"n{len(self.nodes) + 1}"
-        node = self.nodes[name] = SimulatedNode(name, Random(self._rng.getrandbits(64)))
+        node = self.nodes[name] = SimulatedNode(name, Random(self._rng.getrandbits(64)), self._watcher)
         for endpoint in (peer_endpoint(name), client_endpoint(name), watch_endpoint(name)):
             self._by_endpoint[endpoint] = node
         return node
@@ -151,6 +159,9 @@ class Cluster:
 
     def node_at(self, endpoint: str) -> SimulatedNode | None:
         return self._by_endpoint.get(endpoint)
+
+    def client_endpoint(self, name: str) -> str:
+        return client_endpoint(name)
 
     def living(self) -> list[SimulatedNode]:
         return [node for node in self.nodes.values() if node.alive]
@@ -191,23 +202,31 @@ class Cluster:
         self._take_turn_at(node, self.schedule.now + node.clock.busy_seconds)
 
     def _build(self, node: SimulatedNode) -> None:
-        swarm = self.swarm
         directory = DataDirectory(directory_of(node.name), f"{CLUSTER_ID:016x}", node.name, files=node.disk)
+        founders = self._founders if node.is_founder else {}
+        origin = Origin(CLUSTER_ID, node.storage_id, founders, node.forget_founders)
+        self._serve(node, settings_of(node.name, self._founders, self.swarm), directory, origin)
+
+    def _transport(self) -> MemoryTransport:
+        limits = replace(LIMITS, peer_frames=8, drain_frames=4) if self.swarm.tiny_queues else LIMITS
+        return self.network.memory.transport(limits)
+
+    def date_of(self, node: SimulatedNode) -> float:
+        return node.date_at_start + self.schedule.now + node.clock.busy_seconds
+
+    def _serve(
+        self, node: SimulatedNode, settings: NodeSettings, directory: DataDirectory, origin: Origin
+    ) -> None:
+        swarm = self.swarm
         storage = directory.open_log(segment_bytes=swarm.segment_bytes, drops_bodies=True)
-        limits = replace(LIMITS, peer_frames=8, drain_frames=4) if swarm.tiny_queues else LIMITS
         node.system = build_system(
-            settings_of(node.name, self._founders, swarm),
-            cast(Storage, WatchedStorage(storage, node, self._watcher)),
-            transport=self.network.memory.transport(limits),
+            settings,
+            cast(Storage, WatchedStorage(storage, node, node.watcher)),
+            transport=self._transport(),
             clock=node.clock,
-            unix_time=lambda: node.date_at_start + self.schedule.now + node.clock.busy_seconds,
+            unix_time=partial(self.date_of, node),
             rng=Random(node.rng.getrandbits(64)),
-            origin=Origin(
-                CLUSTER_ID,
-                node.storage_id,
-                self._founders if node.is_founder else {},
-                node.forget_founders,
-            ),
+            origin=origin,
             fence=directory.fence(),
         )
         actors = {name: cell.actor for name, cell in node.system._by_name.items()}
@@ -220,12 +239,12 @@ class Cluster:
         bound_store(machine, gateway, swarm)
         if swarm.slow_apply:
             node.slow_apply = swarm.slow_apply * node.rng.choice([0.0, 1.0])
-        node.machine = WatchedMachine(machine, node, self._watcher, swarm.busy_apply)
+        node.machine = WatchedMachine(machine, node, node.watcher, swarm.busy_apply)
         applier._machine = applier._store = cast(StoreMachine, node.machine)
         applier._apply_some = partial(node.machine.apply_some, is_time_up=applier._share.is_used_up)
         applier._state_check = StateCheck(node.machine, applier._state_check.fence, check_every=CHECK_EVERY)
         if machine.applied_index:
-            self._watcher.restored(node)
+            node.watcher.restored(node)
 
     def kill(self, node: SimulatedNode, *, power: bool = False) -> None:
         """From outside, between two turns."""
@@ -309,10 +328,11 @@ class Cluster:
             return
         node.clock.busy_seconds = node.applied_seconds = 0.0
         try:
-            node.system.turn(0.0)
+            self._step(node)
         except (PowerLoss, Killed, StorageFailed) as death:
             node.clock.busy_seconds = 0.0
-            self._watcher.died(node)
+            if node.serves:
+                node.watcher.died(node)
             self._died(node, death)
             self.died(node)
             return
@@ -322,12 +342,19 @@ class Cluster:
             raise Violation(f"{node.name} died of {type(error).__name__}: {error}") from error
         busy_seconds, node.clock.busy_seconds = node.clock.busy_seconds, 0.0
         node.busy_until = time + busy_seconds + TURN_SECONDS
-        self._watcher.turned(node)
+        if node.serves:
+            self._judge(node)
+        self._arrange(node)
+
+    def _step(self, node: SimulatedNode) -> None:
+        node.system.turn(0.0)
+
+    def _judge(self, node: SimulatedNode) -> None:
+        node.watcher.turned(node)
         if not node.is_fenced and node.applier._state_check.fence.mark is not None:
             node.is_fenced = True
             self.trace.say(node.name, "fenced", str(node.applier._state_check.fence.mark))
-            self._watcher.fenced(node)
-        self._arrange(node)
+            node.watcher.fenced(node)
 
     def _arrange(self, node: SimulatedNode) -> None:
         system = node.system
@@ -379,7 +406,7 @@ class Cluster:
         if frame.plane == "peer":
             self._look_at(node, frame)
         elif frame.plane == "reply" and node.is_fenced:
-            self._watcher.answered(node, frame.parts[0])
+            node.watcher.answered(node, frame.parts[0])
         if node.sends_left >= 0:
             node.sends_left -= 1
             if node.sends_left < 0:
@@ -391,9 +418,10 @@ class Cluster:
         assert node.system is not None
         for message in node.system._codec.decode_remote(frame.parts[1]):
             self.trace.counts[f"sent {type(message).__name__}"] += 1
-            if self.trace.keep and type(message).__name__ != "Announce":
+            if self.trace.keep and type(message).__name__ not in ("Announce", "Hello"):
                 self.trace.line(node.name, f"to {frame.destination}", summary(message))
-            self._watcher.sent(node, frame.destination, message)
+            if node.serves:
+                node.watcher.sent(node, frame.destination, message)
 
     def _was_sent(self, source: str, turn: float, departs: float) -> bool:
         node = self.nodes.get(source)
@@ -407,6 +435,11 @@ class Cluster:
             listener = self.listeners.get(frame.destination)
             if listener is not None:
                 listener()
+
+
+def data_name(name: str, storage_id: int) -> str:
+    """Promises are those of a data directory, of which a node may have one after the other."""
+    return f"{name}/{storage_id:x}"
 
 
 def peer_endpoint(name: str) -> str:

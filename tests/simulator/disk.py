@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
+from raft.disk.data_directory import ASIDE_NAME
 from raft.disk.durable_end import DURABLE_END_NAME
 from tests.raft.disk import Inode, PowerLoss, SimulatedDisk
 
@@ -73,7 +74,11 @@ class HostileDisk(SimulatedDisk):
         """A file of the log with bytes or a name that a loss of power would take; "" if there is none."""
         for path, inode in self.names.items():
             is_promised = path.suffix == LOG_SUFFIX or path.name.startswith(SNAPSHOT_PREFIX)
-            if is_promised and (inode.unsynced or self.durable_names.get(path) is not inode):
+            if (
+                is_promised
+                and ASIDE_NAME not in path.parts
+                and (inode.unsynced or self.durable_names.get(path) is not inode)
+            ):
                 return str(path)
         return ""
 

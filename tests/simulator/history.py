@@ -8,6 +8,7 @@ revision. The second ignores revisions altogether, so that a wrong revision cann
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from tests.kvstore.state_machine.plain_transaction import is_in
@@ -62,7 +63,8 @@ class Seen:
 class History:
     """Owned by one simulation; its clients add to it in order of their calls."""
 
-    def __init__(self) -> None:
+    def __init__(self, initial: Mapping[bytes, bytes] = {}) -> None:
+        self._initial = initial  # the values of a restored store
         self.operations: list[Seen] = []
         self.undecided = 0  # keys whose history the second check could not decide
 
@@ -145,7 +147,7 @@ class History:
                 and (each.is_done or not each.value or each.value in written)
                 and (action := _action(each, key)) is not None
             ]
-            for part, initial in _parts(operations):
+            for part, initial in _parts(operations, self._initial.get(key)):
                 verdict = check(part, register_step, initial, MOST_STEPS)
                 if verdict is Verdict.NOT_LINEARIZABLE:
                     raise Violation(f"the history of {key!r} is not linearizable ({len(part)} operations)")
@@ -187,13 +189,14 @@ def _action(each: Seen, key: bytes) -> Action | None:
     return Get(values[0] if values else None)
 
 
-def _parts(operations: list[Operation]) -> list[tuple[list[Operation], bytes | None]]:
+def _parts(
+    operations: list[Operation], initial: bytes | None = None
+) -> list[tuple[list[Operation], bytes | None]]:
     """Cut a long history at moments when nothing was under way and the value is certain: after a put that
     overlapped with nothing. Each part has the value with which it begins."""
     ordered = sorted(operations, key=lambda each: each.called)
     parts: list[tuple[list[Operation], bytes | None]] = []
     part: list[Operation] = []
-    initial: bytes | None = None
     latest_return = -math.inf
     for position, each in enumerate(ordered):
         alone_before = latest_return < each.called

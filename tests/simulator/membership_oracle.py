@@ -16,7 +16,7 @@ class MembershipOracle:
 
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
-        self._logged: dict[str, dict[Index, bytes]] = {}  # by node: the configurations in its log
+        self._logged: dict[str, dict[Index, bytes]] = {}  # by data directory: the configurations in its log
         self.committed: list[tuple[Index, Configuration]] = []
 
     def appended(self, node: str, batch: EntryBatch) -> None:
@@ -27,6 +27,15 @@ class MembershipOracle:
         for index, (_, kind, body) in enumerate(batch.entries, batch.first_index):
             if kind == EntryKind.CONFIGURATION:
                 logged[index] = body
+                self._trace.say(node, "configuration logged", f"index={index}")
+
+    def deciding(self, committed_index: Index) -> list[Configuration]:
+        """The last committed configuration, and all that may still follow it."""
+        logged = (each.items() for each in self._logged.values())
+        pending = {body for each in logged for index, body in each if index > committed_index}
+        return [now for _, now in self.committed[-1:]] + [
+            Configuration.decode(body) for body in sorted(pending)
+        ]
 
     def replaced(self, node: str, index: Index) -> None:
         """A snapshot up to `index` is all that this node has."""

@@ -23,6 +23,7 @@ from kvstore.protocol_codes import (
     LEASE_KEEPALIVE,
     LEASE_REVOKE,
     LEASE_TICK,
+    RAISE_RESTORED,
     RAISE_VERSION,
     SWITCH_RULES,
     UPGRADE_NEEDED,
@@ -72,6 +73,8 @@ class StoreModel:
         self.has_new_rules = self._has_version_4 = False
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self._index = 0  # of the command that is being applied
+        self._awaits_raise = False
+        self._id_offset = 0  # of sessions and leases, from the index
         self.repeats = 0  # commands that came again, and must not have had an effect
 
     def now(self, key: bytes) -> Record | None:
@@ -92,10 +95,14 @@ class StoreModel:
     def apply(self, index: int, body: bytes) -> list[Any]:
         """The result that every node must give for this entry."""
         self._index = index
+        if self._awaits_raise:
+            return self._raise(body)
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
             self.has_new_rules |= operation in (SWITCH_RULES, RAISE_VERSION)
             self._has_version_4 |= operation == RAISE_VERSION
+            if operation == RAISE_RESTORED:
+                return [protocol.BAD_REQUEST]  # only the first one counts
             if operation == CLOCK_STEPPED and not self._has_version_4:
                 return [UPGRADE_NEEDED]
             execute = {LEASE_TICK: self._tick, LEASE_EXPIRE: self._expire}.get(operation)
@@ -106,7 +113,7 @@ class StoreModel:
         if operation == WITH_MESSAGE:
             _, operation, *arguments = arguments
         if operation == protocol.OPEN_SESSION:
-            return self._open(index, arguments[0])
+            return self._open(index + self._id_offset, arguments[0])
         if session == 0:
             return self._execute(operation, arguments)
         if session not in self._sessions:
@@ -121,6 +128,19 @@ class StoreModel:
         self._floors[session] = max(self._floors[session], floor)
         result = results[sequence] = self._execute(operation, arguments)
         return result
+
+    def await_raise(self) -> None:
+        """This state is the first of a restored cluster."""
+        self._awaits_raise, self.compact_revision = True, self.revision
+
+    def _raise(self, body: bytes) -> list[Any]:
+        operation, *arguments = msgpack.unpackb(body[1:]) if body[:1] == INTERNAL_BYTE else [None]
+        if operation != RAISE_RESTORED:
+            return [protocol.NO_LEADER]
+        self._awaits_raise = False
+        self.revision = self.compact_revision = max(arguments[0], self.revision + 1)
+        self._id_offset = self.revision - self._index
+        return [protocol.OK, self.revision]
 
     def _open(self, index: int, nonce: bytes) -> list[Any]:
         if nonce in self._nonces:
@@ -231,7 +251,7 @@ class StoreModel:
 
     def _grant(self, ttl_seconds: int, lease: int) -> list[Any]:
         assert not lease, "nobody here chooses an id"
-        lease = self._index
+        lease = self._index + self._id_offset
         while lease in self.leases:
             lease += 1
         granted = self.leases[lease] = Lease(max(2, ttl_seconds), self._index)

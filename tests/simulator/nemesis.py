@@ -185,17 +185,19 @@ class Nemesis:
 
     def see_to_restart(self, node: SimulatedNode) -> None:
         """A supervisor starts it again, after a while; and again, should it die of that."""
+        self._cluster.schedule.after(self._life_seconds(), lambda: self._restart(node))
 
-        def restart() -> None:
-            if self._is_over or node.alive or node.is_lost:
-                return
-            if self._cluster.swarm.crash_points and self._rng.random() < 0.2:
-                node.disk.lay_ambush(self._rng.randint(0, 15), PowerLoss())  # in the midst of its recovery
-            self._cluster.start(node)
-            if not node.alive:
-                self.see_to_restart(node)
+    def _restart(self, node: SimulatedNode) -> None:
+        if not self._may_start(node):
+            return
+        if self._cluster.swarm.crash_points and self._rng.random() < 0.2:
+            node.disk.lay_ambush(self._rng.randint(0, 15), PowerLoss())  # in the midst of its recovery
+        self._cluster.start(node)
+        if not node.alive:
+            self.see_to_restart(node)
 
-        self._cluster.schedule.after(self._life_seconds(), restart)
+    def _may_start(self, node: SimulatedNode) -> bool:
+        return not (self._is_over or node.alive or node.is_lost)
 
     def _lay_ambush(self) -> None:
         """A crash in the middle of a turn: power is lost at a call of the disk, or a frame is the last."""

@@ -51,6 +51,7 @@ class FaultyNetwork:
         self._restamp = swarm.restamp
         self._overtakes = swarm.overtakes
         self.cut: set[Link] = set()  # links between nodes that carry nothing
+        self.link_of: Callable[[MemoryFrame], Link] = lambda frame: (frame.source, frame.destination)
         self.gagged: set[str] = set()  # nodes whose answers and events reach no client
         # Clients whose frames meet a luck of their own, so that they change nothing about that of others.
         self.apart: set[str] = set()
@@ -87,7 +88,7 @@ class FaultyNetwork:
         if frame.plane == "subscribe":
             self._send(frame, turn, departs, departs + BASE_DELAY_SECONDS)  # TCP would repeat it: never lost
             return
-        link = (frame.source, frame.destination)
+        link = self.link_of(frame)
         if link in self.cut:
             self._trace.counts["frame cut off"] += 1
             return
@@ -142,7 +143,7 @@ class FaultyNetwork:
     def _arrive(self, frame: MemoryFrame, turn: float, departed: float) -> None:
         if departed > turn and not self._was_sent(frame.source, turn, departed):
             return
-        if (frame.source, frame.destination) in self.cut:
+        if self.cut and self.link_of(frame) in self.cut:
             self._trace.counts["frame cut off"] += 1
             return
         if frame.plane == "peer" and self._restamp:

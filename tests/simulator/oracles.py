@@ -7,6 +7,7 @@ more than a few times what its nodes cost. The first breach ends the run with a 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgpack
@@ -16,8 +17,8 @@ from kvstore.protocol.admin import split_address
 from raft.core import Role
 from raft.core.entries import EntryBatch, EntryKind, HardState, Index, Recovered, Term
 from raft.core.membership import Configuration
-from raft.core.messages import AppendResponse, RequestVote, VoteResponse
-from tests.simulator.cluster import CHECK_EVERY, Cluster, SimulatedNode
+from raft.core.messages import AppendResponse, InstallSnapshot, RequestVote, VoteResponse
+from tests.simulator.cluster import CHECK_EVERY, Cluster, SimulatedNode, data_name
 from tests.simulator.membership_oracle import MembershipOracle
 from tests.simulator.model import StoreModel
 from tests.simulator.stamping import Stamping
@@ -34,9 +35,10 @@ class KnownEntry(NamedTuple):
 
 
 class Shadow:
-    """What one node's storage was asked to keep, and what of it is promised. Survives its process."""
+    """What one data directory was asked to keep, and what of it is promised. Survives its process."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str, storage_id: int) -> None:
+        self.name, self.storage_id = name, storage_id
         self.durable: list[Term] = []  # terms of the entries from index 1 on, as of the last sync
         self.durable_state = HardState()
         self.terms: list[Term] = []  # the same, with what was appended since
@@ -64,8 +66,15 @@ class Observed:
         self.configuration: Configuration | None = None  # in force at the end of the turn
 
 
+def is_majority(configuration: Configuration, directories: Iterable[tuple[str, int]]) -> bool:
+    """Are these names and storage ids a majority of the voters? A configuration may lack the ids."""
+    addresses = configuration.addresses
+    known = {name: split_address(address)[1] for name, address in addresses.items()}
+    return configuration.has_quorum({name for name, its in directories if known.get(name, 0) in (0, its)})
+
+
 class Oracles:
-    """Owned by one simulation; implements cluster.Watcher."""
+    """Those of one cluster. Owned by one simulation; implements cluster.Watcher."""
 
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
@@ -74,8 +83,7 @@ class Oracles:
         self.membership = MembershipOracle(trace)
         self.times = Timekeeping(self.model)
         self.stamping = Stamping(self.model, trace)
-        self._shadows: dict[str, Shadow] = {}  # by node
-        self._lost: dict[str, Shadow] = {}  # by node: of the last disk that it has lost
+        self._shadows: dict[str, Shadow] = {}  # by data directory
         self._observed: dict[str, Observed] = {}  # by node; of its present life
         self._copies: set[str] = set()  # nodes whose disk is an old copy, from their first start with it on
         self.leaders: dict[Term, str] = {}
@@ -87,12 +95,35 @@ class Oracles:
         self._results: list[bytes | None] = []
         self._revisions: list[int] = []  # of the store, behind each
         self._hashes: dict[Index, bytes] = {}  # of the state machine, by applied index
+        self._restored_at: set[Index] = set()  # where this cluster and those before it began
 
     def shadow(self, node: SimulatedNode) -> Shadow:
-        shadow = self._shadows.get(node.name)
+        shadow = self._shadows.get(node.data_name)
         if shadow is None:
-            shadow = self._shadows[node.name] = Shadow()
+            shadow = self._shadows[node.data_name] = Shadow(node.name, node.storage_id)
         return shadow
+
+    def has_promised(self, name: str, storage_id: int) -> bool:
+        """Has this data directory ever had an entry?"""
+        shadow = self._shadows.get(data_name(name, storage_id))
+        return shadow is not None and bool(shadow.durable)
+
+    def begin_from(self, old: Oracles, index: Index, founder: SimulatedNode, storage_id: int) -> None:
+        """This cluster is a restore of what `old` had applied. Only the founder has that state at first."""
+        for each, (body, result) in enumerate(zip(old.applied_bodies[:index], old._results), 1):
+            if each - 1 in old._restored_at:
+                self._await_raise()
+            self._apply_first(founder, each, body, result)
+        self._await_raise()
+        self.stamping.take_dates(old.stamping)
+        self.committed = [(term, 0) for term, _ in old.committed[:index]]
+        shadow = self._shadows[data_name(founder.name, storage_id)] = Shadow(founder.name, storage_id)
+        shadow.durable, shadow.snapshot_index = self._terms_committed(index), index
+        shadow.durable_state = HardState(shadow.durable[-1], None, index)
+
+    def _await_raise(self) -> None:
+        self._restored_at.add(len(self.applied_bodies))
+        self.model.await_raise()
 
     # -- the disk --------------------------------------------------------------------------------------
 
@@ -102,11 +133,6 @@ class Oracles:
         self.times.recovered(node, recovered.last_index)
         if node.copy_of_term and node.name not in self._copies:
             self._copies.add(node.name)
-            self._take_for_granted(node, recovered)
-            return
-        if node.has_new_disk:
-            node.has_new_disk = False
-            self._lost[node.name] = self.shadow(node)
             self._take_for_granted(node, recovered)
             return
         shadow = self.shadow(node)
@@ -136,18 +162,18 @@ class Oracles:
         shadow.pending = []
         shadow.pending_snapshot = shadow.pending_install = 0
         if is_installed:
-            self.membership.replaced(node.name, len(terms))
-        self.membership.recovered(node.name, len(terms))
+            self.membership.replaced(node.data_name, len(terms))
+        self.membership.recovered(node.data_name, len(terms))
 
     def _take_for_granted(self, node: SimulatedNode, recovered: Recovered) -> None:
-        """The disk is an old copy or empty: what it has forgotten is the trouble, and breaks no promise."""
-        shadow = self._shadows[node.name] = Shadow()
+        """The disk is an old copy: what it has forgotten is the trouble, and breaks no promise."""
+        shadow = self._shadows[node.data_name] = Shadow(node.name, node.storage_id)
         shadow.durable = self._terms_committed(recovered.first_index - 1)
         shadow.durable += [term for term, _, _ in recovered.entries]
         shadow.terms = shadow.durable.copy()
         shadow.durable_state = shadow.state = recovered.hard_state
         shadow.snapshot_index = recovered.snapshot.index if recovered.snapshot is not None else 0
-        self.membership.recovered(node.name, len(shadow.terms))
+        self.membership.recovered(node.data_name, len(shadow.terms))
 
     def _terms_committed(self, index: Index) -> list[Term]:
         return [term for term, _ in self.committed[:index]]
@@ -182,7 +208,7 @@ class Oracles:
         if shadow.pending_install:
             shadow.durable = self._terms_committed(index)
             shadow.terms = shadow.durable.copy()
-            self.membership.replaced(node.name, index)
+            self.membership.replaced(node.data_name, index)
         shadow.snapshot_index = index
         shadow.pending_snapshot = shadow.pending_install = 0
 
@@ -195,7 +221,7 @@ class Oracles:
         if batch is not None:
             self._check_batch(node, shadow, batch)
             shadow.terms[batch.first_index - 1 :] = [term for term, _, _ in batch.entries]
-            self.membership.appended(node.name, batch)
+            self.membership.appended(node.data_name, batch)
             # Not by self.leaders: it may be elected in this very turn, and its own entries come back to it
             # when it was killed before they were in its log.
             core = node.core
@@ -262,6 +288,8 @@ class Oracles:
                     f"{node.name} acknowledges {message.match_index}; on its disk is {len(shadow.durable)}"
                 )
             shadow.acknowledged = max(shadow.acknowledged, (message.term, message.match_index))
+        elif isinstance(message, InstallSnapshot) and not message.offset:
+            self._trace.say(to, "transfer begun", f"from {node.name}")
         elif isinstance(message, VoteResponse):
             # In a later term nobody is voted for in this one any more, so that keeps the promise too.
             promised = HardState(message.term, to)[:2]
@@ -361,7 +389,7 @@ class Oracles:
             self._check_new_leader(node)
         if core.commit_index != seen.commit_index:
             self._check_commit(node, seen)
-        self.membership.check_uncommitted(node.name, len(self.committed))
+        self.membership.check_uncommitted(node.data_name, len(self.committed))
         former, seen.configuration = seen.configuration, core.configuration
         applied = node.applier.applied_index
         # Behind its fence a node passes over what is committed; in this very turn it may have put it up.
@@ -427,10 +455,8 @@ class Oracles:
             raise Violation(f"{node.name} and {known} lead term {core.term}")
         self._trace.say(node.name, "leader", f"term={core.term} last={core.last_index}")
         for index in range(len(self.committed), 0, -1):
-            term, in_term = self.committed[index - 1]
-            if in_term < core.term:
-                if core.log.term_at(index) not in (term, None) or core.last_index < index:
-                    raise Violation(f"{node.name} leads term {core.term} without committed entry {index}")
+            if self.committed[index - 1][1] < core.term:
+                self._check_has(node, index)
                 return
 
     def _check_commit(self, node: SimulatedNode, seen: Observed) -> None:
@@ -454,25 +480,27 @@ class Oracles:
             if term is None:
                 raise Violation(f"{node.name} committed {index}, which nobody has seen committed")
             self.committed.append((term, core.term))
-        self.membership.committed_up_to(node.name, new_from, last)
+        self.membership.committed_up_to(node.data_name, new_from, last)
         term = self.committed[-1][0]
-        holders = [name for name, shadow in self._shadows.items() if shadow.holds(last, term)]
+        # A leader cannot know that a disk was lost after its acknowledgement, so such a disk counts, too.
+        holders = [(each.name, each.storage_id) for each in self._shadows.values() if each.holds(last, term)]
         # What was committed in this turn may have brought the next configuration into force.
         configurations = [core.configuration, seen.configuration or core.configuration]
-        if not any(
-            each.has_quorum(holders + self._lost_holders(each, last, term)) for each in configurations
-        ):
-            raise Violation(f"{node.name} committed {last}; it is on the disks of {holders} only")
+        if not any(is_majority(each, holders) for each in configurations):
+            names = [name for name, _ in holders]
+            raise Violation(f"{node.name} committed {last}; it is on the disks of {names} only")
+        self._check_later_leaders(core.term)
 
-    def _lost_holders(self, configuration: Configuration, index: Index, term: Term) -> list[str]:
-        """A leader cannot know that a disk was lost after its acknowledgement. That is as if it were lost
-        after the commit, for as long as the configuration names that disk and not the new one."""
-        return [
-            name
-            for name, shadow in self._lost.items()
-            if shadow.holds(index, term)
-            and split_address(configuration.addresses.get(name, ""))[1] != self.cluster.nodes[name].storage_id
-        ]
+    def _check_later_leaders(self, committed_in: Term) -> None:
+        """A leader has every entry that an earlier term commits, also if that happens after its election."""
+        for other in self.cluster.nodes.values():
+            if other.leads and other.watcher is self and other.core.term > committed_in:
+                self._check_has(other, len(self.committed))
+
+    def _check_has(self, leader: SimulatedNode, index: Index) -> None:
+        core = leader.core
+        if core.log.term_at(index) not in (self.committed[index - 1][0], None) or core.last_index < index:
+            raise Violation(f"{leader.name} leads term {core.term} without committed entry {index}")
 
     def _check_progress(self, node: SimulatedNode, seen: Observed, former: Configuration | None) -> None:
         """What a leader knows of its peers only grows, and what it sends ahead has a bound.

@@ -223,7 +223,26 @@ def upgrading(swarm: Swarm) -> Swarm:
     )
 
 
+def seeded(swarm: Swarm) -> Swarm:
+    """Three founders with seeds, and mostly further nodes. Runs are long, so clients and other troubles are
+    fewer. Members change by themselves and by commands, and frames have the headers that they were given."""
+    return replace(
+        swarm,
+        size={1: 3, 2: 4, 3: 4, 7: 5}.get(swarm.size, swarm.size),
+        heartbeat_ms=100,
+        election_ms=400,
+        restamp=False,
+        changes=False,
+        clients=min(3, swarm.clients),
+        think_seconds=max(0.2, 2 * swarm.think_seconds),
+        watchers=min(1, swarm.watchers),
+        lessees=min(1, swarm.lessees),
+        calm=swarm.calm * 6,
+    )
+
+
 DRAWN = "drawn"  # as the seed has it
+SEEDED = "seeded"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
@@ -242,6 +261,7 @@ SHAPES: dict[str, Shape] = {
     "plain": plain,
     "reshuffled": reshuffled,
     "restless": restless,
+    SEEDED: seeded,
     "together": all_together,
     "transacting": transacting,
     "upgrading": upgrading,

@@ -33,8 +33,8 @@ class Stamping:
         self._model = model
         self._trace = trace
         self._time_ms: int | None = None  # None: nothing is recorded yet
-        self._stamps: list[tuple[int, int, str] | None] = [None, None]  # by revision: time, cause, message
-        self._made_at = [0.0, 0.0]  # by revision: the true time at which a node applied it first
+        self._stamps: dict[int, tuple[int, int, str] | None] = {1: None}  # by revision: time, cause, message
+        self._made_at = {1: 0.0}  # by revision: the true time at which a node applied it first
         self._floor = 0  # the highest that a node's kept path has had
 
     def note(self, body: bytes, cluster: Cluster) -> None:
@@ -49,11 +49,15 @@ class Stamping:
             self._trace.counts["time of a leader is behind"] += command[-1] < (self._time_ms or 0)
             self._time_ms = max(self._time_ms or 0, command[-1])
         message = command[1] if operation == codes.WITH_MESSAGE else ""
-        while len(self._stamps) <= self._model.revision:
+        if (revision := self._model.revision) not in self._stamps:
             cause = CAUSES.get(operation, BY_WRITE)
-            self._stamps.append(None if self._time_ms is None else (self._time_ms, cause, message))
-            self._made_at.append(cluster.schedule.now)
+            self._stamps[revision] = None if self._time_ms is None else (self._time_ms, cause, message)
+            self._made_at[revision] = cluster.schedule.now
             self._trace.counts["stamps with a message"] += bool(message)
+
+    def take_dates(self, old: Stamping) -> None:
+        """Of the revisions that a restore has brought."""
+        self._made_at = {revision: old._made_at[revision] for revision in self._made_at}
 
     def check_age(self, node: SimulatedNode, cluster: Cluster) -> None:
         """Where monotonic clocks jump, or a slow sync is cut short, nothing can be said."""

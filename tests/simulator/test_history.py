@@ -9,7 +9,7 @@ import pytest
 
 from tests.simulator.history import History, Seen
 from tests.simulator.model import StoreModel
-from tests.simulator.run import Simulation
+from tests.simulator.simulation import Simulation
 from tests.simulator.tracing import Violation
 
 SEED, SECONDS = 11, 4.0

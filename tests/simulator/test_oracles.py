@@ -18,7 +18,7 @@ from tests.simulator.clocks import Schedule
 from tests.simulator.cluster import SimulatedNode
 from tests.simulator.membership_oracle import MembershipOracle
 from tests.simulator.oracles import KnownEntry, Observed, Oracles
-from tests.simulator.run import Simulation
+from tests.simulator.simulation import Simulation
 from tests.simulator.tracing import Trace, Violation
 
 SEED = 3

@@ -18,7 +18,8 @@ from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.transactions import Writing
 from kvstore.store.store import Store
 from tests.simulator.campaign import EXPECTED
-from tests.simulator.run import Simulation, first_failure, merged, passed
+from tests.simulator.run import first_failure, merged, passed
+from tests.simulator.simulation import Simulation
 from tests.simulator.tracing import Violation
 
 SEEDS = 4

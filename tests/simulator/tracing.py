@@ -6,6 +6,7 @@ Lines are kept only if somebody will read them; a run without a reader pays one 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 from raft.core.entries import EntryBatch
 from tests.simulator.clocks import Schedule
@@ -23,10 +24,12 @@ class Trace:
         self.keep = keep
         self.lines: list[str] = []
         self.counts: Counter[str] = Counter()
+        self.heard: Callable[[str, str], None] = lambda node, what: None  # told of each event
 
     def say(self, node: str, what: str, detail: str = "") -> None:
         """An event that is worth a line, and counts for coverage under its name."""
         self.counts[what] += 1
+        self.heard(node, what)
         if self.keep:
             self.line(node, what, detail)
 

@@ -16,7 +16,7 @@ from kvstore.protocol import Refusal, Results
 from kvstore.protocol.history import keep_body, with_message
 from kvstore.protocol.key_paths import below
 from kvstore.protocol_codes import UPGRADE_NEEDED
-from tests.simulator.cluster import Cluster, client_endpoint
+from tests.simulator.cluster import Cluster
 from tests.simulator.history import History, Seen
 from tests.simulator.model import Record
 from tests.simulator.oracles import Oracles
@@ -63,10 +63,11 @@ class Command:
 class Workload:
     """Owns the clients of one run."""
 
-    def __init__(self, cluster: Cluster, oracles: Oracles, rng: Random) -> None:
+    def __init__(self, cluster: Cluster, oracles: Oracles, rng: Random, prefix: str = "c") -> None:
+        """Values have the names of the clients, which begin with `prefix`."""
         self.cluster = cluster
         self.oracles = oracles
-        self.history = History()
+        self.history = History({record[0]: record[1] for record in oracles.model.contents()})
         self.newest_revision = 0  # that any client was told
         self.oldest_revision = 0  # what is older is compacted, some client was told
         self.acknowledged = 0  # writes
@@ -74,7 +75,7 @@ class Workload:
         self.is_kept = False  # a path is, so the new rules hold and writes may carry messages
         self.is_closing = False  # no operation is begun any more
         self.clients = [
-            SimulatedClient(self, f"c{number}", Random(rng.getrandbits(64)))
+            SimulatedClient(self, f"{prefix}{number}", Random(rng.getrandbits(64)))
             for number in range(1, cluster.swarm.clients + 1)
         ]
 
@@ -262,7 +263,7 @@ class SimulatedClient:
     def _send(self, node: str, kind: int) -> None:
         link = self._links.get(node)
         if link is None:
-            link = self._cluster.network.memory.connect_client(client_endpoint(node))
+            link = self._cluster.network.memory.connect_client(self._cluster.client_endpoint(node))
             self._links[node] = link
             self._cluster.listeners[link.name] = lambda: self._receive(node)
         first = self._request_id
