@@ -327,6 +327,7 @@ class Cluster:
         if node.paused:
             return
         node.clock.busy_seconds = node.applied_seconds = 0.0
+        life = node.life
         try:
             self._step(node)
         except (PowerLoss, Killed, StorageFailed) as death:
@@ -342,7 +343,7 @@ class Cluster:
             raise Violation(f"{node.name} died of {type(error).__name__}: {error}") from error
         busy_seconds, node.clock.busy_seconds = node.clock.busy_seconds, 0.0
         node.busy_until = time + busy_seconds + TURN_SECONDS
-        if node.serves:
+        if node.serves and node.life == life:
             self._judge(node)
         self._arrange(node)
 

@@ -14,6 +14,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.protocol.admin import split_address
+from kvstore.protocol.member_notes import note_of
 from raft.core import Role
 from raft.core.entries import EntryBatch, EntryKind, HardState, Index, Recovered, Term
 from raft.core.membership import Configuration
@@ -393,7 +394,7 @@ class Oracles:
         former, seen.configuration = seen.configuration, core.configuration
         applied = node.applier.applied_index
         # Behind its fence a node passes over what is committed; in this very turn it may have put it up.
-        is_fence_due = node.is_fenced or node.is_bent or bool(node.copy_of_term)
+        is_fence_due = node.is_fenced or self._may_be_fenced(node)
         is_in_machine = node.machine.inner.applied_index == applied or is_fence_due
         if applied < seen.applied_index or not is_in_machine:
             raise Violation(f"{node.name} has applied {applied} after {seen.applied_index}")
@@ -415,9 +416,16 @@ class Oracles:
             took = f"{node.applied_seconds:.3f} s in one turn, and may for {most_seconds:.3f}"
             raise Violation(f"{node.name} applied for {took}")
 
+    def _may_be_fenced(self, node: SimulatedNode) -> bool:
+        """Its memory went bad, or its disk is an old copy or was replaced; whatever befell the others."""
+        return node.is_bent or bool(node.copy_of_term) or self.is_replaced(node.name, node.storage_id)
+
+    def is_replaced(self, name: str, storage_id: int) -> bool:
+        committed = self.membership.committed
+        return bool(committed) and committed[-1][1].storage_ids.get(name, storage_id) != storage_id
+
     def fenced(self, node: SimulatedNode) -> None:
-        """Only a node whose memory went bad, or whose disk is an old copy; whatever befell the others."""
-        if not node.is_bent and not node.copy_of_term:
+        if not self._may_be_fenced(node):
             raise Violation(f"{node.name} is fenced, and right: {node.applier._state_check.fence.mark}")
         self.cluster.network.gagged.discard(node.name)
 
@@ -505,10 +513,16 @@ class Oracles:
     def _check_progress(self, node: SimulatedNode, seen: Observed, former: Configuration | None) -> None:
         """What a leader knows of its peers only grows, and what it sends ahead has a bound.
 
-        Only a voter that is a learner from this turn on, and is to vote again, begins anew."""
+        A peer begins anew only if it has another directory, returns from its retirement, or is a learner from
+        this turn on and is to vote again."""
         core = node.core
         for peer in core.configuration.incoming & (former.voters if former is not None else frozenset()):
             seen.matches.pop(peer, None)
+        if former is not None and former is not core.configuration:
+            for peer in former.addresses.keys() & core.configuration.addresses.keys():
+                was, now = former.addresses[peer], core.configuration.addresses[peer]
+                if split_address(was)[1] not in (0, split_address(now)[1]) or note_of(was).retired:
+                    seen.matches.pop(peer, None)
         if seen.match_term != core.term:
             seen.match_term, seen.matches = core.term, {}
         for peer, progress in core.progress.items():

@@ -74,6 +74,8 @@ class Stamping:
     def check(self, node: SimulatedNode) -> None:
         """Reads the node's whole log, as a client would."""
         machine = node.machine.inner
+        if machine.numbering.awaits_raise:
+            return
         [result] = machine.query([log_body(b"\0", b"\0")])
         _, revision, _, following, rows, stamps = msgpack.unpackb(result)
         if any(newer[1] < older[1] for newer, older in pairwise(stamps)):

@@ -155,6 +155,7 @@ class SeededCluster(Cluster):
     def _begin_life(self, node: SeededNode) -> None:
         for _ in range(MOST_LIVES_AT_ONCE):
             node.life += 1
+            node.is_fenced = False  # until its data says so again
             node.disk = node.mounted
             node.disk.on_sync = lambda: self._sync_takes_time(node)
             try:

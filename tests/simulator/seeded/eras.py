@@ -65,8 +65,7 @@ class Era:
         return self.oracles.membership.deciding(len(self.oracles.committed))
 
     def may_give_up(self, name: str, storage_id: int) -> bool:
-        is_replaced = self.configuration.storage_ids.get(name, storage_id) != storage_id
-        return is_replaced or not self.oracles.has_promised(name, storage_id)
+        return self.oracles.is_replaced(name, storage_id) or not self.oracles.has_promised(name, storage_id)
 
 
 def endpoint_of(name: str, era_number: int, port: str) -> str:
