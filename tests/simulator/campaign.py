@@ -162,7 +162,9 @@ def _run(seed: int, seconds: float, shape: str | None) -> Outcome:
 class Campaign:
     """Owned by whoever wants to know."""
 
-    def __init__(self, first: int, count: int, seconds: float, workers: int, shape: str | None = None) -> None:
+    def __init__(
+        self, first: int, count: int, seconds: float, workers: int, shape: str | None = None
+    ) -> None:
         self._seeds = range(first, first + count)
         self._seconds = seconds
         self._workers = workers

@@ -73,7 +73,7 @@ class StoreModel:
         self.has_new_rules = self._has_version_4 = False
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self._index = 0  # of the command that is being applied
-        self._awaits_raise = False
+        self.awaits_raise = False
         self._id_offset = 0  # of sessions and leases, from the index
         self.repeats = 0  # commands that came again, and must not have had an effect
 
@@ -95,7 +95,7 @@ class StoreModel:
     def apply(self, index: int, body: bytes) -> list[Any]:
         """The result that every node must give for this entry."""
         self._index = index
-        if self._awaits_raise:
+        if self.awaits_raise:
             return self._raise(body)
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
@@ -131,13 +131,13 @@ class StoreModel:
 
     def await_raise(self) -> None:
         """This state is the first of a restored cluster."""
-        self._awaits_raise, self.compact_revision = True, self.revision
+        self.awaits_raise, self.compact_revision = True, self.revision
 
     def _raise(self, body: bytes) -> list[Any]:
         operation, *arguments = msgpack.unpackb(body[1:]) if body[:1] == INTERNAL_BYTE else [None]
         if operation != RAISE_RESTORED:
             return [protocol.NO_LEADER]
-        self._awaits_raise = False
+        self.awaits_raise = False
         self.revision = self.compact_revision = max(arguments[0], self.revision + 1)
         self._id_offset = self.revision - self._index
         return [protocol.OK, self.revision]

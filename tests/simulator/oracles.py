@@ -125,6 +125,7 @@ class Oracles:
     def _await_raise(self) -> None:
         self._restored_at.add(len(self.applied_bodies))
         self.model.await_raise()
+        self.times.begin_again()
 
     # -- the disk --------------------------------------------------------------------------------------
 
@@ -340,7 +341,8 @@ class Oracles:
                     f"{node.name}: a command without result, or a result without command: {index}"
                 )
             return
-        self.times.check(index, body, self.cluster.swarm)
+        if not self.model.awaits_raise:
+            self.times.check(index, body, self.cluster.swarm)
         expected = self.model.apply(index, body)
         self._revisions[-1] = self.model.revision
         self.stamping.note(body, self.cluster)

@@ -124,6 +124,10 @@ class Timekeeping:
 
     # -- what they say ---------------------------------------------------------------------------------
 
+    def begin_again(self) -> None:
+        """After a restore, nobody knows from when on the first leader counts."""
+        self._tick_index = 0
+
     def check(self, index: Index, body: bytes, swarm: Swarm) -> None:
         """Of an entry that is applied for the first time anywhere, before the model applies it."""
         if not is_about_leases(body):
