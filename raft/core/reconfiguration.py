@@ -93,6 +93,8 @@ class Reconfiguration:
             )
         if not force:
             self._refuse_unless_safe_for_service(target)
+        elif self._core.storages.own_id is not None:
+            self._refuse_voters_without_log(target)
         for node_id in {*renewed, *replaced}:
             self._catching_up.pop(node_id, None)
             self._leader.progress.pop(node_id, None)  # _append() has the leader make a new one
@@ -119,6 +121,17 @@ class Reconfiguration:
         if core.configuration.is_joint:
             raise ConfigurationRefused(
                 ConfigurationReason.IN_FLIGHT, "the old voters and the new ones still decide together"
+            )
+
+    def _refuse_voters_without_log(self, target: Configuration) -> None:
+        """A node with a storage id gives no vote until its log names it. If an election needed that vote, no
+        leader could ever send it the log."""
+        core, progress = self._core, self._leader.progress
+        told = {node for node, peer in progress.items() if peer.match_index >= core.configurations.last_index}
+        if untold := target.voters - core.configuration.voters - told - {core.node_id}:
+            raise ConfigurationRefused(
+                ConfigurationReason.NOT_CAUGHT_UP,
+                f"{sorted(untold)} may not know that they are members, and must get the log first",
             )
 
     def _refuse_unless_safe_for_service(self, target: Configuration) -> None:

@@ -52,7 +52,7 @@ class Storages:
         if self.is_named_voter or self._node_id in configuration.removed:
             return True
         # A node that its log does not name yet may be taking a lost member's place, and have forgotten that
-        # in a restart. Nobody needs its vote: it becomes a voter only after it has caught up as a learner.
+        # in a restart. Nobody needs its vote: no leader makes it a voter before its log names it.
         return self._node_id in configuration.members and not self.is_replacement
 
     def is_named_in(self, configuration: Configuration) -> bool:

@@ -131,6 +131,19 @@ def test_a_voter_gets_another_storage_only_as_a_learner_and_begins_from_nothing(
     assert core.progress["b"].match_index == 0
 
 
+def test_not_even_force_makes_a_voter_of_a_node_that_would_give_no_vote():
+    core = leader()
+    index = core.propose_configuration(members("ab", "c", c=NEW), force=True)
+    drain(core)
+    core.step("b", AppendResponse(1, index), B)
+    drain(core)
+    with pytest.raises(ConfigurationRefused, match="get the log"):
+        core.propose_configuration(members(c=NEW), force=True)
+    core.step("c", AppendResponse(1, index), NEW)
+    core.propose_configuration(members(c=NEW), force=True)
+    assert "c" in core.configuration.voters
+
+
 def test_a_core_without_a_storage_id_counts_by_name_whatever_the_addresses_look_like():
     core = core_of(members(a=NEW), storage_id=None)
     core.campaign()
