@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
@@ -23,6 +22,7 @@ from tests.faults.damage import flip, flip_snapshot_chunk
 from tests.faults.hard_disk import Image, read_image
 from tests.faults.points import ENTRIES, SEGMENT_HEAD_BYTES, records_in
 from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.waiting import wait_for
 
 SMALL = ("--snapshot-interval-entries", "60", "--trailing-entries", "5")
 PUTS = 100
@@ -38,10 +38,10 @@ def put_all(cluster: ProcessCluster) -> None:
 
 def wait_for_snapshot(log: Path) -> None:
     """One is there, and the first segment was released."""
-    deadline = time.monotonic() + 20
-    while not any(log.glob("snapshot-*-*")) or (log / "0000000001.wal").exists():
-        assert time.monotonic() < deadline, sorted(path.name for path in log.iterdir())
-        time.sleep(0.05)
+    wait_for(
+        lambda: any(log.glob("snapshot-*-*")) and not (log / "0000000001.wal").exists(),
+        lambda: sorted(path.name for path in log.iterdir()),
+    )
 
 
 def check_all(cluster: ProcessCluster, acknowledged: int = PUTS) -> None:
