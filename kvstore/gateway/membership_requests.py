@@ -75,8 +75,9 @@ _TEMPORARY: Final = frozenset(
 )
 # The remedy that the operator is given for a node with one of these roles.
 _WITHOUT_CLUSTER: Final = {
-    "waiting": "if {node} is new, run `assent member add {node} ENDPOINT` at the cluster, with the peer "
-    "endpoint of this node. If it is a member that lost its disk, run `assent member replace {node}`",
+    "waiting": "if {node} has had data, check that its volume is mounted. If {node} is new, run `assent "
+    "member add {node} ENDPOINT` at the cluster, with the peer endpoint of this node. If it is a member that "
+    "lost its disk, run `assent member replace {node}`",
     "removed": "stop {node}. Its name cannot be used again; a node with a new name and directory can join",
 }
 _REMEDIES: Final = {

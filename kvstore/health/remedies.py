@@ -142,9 +142,9 @@ REMEDIES: Final = {
     "restore_source": Remedy(
         "warning",
         "After the loss of all disks, {subject} might not bring the data back",
-        "Let --restore-from name the place to which `assent snapshot schedule --continuous` writes, and give "
-        "{subject} access to it, with its --encryption-key. Take --allow-empty-source out of the settings. "
-        "After a change of settings, restart the nodes one by one.",
+        "Let --restore-from name the place to which `assent snapshot schedule --continuous` writes. If that "
+        "is a disk, check that it is mounted. Give {subject} access to it, with its --encryption-key. Take "
+        "--allow-empty-source out of the settings. After a change of settings, restart the nodes one by one.",
     ),
     "founders_few": Remedy(
         "warning",

@@ -222,9 +222,10 @@ class StoreReplication(ReplicationActor):
         log.error(
             "event=disk_lost reason=%r remedy=%r",
             f"{node} knows {name} with another data directory, {known_storage_id[:16]}; this one is new",
-            f"start {name} on the directory that it had. If it is lost, run `assent member replace {name}`, "
-            "and this node gets all data from the others. If a majority has lost its data, restore a backup, "
-            "or run `assent cluster recover` on the directory of a member that still has its own",
+            f"check that the volume of {name} is mounted, and start it on the directory that it had. If that "
+            f"is lost, run `assent member replace {name}`, and this node gets all data from the others. Only "
+            "if a majority has lost its data for good, restore a backup, or run `assent cluster recover` on "
+            "the directory of a member that still has its own",
         )
         if not blank.waits:
             self._forget_founders()

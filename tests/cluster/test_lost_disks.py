@@ -82,6 +82,7 @@ def test_a_member_that_lost_its_disk_may_join_though_the_cluster_names_it(tmp_pa
         cluster.membership_flags = lambda: {"--join": cluster.client_endpoints[leader]}  # type: ignore[method-assign]
         cluster.start(name)
         cluster.wait_for("the advice", lambda: "disk_lost" in cluster.log(name).read_text())
+        assert f"remedy='check that the volume of {name} is mounted" in cluster.log(name).read_text()
         assert f"{name}\tvoter" in assent(cluster, "member", "replace", name).stdout
         cluster.wait_until_caught_up(name)
 

@@ -102,7 +102,7 @@ def test_a_node_that_starts_without_members_is_told_once_which_command_is_for_wh
     for _ in range(2):
         membership.follow(Configuration(), is_committed=True, is_removed=False)
     [said] = caplog.messages
-    assert "if n1 is new, run `assent member add n1 ENDPOINT`" in said
+    assert "its volume is mounted. If n1 is new, run `assent member add n1 ENDPOINT`" in said
     assert "lost its disk, run `assent member replace n1`" in said
 
 
