@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 
 from actors import Address, ManualClock, System
 from tests.actors.world import DEADLINE_SECONDS, Note, Recorder, World, make_system
+from tests.harness.waiting import wait_for
 
 
 def turn_when_woken(system: System) -> None:
@@ -32,10 +32,10 @@ def test_what_is_posted_from_another_thread_wakes_the_loop_and_keeps_its_order(w
     loop.start()
     for number in range(1000):
         system.post("first", Note(number))
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while len(recorder.numbers()) < 1000 and time.monotonic() < deadline:
-        time.sleep(0.001)
-    system.stop()
+    try:
+        wait_for(lambda: len(recorder.numbers()) >= 1000)
+    finally:
+        system.stop()
     loop.join(DEADLINE_SECONDS)
     assert recorder.numbers() == list(range(1000))
 

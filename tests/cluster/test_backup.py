@@ -6,7 +6,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import psutil
@@ -224,10 +223,8 @@ def test_a_node_that_dies_while_it_is_read_from_leaves_no_file(tmp_path: Path) -
             cwd=ROOT, env=environment(), stderr=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )  # fmt: skip
         partial = tmp_path / "file.partial"
-        deadline = time.monotonic() + 60
-        while psutil.Process(saving.pid).status() != psutil.STATUS_STOPPED:
-            assert time.monotonic() < deadline and saving.poll() is None
-            time.sleep(0.01)
+        wait_for(lambda: psutil.Process(saving.pid).status() in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE))
+        assert saving.poll() is None
         assert partial.stat().st_size > 1 << 20
         cluster.kill(name)
         saving.send_signal(signal.SIGCONT)

@@ -20,6 +20,7 @@ from tests.cluster.growing import GrowingCluster
 from tests.etcd.dialogue import ENVIRONMENT, wait_until_served
 from tests.etcd.repeating import Repeating
 from tests.harness.process_cluster import ROOT
+from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 60.0
 LEADERS_KILLED = 3
@@ -93,11 +94,11 @@ class Lasting:
         return self._file.read_text().splitlines()
 
     def wait_for(self, line: str) -> None:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while line not in self.lines():
-            assert self._process.poll() is None, f"etcdctl {self._words} ended: {self.lines()}"
-            assert time.monotonic() < deadline, f"etcdctl {self._words} printed no {line}: {self.lines()}"
-            time.sleep(0.02)
+        wait_for(
+            lambda: line in self.lines() or self._process.poll() is not None,
+            lambda: f"{line} from etcdctl {self._words}: {self.lines()}",
+        )
+        assert line in self.lines(), f"etcdctl {self._words} ended: {self.lines()}"
 
     def end(self) -> None:
         """A lock is released then, and so is the leadership of an election."""
@@ -203,9 +204,10 @@ class Campaign:
         return "what was there, and a change"
 
     def _wait_for_mirrored(self, key: str, value: str) -> None:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while self._etcdctl([self._other], f"get --print-value-only {key}").strip() != value:
-            assert time.monotonic() < deadline, f"{key} did not become {value} in the mirror"
+        wait_for(
+            lambda: self._etcdctl([self._other], f"get --print-value-only {key}").strip() == value,
+            f"{key} to become {value} in the mirror",
+        )
 
     def a_member_is_removed_and_another_one_added(self) -> str:
         """The one that is removed is the leader, which died."""
@@ -258,16 +260,13 @@ class Campaign:
 
     def _wait_for_place(self, lock: Lasting) -> str:
         """Returns the key of the place in the queue, which is printed once the lock is held."""
-        deadline = time.monotonic() + WAIT_SECONDS
-        while not (lines := lock.lines()):
-            assert time.monotonic() < deadline, "the lock was not acquired"
-            time.sleep(0.02)
-        return lines[0]
+        return wait_for(lock.lines, "the lock")[0]
 
     def _wait_until_queued(self, prefix: str, count: int) -> None:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while len(self._run(f"get --prefix --keys-only {prefix}").split()) < count:
-            assert time.monotonic() < deadline, f"fewer than {count} wait below {prefix}"
+        wait_for(
+            lambda: len(self._run(f"get --prefix --keys-only {prefix}").split()) >= count,
+            f"{count} keys below {prefix}",
+        )
 
     def _kill_leaders(self, watch: Lasting) -> int:
         """Kills one leader after the other, with its front, and starts it again. Returns the number of puts.

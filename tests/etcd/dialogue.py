@@ -15,11 +15,12 @@ import shlex
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 from typing import Any
+
+from tests.harness.waiting import wait_for
 
 ANSWER_SECONDS = 20.0
 # Bytes in all messages. `name` is a text in some, and so has no Base64 below /v3/auth.
@@ -55,14 +56,15 @@ def answers(url: str, command: str, etcdctl: Path | None = None, token: str = ""
 def wait_until_served(url: str) -> None:
     """Raises AssertionError if nothing listens there after a while."""
     host, _, port = url.removeprefix("http://").partition(":")
-    deadline = time.monotonic() + ANSWER_SECONDS
-    while True:
+
+    def listens() -> bool:
         try:
             socket.create_connection((host, int(port))).close()
-            return
         except ConnectionRefusedError:
-            assert time.monotonic() < deadline, f"nothing listens at {url}"
-            time.sleep(0.05)
+            return False
+        return True
+
+    wait_for(listens, f"a server at {url}")
 
 
 def _log_in(url: str, name: str, password: str) -> str:
