@@ -310,7 +310,6 @@ def test_the_end_of_many_topics_is_told_piece_by_piece(world):
     assert sorted(service.subscriptions()[25:]) == [b"\0" + topic for topic in topics]
 
 
-@pytest.mark.slow
 def test_one_key_does_not_take_all_connections(world):
     """Neither those that say something, nor those that never do."""
     service = KeyedService(world, ANY, ANY, TransportLimits(client_connections=4))

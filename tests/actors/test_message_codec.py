@@ -114,7 +114,7 @@ MESSAGES = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @given(st.lists(MESSAGES, max_size=8))
 @settings(max_examples=60, deadline=None)
 def test_messages_come_back_as_they_were_by_both_ways(messages: list[object]) -> None:
@@ -130,7 +130,6 @@ def test_messages_come_back_as_they_were_by_both_ways(messages: list[object]) ->
                 assert type(message.bodies) is list
 
 
-@pytest.mark.slow
 @given(st.lists(MESSAGES, min_size=1, max_size=5))
 @settings(max_examples=30, deadline=None)
 def test_frames_of_single_messages_join_to_the_frame_of_all(messages: list[object]) -> None:
@@ -249,7 +248,6 @@ def test_a_malformed_frame_is_refused(frame: bytes) -> None:
         CODEC.decode_remote(frame)
 
 
-@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=200, deadline=None)
 def test_a_damaged_frame_gives_messages_or_malformed_frame(data: st.DataObject) -> None:

@@ -268,6 +268,7 @@ def test_a_port_is_bound_to_the_address_of_a_name_that_this_machine_has(
     node.close()
 
 
+@pytest.mark.full
 def test_a_peer_is_connected_though_its_name_is_known_late(sockets: SocketWorld, server: NameServer) -> None:
     first, second = Node(sockets, "n1"), Node(sockets, "n2")
     second.system.connect_peer("n1", first.endpoint)

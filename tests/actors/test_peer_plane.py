@@ -270,7 +270,7 @@ def test_a_stopped_peer_stalls_nobody(sockets: SocketWorld) -> None:
         node.close()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("is_idle", [False, True], ids=["busy", "idle"])
 def test_a_peer_that_vanished_without_a_word_is_noticed(sockets: SocketWorld, is_idle: bool) -> None:
     """The kernel breaks a connection whose other end acknowledges nothing, and a new one is made."""
@@ -351,7 +351,6 @@ def test_bulk_is_not_joined_into_frames_that_a_heartbeat_would_wait_behind(
     second.close()
 
 
-@pytest.mark.slow
 def test_more_messages_than_a_frame_may_have_are_split(world: World) -> None:
     first, second = linked(world)
     for number in range(1, 9001):

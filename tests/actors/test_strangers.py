@@ -90,7 +90,6 @@ def changed(data: bytes, position: int, value: int) -> bytes:
     return data[:position] + bytes([value]) + data[position + 1 :]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parts", "reason"),
     [

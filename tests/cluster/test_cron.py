@@ -19,8 +19,6 @@ from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def endpoints(tmp_path_factory):

@@ -38,7 +38,6 @@ async def use(cluster: MixedCluster) -> None:
         assert (await client.get("/app/a")).value == b"1"
 
 
-@pytest.mark.slow
 def test_what_needs_no_record_works_and_the_rest_names_the_old_nodes(tmp_path: Path) -> None:
     cluster = MixedCluster(tmp_path, unpack_program(tmp_path / "released", "0.2.0"))
     cluster.programs["n1"] = ROOT

@@ -40,7 +40,6 @@ def client_of(cluster: KeyedCluster, key: str) -> Client:
     return Client(cluster.endpoints, keys=cluster.directory / key, timeout_seconds=WAIT_SECONDS)
 
 
-@pytest.mark.slow
 def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: Path) -> None:
     with KeyedCluster(tmp_path, 1) as cluster, root_of(cluster) as root:
         assent(cluster, "user", "add", "web", "--write", "/app")
@@ -81,7 +80,6 @@ def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: 
         assert root.get("/app/lock/4d") is None
 
 
-@pytest.mark.slow
 def test_quotas_wait_for_the_last_old_node_and_then_keep_old_nodes_out(tmp_path: Path) -> None:
     released = unpack_program(tmp_path / "released", "0.2.0")
     cluster = MixedCluster(tmp_path, released)

@@ -23,8 +23,6 @@ from tests.etcd.dialogue import wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
 
-pytestmark = pytest.mark.slow
-
 
 class Shared:
     """A node with the users `greedy` and `other`, who may read and write /app."""

@@ -13,7 +13,6 @@ from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ROOT
 
 
-@pytest.mark.slow
 def test_a_node_relays_only_to_nodes_that_know_channels(tmp_path):
     released = unpack_program(tmp_path / "released", "0.3.0")
     cluster = KeyedCluster(tmp_path)

@@ -32,7 +32,6 @@ def post(port: int, path: str, **fields: bytes) -> Any:
         return None
 
 
-@pytest.mark.slow
 def test_a_proxy_and_its_successor_use_the_door(tmp_path: Path) -> None:
     [port] = free_ports(1)
     with ProcessCluster(tmp_path, size=1, arguments=["--etcd", f"127.0.0.1:{port}"]) as cluster:
@@ -46,7 +45,6 @@ def test_a_proxy_and_its_successor_use_the_door(tmp_path: Path) -> None:
             proxy.kill()
 
 
-@pytest.mark.slow
 def test_behind_a_closed_door_the_endpoint_serves(tmp_path: Path) -> None:
     async def main(endpoints: list[str]) -> None:
         parents, door = make_door()

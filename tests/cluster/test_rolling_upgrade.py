@@ -10,7 +10,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -30,6 +29,7 @@ from tests.cluster import steady_client
 from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster
 from tests.golden.releases import LAST_CLUSTER_VERSION, unpack_program
 from tests.harness.process_cluster import ROOT
+from tests.harness.waiting import wait_for
 
 CLIENTS = "released", "present"
 PATHS = "/load", "/locks", "/alive", "/over"
@@ -72,16 +72,13 @@ def wait_for_more(client: Client, load: dict[str, subprocess.Popen[str]], count:
     """Until each client has made this many more turns. The last key that it writes has their number."""
 
     def turns(name: str) -> int:
+        assert load[name].poll() is None, load[name].communicate()[1]
         item = client.get(f"/load/{name}")
         return int(item.value) if item else 0
 
-    for name, process in load.items():
+    for name in load:
         goal = turns(name) + count
-        deadline = time.monotonic() + WAIT_SECONDS
-        while turns(name) < goal:
-            assert process.poll() is None, process.communicate()[1]
-            assert time.monotonic() < deadline, f"{name}: {turns(name)} turns of {goal}"
-            time.sleep(0.01)
+        wait_for(lambda name=name, goal=goal: turns(name) >= goal, f"turn {goal} of {name}")
 
 
 def finish(process: subprocess.Popen[str]) -> dict[str, Any]:
@@ -91,6 +88,7 @@ def finish(process: subprocess.Popen[str]) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.smoke
 def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_notice_nothing(
     tmp_path: Path,
 ) -> None:

@@ -28,6 +28,7 @@ def test_put_get_and_watch_work_on_each_node(tmp_path: Path) -> None:
             assert client.prefix("/app/").count == 3
 
 
+@pytest.mark.smoke
 def test_all_nodes_killed_and_started_again_have_every_acknowledged_put(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster:
         for life in range(3):

@@ -14,7 +14,6 @@ from tests.cluster.purged_secret import SECRET, files_with_secret
 from tests.harness.encrypted_cluster import KeyedCluster
 
 
-@pytest.mark.slow
 def test_who_deleted_a_kept_path_is_named_and_all_but_a_later_write_comes_back(tmp_path):
     def assent(user, *words, expect=0):
         where = "--endpoints", ",".join(cluster.endpoints), "--keys", str(tmp_path / f"{user}.key")
@@ -71,7 +70,6 @@ def test_who_deleted_a_kept_path_is_named_and_all_but_a_later_write_comes_back(t
         assert "value 3" in assent("deploy", "get", "/app/03", "--rev", str(revision - 1))
 
 
-@pytest.mark.slow
 def test_a_plan_is_checked_against_a_quota_above_the_path_of_its_user(tmp_path):
     with KeyedCluster(tmp_path / "cluster", 1) as cluster:
         root_key, key = tmp_path / "root.key", tmp_path / "ann.key"

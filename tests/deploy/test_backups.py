@@ -24,7 +24,7 @@ WAIT_SECONDS = 60
 
 
 @pytest.fixture(scope="module")
-def key(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def key(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Path:
     """Of a client that may read everything. The file also says where the nodes are."""
     directory = tmp_path_factory.mktemp("cluster")
     with KeyedCluster(directory, size=1) as cluster:
@@ -43,6 +43,7 @@ def saves_a_backup(words: list[str], environment: dict[str, str], directory: Pat
     assert saved.startswith("assent-") and told == "last-good.prom"
 
 
+@pytest.mark.full
 def test_the_service_of_systemd(key: Path, tmp_path: Path) -> None:
     [command] = re.findall(r"^ExecStart=\S+ (.+)$", UNIT, re.MULTILINE)
     command = command.replace("${CREDENTIALS_DIRECTORY}", str(key.parent))

@@ -76,6 +76,7 @@ def test_the_node_is_the_process_that_gets_the_signals_and_has_no_privileges() -
     assert int(lines("USER")[-1]) > 0
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_its_health_is_that_of_the_node(has_tls: bool) -> None:
     [check] = lines("HEALTHCHECK")

@@ -138,7 +138,7 @@ def test_pods_go_only_when_they_have_no_vote(api, monkeypatch, ready, roles, cod
     assert asked == wanted
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_first_user_is_made_once_and_stays_removed(api, root, tmp_path):
     assert finish(USERS) == 0
     made = dict(api.secrets["assent-user-shop"])
@@ -158,7 +158,7 @@ def test_a_first_user_is_made_once_and_stays_removed(api, root, tmp_path):
     assert finish(USERS) == 0 and root.users.list().users == []
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_new_cluster_gets_its_users_with_new_keys_though_the_job_is_interrupted(api, root, tmp_path):
     users = USERS | {"ann": {"admin": True, "password": True}}
     api.secrets |= {f"assent-user-{name}": {f"{name}.key": b"of an earlier cluster"} for name in users}
@@ -170,7 +170,7 @@ def test_a_new_cluster_gets_its_users_with_new_keys_though_the_job_is_interrupte
     assert is_right(api.secrets["assent-user-ann"]["password"].decode(), root.users.show("ann").password)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_root_gets_the_password_of_a_secret_and_a_user_that_exists_is_left_alone(api, root, capsys):
     root.users.add("shop", read="/old")
     before = root.users.show("shop")

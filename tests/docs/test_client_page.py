@@ -18,6 +18,7 @@ from tests.harness.process_cluster import ProcessCluster
 PAGE = ROOT / "docs" / "client.md"
 
 
+@pytest.mark.full
 def test_its_code_runs(tmp_path: Path) -> None:
     code = "\n".join(block.text for block in blocks(PAGE) if block.info == "python")
     with ProcessCluster(tmp_path) as cluster:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS
 from tests.etcd.__main__ import assent
 
 
+@pytest.mark.full
 def test_its_program_runs() -> None:
     [program] = [block.text for block in blocks(ROOT / "docs" / "etcd.md") if block.info == "python"]
     with assent() as url:

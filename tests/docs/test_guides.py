@@ -34,6 +34,7 @@ def code_of(page):
     return "\n".join(lines)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", ["from-kazoo", "from-etcd3-and-consul", "actors"])
 def test_its_code_runs(name):
     with FakeCluster() as cluster:
@@ -72,6 +73,7 @@ class Reader:
         wait_for(lambda: "chores" in (self.folder / output).read_text(), f"chores in {output}")
 
 
+@pytest.mark.full
 def test_the_tutorial_shows_what_it_says(tmp_path):
     page = DOCS / "tutorial.md"
     service, caller = (block.text for block in blocks(page) if block.info == "python")

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from kvstore import errors, protocol
 from kvstore.gateway.refusals import CAUSES
 from kvstore.testing.ports import free_ports
@@ -20,6 +22,7 @@ GUIDE = ROOT / "docs" / "library.md"
 TEXT = GUIDE.read_text(encoding="utf-8")
 
 
+@pytest.mark.full
 def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     ports = iter(free_ports(3))
     lines = [""] * TEXT.count("\n")  # so that an error has the line of the guide
@@ -44,6 +47,7 @@ class MyMachine:
 """
 
 
+@pytest.mark.full
 def test_the_readme_shows_how_it_begins(tmp_path: Path) -> None:
     [block] = [block for block in blocks(ROOT / "README.md") if "raft.replica" in block.text]
     [port] = free_ports(1)

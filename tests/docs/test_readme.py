@@ -24,6 +24,7 @@ def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
         yield running
 
 
+@pytest.mark.smoke
 def test_the_tour_shows_what_the_readme_says(cluster: ProcessCluster) -> None:
     check_tour(cluster.client_endpoints, environment(cluster), ROOT)
 
@@ -32,6 +33,7 @@ def python_blocks() -> list[str]:
     return [block.text for block in blocks(README) if block.info == "python"]
 
 
+@pytest.mark.full
 def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "client.put" in text]
     done = subprocess.run(
@@ -46,6 +48,7 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     assert re.search(r"^\d+ b'/app/config/timeout' b'60'$", done.stdout, re.MULTILINE)
 
 
+@pytest.mark.full
 def test_the_example_of_settings_has_ten_lines_and_runs(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "Settings(" in text]
     assert len(example.splitlines()) <= 10
@@ -58,6 +61,7 @@ def test_the_example_of_settings_has_ten_lines_and_runs(cluster: ProcessCluster)
     assert (done.stdout, done.stderr) == ("60.0\n", "")
 
 
+@pytest.mark.full
 def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "zmq.SUB" in text]
     assert len([line for line in example.splitlines() if line]) <= 10

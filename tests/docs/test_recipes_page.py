@@ -19,6 +19,7 @@ PAGES = [DOCS / "recipes.md", *sorted((DOCS / "recipes").glob("*.md"))]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "name",
     [

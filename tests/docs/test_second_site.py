@@ -91,7 +91,7 @@ class Reader:
         return Client(endpoints, keys=self.root_key, timeout_seconds=WAIT_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_first_site_is_gone_and_returns(tmp_path, monkeypatch):
     monkeypatch.delenv("ASSENT_ENDPOINTS", raising=False)
     with FirstSite(tmp_path) as site, ExitStack() as at_end:

@@ -53,6 +53,7 @@ def run(lab: Lab, directory: Path, name: str, command: str) -> tuple[int, str]:
     return process.wait(DEADLINE_SECONDS), log.read_text()
 
 
+@pytest.mark.full
 def test_three_machines_take_six_commands(lab, tmp_path):
     """All machines see one directory here, which stands for the copies of the key files."""
     make_keys, start_node, *others = documented_commands(lab)

@@ -18,6 +18,7 @@ BINARY = find_etcd()
 etcdctl = None if BINARY is None else BINARY.with_name("etcdctl")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("path", [*WITHOUT_NODES, *(ETCDCTL if etcdctl else [])], ids=lambda path: path.stem)
 def test_the_front_answers_as_etcd_did(path):
     async def scenario(called):

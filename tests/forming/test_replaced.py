@@ -10,8 +10,6 @@ from tests.forming import stories
 from tests.forming.simulated import SimulatedWorld
 from tests.forming.world import NAMES, THREE, Seen
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def world() -> SimulatedWorld:
@@ -39,6 +37,7 @@ def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
     world.settle(THREE, ["n4"])
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_retired", [False, True])
 def test_a_node_on_a_replaced_volume_asks_after_the_log_was_compacted(world, is_retired):
     world.start_in_any_order(NAMES[:4])

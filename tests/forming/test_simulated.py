@@ -22,8 +22,6 @@ from tests.forming.simulated import DATA, SimulatedWorld
 from tests.forming.world import NAMES, THREE, Seen
 from tests.simulator.tracing import Violation
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def world() -> SimulatedWorld:
@@ -52,6 +50,7 @@ def aside(world: SimulatedWorld, name: str, copy: str) -> dict:
     }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.parametrize("story", stories.STORIES)
 def test_a_story(story, seed):
@@ -144,6 +143,7 @@ def test_two_inits_at_once_found_one_cluster_and_a_later_one_is_refused(world):
     assert world.ask(Initialise(bytes(16)), "n1")[0] == protocol.CHANGE_REFUSED
 
 
+@pytest.mark.full
 def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_operator(world, caplog):
     stories.begin(world)
     name = next(each for each in THREE if not world.look()[each].leads)
@@ -173,6 +173,7 @@ def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_o
     assert [caplog.text.count(f"event=rebuild_{step} member={name}") for step in ("begun", "done")] == [1, 1]
 
 
+@pytest.mark.full
 def test_nodes_are_rebuilt_one_at_a_time_and_only_beside_a_healthy_majority(world):
     five = NAMES[:5]
     world.is_one_name, world.founders = True, five
@@ -197,6 +198,7 @@ def test_nodes_are_rebuilt_one_at_a_time_and_only_beside_a_healthy_majority(worl
     assert not world.look()[victim].aside
 
 
+@pytest.mark.full
 def test_two_nodes_with_one_name_do_not_take_turns(world):
     stories.begin(world)
     world.start("twin", name="n2")
@@ -246,6 +248,7 @@ def test_a_copy_that_has_met_the_member_takes_its_place_only_by_a_rebuild(world)
     world.check_writes()
 
 
+@pytest.mark.full
 def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_holds_up(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -286,6 +289,7 @@ def test_data_of_another_cluster_is_never_moved(world):
     assert not world.look()["n3"].aside
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("choice", ["add", "demote"])
 def test_a_learner_that_an_operator_has_chosen_is_neither_promoted_nor_retired(world, choice):
     world.start_in_any_order(NAMES[:4])
@@ -313,6 +317,7 @@ def test_an_operators_promotion_is_not_undone(world):
     world.settle(NAMES[:4])
 
 
+@pytest.mark.full
 def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
     world.start_in_any_order(NAMES[:5])
     world.settle(THREE, NAMES[3:5])
@@ -325,6 +330,7 @@ def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
     world.settle(THREE, ["n5"])
 
 
+@pytest.mark.full
 def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(world):
     def restart(name: str, voters: int) -> None:
         world.kill(name)
@@ -342,6 +348,7 @@ def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(worl
     world.settle(NAMES[:4], NAMES[4:])
 
 
+@pytest.mark.full
 def test_a_retired_learner_wakes_nobody_and_gets_no_frames(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])

@@ -78,7 +78,6 @@ def is_offered(line: str) -> bool:
     return bool(now) and accepts_all_calls(signature_of(bracket + rest), signature_of(now))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("record", RECORDS, ids=lambda path: path.stem)
 def test_the_code_offers_all_that_each_release_offered(record: Path) -> None:
     present = set(interface.interface())

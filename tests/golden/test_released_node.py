@@ -17,11 +17,14 @@ from tests.golden.left_cluster import WAIT_SECONDS, LeftCluster
 
 
 @pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0"])
-def left(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
+def left(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, processes: None
+) -> Iterator[LeftCluster]:
     with LeftCluster(tmp_path_factory.mktemp("released"), request.param) as cluster:
         yield cluster
 
 
+@pytest.mark.full
 def test_the_key_files_of_the_release_give_their_rights_and_no_others(left: LeftCluster) -> None:
     with left.client("web") as web, left.client("reader") as reader:
         web.put("/app/now", "written")
@@ -59,6 +62,7 @@ def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> No
                 one_too_many.acquire()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
 def test_history_limits_jobs_archive_and_cache_file_are_whole(tmp_path: Path, version: str) -> None:
     with LeftCluster(tmp_path, version) as left, left.client("root") as client:

@@ -24,7 +24,6 @@ It says what one learns.
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_the_scenario_is_what_happens(path: Path) -> None:
     found = difference(path)

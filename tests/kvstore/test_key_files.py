@@ -184,7 +184,6 @@ def test_a_damaged_line_is_named(tmp_path: Path, line: str, instead: str, found:
     assert found in why_unusable(read_client_keys, path)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.data())
 def test_no_damage_makes_an_error_tell_a_secret(

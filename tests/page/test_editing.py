@@ -17,7 +17,6 @@ from tests.page.login_site import PASSWORD, Person, Site, login_site
 from tests.page.looking import FAINT, MARKUP
 from tests.page.tour import edit_and_undo
 
-pytestmark = pytest.mark.slow
 TYPED = "document.querySelector('textarea').value"
 
 

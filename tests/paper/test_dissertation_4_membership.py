@@ -312,7 +312,6 @@ def test_a_leader_is_not_deposed_by_a_candidate_while_it_has_its_quorum() -> Non
 # -- 4.3: joint consensus --------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delivered", range(16))
 @pytest.mark.parametrize("successor", "bcde")
 def test_a_leader_may_crash_at_any_moment_of_a_joint_change(delivered: int, successor: str) -> None:

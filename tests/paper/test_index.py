@@ -34,7 +34,6 @@ def sections_named(place: str) -> set[str]:
 FILES = sorted(path for path in HERE.glob("test_*.py") if path.name != Path(__file__).name)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "place", sorted({place for each in (*PAPER, *DISSERTATION) for place in each.places})
 )
@@ -44,7 +43,6 @@ def test_every_place_exists(place: str) -> None:
     assert not name or name in functions_of(TESTS / path)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mark", "scenario"),
     [*(("§", each) for each in PAPER), *(("", each) for each in DISSERTATION)],

@@ -6,8 +6,6 @@ import random
 from collections.abc import Sequence
 from itertools import accumulate, pairwise
 
-import pytest
-
 from actors import Actor, Address, Codec, ManualClock, MemoryNetwork, System
 from bench.elections import SPREADS_MS, Trial, measure, percentile, svg, table
 from raft.actor_messages import Campaign, LeaderContact
@@ -77,7 +75,6 @@ def test_a_leader_is_steady_while_its_heartbeats_come_within_the_timeout() -> No
     assert campaigns_of(1, times[49] + 2 * TIMEOUT, late)
 
 
-@pytest.mark.slow
 def test_the_time_without_a_leader_falls_with_the_spread_of_the_timeouts() -> None:
     """Raft §9.3, figure 16: with hardly any randomness elections take seconds, with enough a few messages.
 

@@ -12,6 +12,8 @@ import pytest
 from tests.kvstore.cli.up_ports import free_port_for
 from tests.project.tree import PACKAGES, ROOT
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def site(tmp_path: Path) -> Path:

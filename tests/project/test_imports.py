@@ -428,6 +428,7 @@ def _circles(edges: dict[str, set[str]]) -> Iterator[list[str]]:
         yield from walk(place, [])
 
 
+@pytest.mark.full
 def test_no_folder_imports_another_in_a_circle():
     edges: dict[str, set[str]] = {}
     for path in python_files(*PACKAGES):
@@ -505,6 +506,7 @@ def test_an_actor_of_raft_is_handed_its_chance(path):
             assert node.attr == "Random", f"{path}:{node.lineno}"
 
 
+@pytest.mark.full
 def test_modules_are_loaded_by_name_in_one_place_only():
     """Whatever is loaded by a computed name would pass by the walk above."""
     users = []
@@ -516,6 +518,7 @@ def test_modules_are_loaded_by_name_in_one_place_only():
     assert users == ["kvstore/cli/__init__.py"]
 
 
+@pytest.mark.full
 def test_raft_works_with_nothing_but_python_installed(tmp_path):
     """Every file of `raft` that needs no actors, and the face of the package."""
     alone = [path for path in python_files("raft") if "actors" not in TABLE[room_of(path)].ours]

@@ -101,7 +101,7 @@ def life(disk: SimulatedDisk) -> None:
     data.close()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_power_is_lost_at_any_moment_and_the_log_is_whole() -> None:
     """A file that comes back under its name has all its bytes, or the log would be taken for damaged."""
     whole = SimulatedDisk()
@@ -160,7 +160,6 @@ def compacted(disk: SimulatedDisk, segment_bytes: int) -> None:
         pass
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("segment_bytes", [900, 3000])
 def test_no_name_in_the_middle_goes_before_an_older_one_is_gone_durably(segment_bytes: int) -> None:
     """A log with a gap is refused. Of segments that are given back in steps, and of smaller ones."""

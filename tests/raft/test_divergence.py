@@ -169,7 +169,6 @@ def test_a_state_that_changed_while_nothing_was_applied_is_another() -> None:
     assert a.note(256, 9) == Difference(256, 9, 7)
 
 
-@pytest.mark.slow
 def test_nodes_far_apart_find_an_index_in_common() -> None:
     """However far one lags behind, and however seldom they talk: no more than a few times as far back."""
     rng = Random(5)

@@ -144,7 +144,6 @@ def test_the_power_goes_while_a_start_reads_what_a_killed_process_left() -> None
         assert WriteAheadLog(WAL, disk, WHO).load().last_index in (3, 4)
 
 
-@pytest.mark.slow
 def test_a_tail_that_was_replaced_is_vouched_for_as_it_was_replaced_wherever_the_power_went() -> None:
     """A follower's log ends earlier than before, and is whole: what replaces a tail is one more record."""
     for number in range(60):

@@ -23,7 +23,6 @@ def sample() -> EntryBatch:
     return EntryBatch(7, [(3, EntryKind.NOOP, b""), (3, EntryKind.COMMAND, b"abc"), (5, 2, b"\0" * 9)])
 
 
-@pytest.mark.slow
 @given(st.integers(1, LIMIT - 100), entry_lists)
 def test_what_is_encoded_is_decoded(first_index: int, entries: list[Entry]) -> None:
     batch = EntryBatch(first_index, entries)

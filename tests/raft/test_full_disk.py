@@ -102,7 +102,6 @@ def test_a_full_disk_is_not_asked_again_before_the_next_check() -> None:
     assert node.disk.calls.count("pwrite") == before + 2 * 5  # of the turn, and of the durable end
 
 
-@pytest.mark.slow
 def test_power_is_lost_while_the_reserve_becomes_a_segment() -> None:
     """At every call of it, and whatever comes through. What a taken reserve holds is never believed."""
     for number in range(400):

@@ -38,7 +38,6 @@ def interrupted(disk: SimulatedDisk, entries: int, *, conflicting: bool) -> int:
     return snapshot_index
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("conflicting", [False, True], ids=["log-too-short", "log-differs"])
 @pytest.mark.parametrize("entries", range(1, MOST_ENTRIES))
 def test_a_mark_in_a_segment_of_its_own_does_not_vouch_for_the_entries_that_it_voids(

@@ -130,7 +130,6 @@ class Story:
         return True
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_every_command_ends_once_and_its_end_is_true(seed: int) -> None:
     story = Story(seed)
@@ -162,7 +161,6 @@ def test_every_command_ends_once_and_its_end_is_true(seed: int) -> None:
     assert ends["applied"] > 5 and ends["not applied"] > 20, ends
 
 
-@pytest.mark.slow
 def test_the_stories_have_every_kind_of_end() -> None:
     """Or the test above would hold of a program that says "unknown" to everything."""
     reasons = Counter[str]()

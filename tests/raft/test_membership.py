@@ -50,7 +50,6 @@ def always_overlap(one: Configuration, other: Configuration) -> bool:
 # -- majorities ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(configurations(), configurations())
 def test_any_majorities_of_two_successive_configurations_share_a_node(
@@ -93,7 +92,6 @@ def test_figure_11_a_joint_configuration_needs_both_majorities() -> None:
 # -- what is kept from one to the next -------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(configurations(), configurations())
 def test_who_left_is_remembered_and_addresses_are_those_of_members(
@@ -143,7 +141,6 @@ def test_sets_that_make_no_sense_are_refused_in_any_form(parts: dict[str, object
 # -- bytes -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(configurations(), names)
 def test_bytes_and_back(configuration: Configuration, old: set[str]) -> None:

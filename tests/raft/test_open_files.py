@@ -28,7 +28,6 @@ def no_descriptor(number: int = errno.EMFILE) -> OSError:
     return OSError(number, os.strerror(number))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENFILE])
 @pytest.mark.parametrize("call", OPENING)
 def test_no_call_without_a_descriptor_loses_anything_or_blames_the_disk(call: str, number: int) -> None:

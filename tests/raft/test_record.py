@@ -70,7 +70,6 @@ def test_a_payload_comes_back_as_it_was(payload: bytes) -> None:
     assert data[-1] == data[HEADER_BYTES - 1] == MARK
 
 
-@pytest.mark.slow
 @given(
     st.lists(
         st.sampled_from([bytes(255), bytes(256), bytes(257), bytes(700), b"x", b"\x01" * 300]), max_size=12
@@ -271,7 +270,6 @@ def test_a_flipped_bit_in_the_last_record_is_damage() -> None:
         assert ending(flipped(data, place)) == (Ending.CORRUPT, 1), place
 
 
-@pytest.mark.slow
 def test_a_flipped_bit_among_stuffed_zeros_is_damage() -> None:
     data, places = segment([b"a"], [bytes(2000) + b"\1" + bytes(2000)])
     for place in range(places[1], len(data) - 4096):

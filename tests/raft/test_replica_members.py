@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -25,6 +24,7 @@ from raft.proposer.commands_in_flight import Errand
 from raft.proposer.proposer_actor import DISCONNECT_DELAY_SECONDS
 from raft.replica import Hooks, Replica, ReplicaSettings
 from raft.storage import MemoryStorage
+from tests.harness.waiting import wait_for
 from tests.raft.replicas import Adder, HandCluster
 
 PATIENCE_SECONDS = 10.0
@@ -69,7 +69,6 @@ def test_the_whole_cluster_may_be_exchanged_one_by_one() -> None:
     assert cluster.finish(cluster.leader().ask(b"")) == b"8"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("verb", [Verb.REMOVE, Verb.DEMOTE, Verb.REPLACE, Verb.SET])
 def test_a_change_that_leaves_out_the_leader_is_answered_by_it(verb: Verb, seed: int) -> None:
@@ -128,6 +127,7 @@ def test_what_is_open_at_the_end_is_ended() -> None:
         waiting.outcome()
 
 
+@pytest.mark.full
 def test_a_leader_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
     members = {name: f"ipc://{tmp_path}/{name}" for name in ("n1", "n2", "n3")}
     roles: list[Role] = []
@@ -159,15 +159,13 @@ def test_a_leader_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
 
 
 def leader_of(replicas: dict[str, Replica], term: int) -> Replica:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while time.monotonic() < deadline:
-        for replica in replicas.values():
-            if replica.is_leader and replica.term == term:
-                return replica
-        time.sleep(0.001)
-    raise AssertionError(f"nobody leads in term {term}")
+    return wait_for(
+        lambda: next((each for each in replicas.values() if each.is_leader and each.term == term), None),
+        f"a leader in term {term}",
+    )
 
 
+@pytest.mark.full
 def test_a_replica_that_lost_its_directory_is_not_listened_to_under_its_old_name(tmp_path: Path) -> None:
     """It has forgotten what it voted for and acknowledged (a member with a new disk is a new member)."""
     members = {name: f"ipc://{tmp_path}/{name}.peer" for name in ("n1", "n2", "n3")}

@@ -75,7 +75,6 @@ def test_two_nodes_that_are_restored_alike_differ_in_their_names_only() -> None:
     assert snapshots[0] == snapshots[1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("then", ["all unsynced is lost", "all unsynced is kept", "killed"])
 def test_the_power_is_lost_before_every_call(then: str) -> None:
     """What is left is refused by a node, unless nothing was begun or nothing is missing; and as long as
@@ -111,7 +110,6 @@ def test_the_power_is_lost_before_every_call(then: str) -> None:
     assert refused > 10
 
 
-@pytest.mark.slow
 def test_every_call_fails_once() -> None:
     whole = SimulatedDisk()
     restore(whole)

@@ -382,7 +382,6 @@ steps = st.lists(
 )
 
 
-@pytest.mark.slow
 @given(steps)
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_the_log_and_the_storage_in_memory_agree(

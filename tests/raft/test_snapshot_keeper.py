@@ -88,7 +88,6 @@ def test_a_long_log_is_compacted_in_steps() -> None:
     assert starts == [COMPACTION_STEP_ENTRIES, 2 * COMPACTION_STEP_ENTRIES, last]
 
 
-@pytest.mark.slow
 def test_the_log_that_an_installed_snapshot_replaced_is_given_up_in_steps() -> None:
     bench = Bench(count=2 * COMPACTION_STEP_ENTRIES + 5)
     install(bench, [1] * (2 * COMPACTION_STEP_ENTRIES + 30), term=3)
@@ -209,7 +208,6 @@ def busy_snapshot(turn_seconds: float, log_bytes_per_second: int) -> tuple[float
     raise AssertionError("the snapshot was never finished")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("turn_seconds", [0.001, 0.010, 0.030, 0.060, 0.096])
 def test_a_busy_node_finishes_its_snapshot_before_the_log_outgrows_it(turn_seconds: float) -> None:
     """Its turns are long. With one slice a turn the log would grow many times as large as the state."""

@@ -395,7 +395,6 @@ def test_what_came_since_a_snapshot_stays_until_its_receiver_has_that_too() -> N
 # -- everything at once ----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_random_snapshots_losses_restarts_and_elections(seed: int) -> None:
     """Every node applies one and the same history, whatever is lost, and all agree in the end."""

@@ -73,7 +73,6 @@ def transfer(rng: Random) -> bool:
     return False
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_transfer_comes_to_its_end_whatever_is_late_lost_or_repeated(seed: int) -> None:
     """What was slow arrived after the sender had gone back behind it: it waited for ever (seed 1653 of the

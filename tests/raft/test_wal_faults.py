@@ -62,7 +62,7 @@ def test_the_script_reaches_everything() -> None:
     assert len(recovered.entries) == 25
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     "survives", ["the durable end", "nothing", "everything", "some 1", "some 2", "some 3", "some 4"]
 )
@@ -79,7 +79,6 @@ def test_power_is_lost_before_every_call(survives: str) -> None:
         goes_on(disk, recovered)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_power_is_lost_again_during_recovery(seed: int) -> None:
     broken_recoveries = 0
@@ -100,7 +99,6 @@ def test_power_is_lost_again_during_recovery(seed: int) -> None:
     assert broken_recoveries > CALLS
 
 
-@pytest.mark.slow
 def test_the_process_is_killed_and_what_it_left_in_the_cache_is_made_durable() -> None:
     """A node must not act on what the next power loss takes away."""
     for number in range(CALLS):
@@ -113,7 +111,6 @@ def test_the_process_is_killed_and_what_it_left_in_the_cache_is_made_durable() -
         goes_on(disk, recovered)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("then", ["restart", "power loss"])
 def test_every_call_fails_once(then: str) -> None:
     """After a failure nothing is acknowledged, nothing more is asked of the disk, and a restart is sound.
@@ -140,7 +137,6 @@ def test_every_call_fails_once(then: str) -> None:
         goes_on(disk, recovered)
 
 
-@pytest.mark.slow
 def test_every_write_is_short_once() -> None:
     """The system may say that it wrote less than it was given."""
     writes = undisturbed()[1].calls.count("pwrite")
@@ -160,7 +156,6 @@ def test_every_write_is_short_once() -> None:
     assert writes < stopped < 3 * writes
 
 
-@pytest.mark.slow
 def test_the_disk_is_full_at_any_size() -> None:
     """The node stops with nothing half done, and goes on when there is room again."""
     _, complete = undisturbed()
@@ -209,7 +204,7 @@ def after_crash() -> tuple[Recovered, dict[Path, bytes]]:
     return recover(disk), contents
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("sequence", [1, 2, 3])
 def test_every_byte_decays(sequence: int) -> None:
     """A flipped bit anywhere is found, in the last record too; in unused space it may do no harm.
@@ -236,7 +231,7 @@ def test_every_byte_decays(sequence: int) -> None:
     assert (exact > 0) == (path == last)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_every_bit_of_the_last_turn_decays() -> None:
     _, contents = after_crash()
     path = max(contents)
@@ -249,7 +244,6 @@ def test_every_bit_of_the_last_turn_decays() -> None:
                 load(contents)
 
 
-@pytest.mark.slow
 def test_the_last_records_are_cut_at_every_byte() -> None:
     """Zeros from there on: the prefix is recovered, never an error, never an extra entry."""
     disk = SimulatedDisk()
@@ -340,7 +334,6 @@ def test_a_refusal_changes_nothing_on_the_disk() -> None:
     assert caught.value.index >= header.first_index
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=1200), st.sampled_from([0, 600, 100_000]), st.booleans())
 @settings(max_examples=300, deadline=None)
 def test_random_bytes_are_no_log(junk: bytes, zeros: int, has_head: bool) -> None:
@@ -355,7 +348,7 @@ def test_random_bytes_are_no_log(junk: bytes, zeros: int, has_head: bool) -> Non
     assert recovered == Recovered(HardState(3, "n1", 0), 1, [])
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_random_damage_is_never_believed() -> None:
     """Runs of bytes replaced, moved and zeroed: a refusal, or a state that the log once had as a whole."""
     life, disk = undisturbed()

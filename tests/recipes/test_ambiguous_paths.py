@@ -34,7 +34,6 @@ USES = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("use", USES)
 def test_a_bare_path_is_refused_only_while_it_is_ambiguous(face, use):
     client = face.client()

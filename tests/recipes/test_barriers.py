@@ -70,7 +70,6 @@ def test_rounds_begin_and_end_together(face):
     assert face.do(face.client().prefix, "/rounds").count == 0
 
 
-@pytest.mark.slow
 def test_rounds_go_on_whichever_answer_is_lost(face, unanswered):
     clients = [face.client() for _ in range(2)]
     for client in clients:
@@ -102,7 +101,7 @@ def test_a_round_with_too_few_members_does_not_begin(face):
     assert face.do(face.client().prefix, "/rounds").count == 0
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(face):
     """Nobody is left who deletes the key of the round. Those that leave do it, or those that come."""
     killed = face.begin(DoubleBarrier(face.client(), "/rounds", 2, ttl_seconds=2).acquire)
@@ -115,7 +114,7 @@ def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(face):
     assert face.within(DoubleBarrier(face.client(), "/rounds", 1), lambda held: True).result(WAIT_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_member_that_was_killed_while_it_waited_does_not_count(face):
     client = face.client()
 

@@ -77,7 +77,6 @@ def test_on_change_is_told_of_each_change_and_first_of_what_is_there(face, write
     wait_for(lambda: caplog.text.count("event=callback_failed callback=on_change") == 4)
 
 
-@pytest.mark.slow
 def test_a_reader_never_sees_a_part_of_a_revision_and_never_the_past(face, writer):
     """Two keys are always put together. Reading goes on in a loop while they change, and a leader dies."""
     both = [Operation.put("/app/a", "0"), Operation.put("/app/b", "0")]

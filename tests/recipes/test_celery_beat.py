@@ -69,7 +69,6 @@ def beats(cluster, monkeypatch):
         yield lambda entries, **settings: Beats(stack, cluster, entries, **settings)
 
 
-@pytest.mark.slow
 def test_two_beats_send_a_task_once_for_each_due_time(beats, monkeypatch):
     claim, claimed = Schedule.claim, []
 
@@ -115,7 +114,6 @@ def test_a_send_that_fails_or_is_interrupted_is_shown_and_not_repeated(beats):
     assert two.jobs.get("shop/report").counts == {"ok": 0, "failed": 1, "died": 1} and two.sent == []
 
 
-@pytest.mark.slow
 def test_a_beat_outlasts_an_outage(beats, cluster, monkeypatch, caplog):
     monkeypatch.setattr(celery_beat, "Client", lambda endpoints, keys: Client(endpoints, timeout_seconds=0.2))
     two = beats({"report": {"task": "report", "schedule": 0.1}})

@@ -35,7 +35,6 @@ def test_only_whole_numbers_are_counted(face):
         face.do(Counter(client, "/n").add)
 
 
-@pytest.mark.slow
 def test_no_change_of_several_clients_is_lost(face):
     counters = [Counter(face.client(), "/n") for _ in range(CLIENTS)]
     counted = [face.begin(counter.add) for _ in range(TIMES) for counter in counters]
@@ -59,7 +58,6 @@ def test_a_change_in_between_costs_one_more_request():
     assert (end.value.value, len(asked)) == (31, 4)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("clients", "most_requests"), [(20, 7), (200, 13)])
 def test_those_that_add_at_once_need_few_requests(clients, most_requests, monkeypatch):
     counter, sums = Counter(NoClient(), "/n"), []
@@ -72,7 +70,6 @@ def test_those_that_add_at_once_need_few_requests(clients, most_requests, monkey
     assert requests / clients < most_requests
 
 
-@pytest.mark.slow
 def test_one_that_adds_all_the_time_leaves_room_for_others(monkeypatch):
     counter, added = Counter(NoClient(), "/n"), [0, 0]
 

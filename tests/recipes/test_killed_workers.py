@@ -8,6 +8,8 @@ import signal
 import subprocess
 import sys
 
+import pytest
+
 from kvstore.client import Client
 from kvstore.recipes import Queue, Semaphore
 from tests.harness.process_cluster import ProcessCluster
@@ -30,6 +32,7 @@ with Client() as client:
 """
 
 
+@pytest.mark.full
 def test_others_get_what_they_held(tmp_path):
     with ProcessCluster(tmp_path) as cluster, Client(cluster.endpoints) as client:
         queue, slots = Queue(client, "/queue"), Semaphore(client, "/slots", 2, wait_seconds=WAIT_SECONDS)

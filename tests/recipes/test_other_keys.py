@@ -62,7 +62,6 @@ def test_a_contender_is_named_after_its_own_lease(key, lease, name):
     assert contends(b"/a", KeyValue(key, b"", 1, 1, 1, lease)) == (name == b"/a")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_turns_are_those_of_the_contenders_whatever_lies_between_them(seed):
     rng, store, alive = random.Random(seed), Store(), []
@@ -110,7 +109,6 @@ def test_a_holder_whose_key_is_put_without_its_lease_has_lost_the_lock(face):
     wait_for(held.lost.is_set)
 
 
-@pytest.mark.slow
 def test_a_semaphore_counts_its_holders_beside_large_values(face):
     client = face.client()
     litter(face, client, "/slots")

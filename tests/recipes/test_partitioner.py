@@ -86,7 +86,6 @@ def balance(rng, members):
     return shares
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_each_partition_has_one_owner_while_members_come_and_die(seed):
     rng, store = random.Random(seed), Store()
@@ -161,7 +160,6 @@ def test_two_members_share_and_what_one_gives_up_the_other_gets(face):
     assert set(waiting.result(WAIT_SECONDS)) > {got}
 
 
-@pytest.mark.slow
 def test_each_partition_has_one_owner_whichever_answer_is_lost(face, unanswered):
     clients = [face.client() for _ in range(2)]
     for client in clients:

@@ -110,7 +110,6 @@ def test_a_job_that_could_not_be_deleted_is_renewed_no_more(face, cluster, clien
     cluster.lead("n1")
 
 
-@pytest.mark.slow
 def test_a_job_is_put_and_done_once_whichever_answer_is_lost(face, unanswered):
     client = face.client()
     queue = Queue(client, "/queue")

@@ -181,7 +181,6 @@ def test_a_worker_that_is_late_to_move_a_job_does_not_bring_it_back(client, cloc
     assert client.prefix("/queue").count == 0
 
 
-@pytest.mark.slow
 def test_more_jobs_and_bytes_than_one_transaction_moves(client, clock):
     queue = Queue(client, "/queue")
     for _ in range(3):
@@ -193,7 +192,6 @@ def test_more_jobs_and_bytes_than_one_transaction_moves(client, clock):
     assert client.prefix("/queue").count == 0
 
 
-@pytest.mark.slow
 def test_the_largest_job_waits_and_dies_under_a_long_name_and_a_larger_one_is_refused(client, clock):
     client = client.under("/" + "p" * 2000)
     name = "/" + "q" * 2000
@@ -217,7 +215,6 @@ def test_a_plain_job_may_be_as_large_as_in_the_last_release(client):
         assert len(job.value) == 1_572_000
 
 
-@pytest.mark.slow
 def test_more_delayed_jobs_than_a_transaction_may_look_at(client, clock):
     queue, keys = Queue(client, "/queue"), QueueKeys(b"/queue")
     for batch in range(161):
@@ -230,7 +227,7 @@ def test_more_delayed_jobs_than_a_transaction_may_look_at(client, clock):
     assert queue.counts() == QueueCounts(20_124, 2, 0, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_worker_of_the_last_release_at_the_head_of_the_line_gets_a_delayed_job(
     cluster, client, clock, tmp_path
 ):
@@ -375,7 +372,7 @@ def test_a_full_queue_ends_a_late_job_and_cancels_another(cluster, client, clock
     assert queue.counts() == QueueCounts(0, 0, 0, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_worker_of_version_0_3_does_delayed_and_dead_jobs_of_this_one(cluster, client, tmp_path):
     program = """
 import sys

@@ -66,7 +66,7 @@ def test_there_are_never_more_turns_in_any_period_and_no_fewer_than_allowed(seed
     assert len(turns_ms) == LIMIT * 10
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("waiting", [20, 200])
 def test_a_turn_costs_no_more_requests_if_many_wait(waiting):
     """Each waits by its own clock, so only those that had their turn ask for the next one."""
@@ -81,7 +81,6 @@ def test_a_turn_costs_no_more_requests_if_many_wait(waiting):
     assert asked / (LIMIT * 5) < 5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("callers", "most_requests"), [(20, 7), (200, 13)])
 def test_those_that_ask_for_their_first_turn_at_once_need_few_requests(callers, most_requests, monkeypatch):
     limit = RateLimit(NoClient(), "/rate", LIMIT)
@@ -134,7 +133,6 @@ def test_wrong_limits(face):
             RateLimit(client, "/rate", 1, seconds)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_turns_that_are_given_back_go_to_others_and_never_exceed_the_limit(seed):
     """Ten times as many callers come as may pass, and each gives up after a while."""
@@ -156,7 +154,6 @@ def test_turns_that_are_given_back_go_to_others_and_never_exceed_the_limit(seed)
     assert len(turns_ms) >= LIMIT * 9
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_a_free_turn_is_the_earliest_that_keeps_the_limit(seed):
     rng = random.Random(seed)

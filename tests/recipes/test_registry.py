@@ -195,7 +195,6 @@ def test_an_instance_comes_and_goes_whichever_answer_is_lost(face, other, unansw
         assert registered(other) == {} and other.leases().ids == []
 
 
-@pytest.mark.slow
 def test_several_clients_register_at_once(face, other):
     """Each has an address of its own, and takes over another one from the others."""
 
@@ -264,7 +263,6 @@ def waiting(client):
     return client.prefix("/services//", sort_by="create").items
 
 
-@pytest.mark.slow
 def test_the_end_of_an_instance_wakes_two_others_however_many_wait(face, cluster, other):
     """As many programs were started at one address. Each has it once more, in the order of waiting."""
     services, count = Registry(face.client(), "/services", ttl_seconds=3600), 20
@@ -362,6 +360,7 @@ sys.stdin.readline()
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("end", ["exit", "kill"])
 def test_a_program_that_ends_leaves_at_once_and_one_that_is_killed_with_its_lease(cluster, other, end):
     program = subprocess.Popen(
@@ -424,7 +423,7 @@ def test_what_is_no_name_is_refused(face):
         face.do(Registry(face.client(endpoints=endpoints, timeout_seconds=0.1), "/x").register, "a", "h")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_an_instance_whose_check_hangs_is_withdrawn_until_the_check_answers(face):
     client, responds = face.client(), threading.Event()
     responds.set()

@@ -32,7 +32,6 @@ def jobs(cluster):
         yield Jobs(client)
 
 
-@pytest.mark.slow
 def test_each_due_time_is_run_once_by_one_of_the_workers(face):
     runs = []
     schedules = [Schedule(face.client(), "job", 0.1, missed="all") for _ in range(3)]
@@ -89,7 +88,6 @@ def test_a_run_stops_its_own_schedule_and_a_closed_client_ends_another(face, job
     assert face.do(second.wait, wait_seconds=WAIT_SECONDS)
 
 
-@pytest.mark.slow
 def test_a_worker_starts_during_an_outage(face, cluster):
     cluster.lead(None)
     ran = threading.Event()
@@ -142,7 +140,7 @@ def test_wrong_arguments_are_refused_at_once(cluster):
         Schedule(AsyncClient(cluster.endpoints), "job", 1)(coroutine)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monkeypatch):
     """Each worker has a hundred. With `make campaign NAME=schedules`, each has all thousand, and idles
     for over a minute."""

@@ -12,8 +12,6 @@ from kvstore.recipes import Jobs
 from tests.recipes.faces import WAIT_SECONDS
 from tests.recipes.timed_cluster import TimedCluster
 
-pytestmark = pytest.mark.slow
-
 # The job goes on only once the program's end has stopped the schedule, and then asks for another run.
 THREADS = """
 import sys, threading, time
@@ -66,6 +64,7 @@ def end_of(program, exit_seconds):
         return Jobs(client).get("job"), done.stderr
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "program",
     [THREADS, TASKS, CLOSED_BY_A_HANDLER, BESIDE_A_THREAD],
@@ -77,6 +76,7 @@ def test_a_program_finishes_its_run_and_claims_no_other(program):
     assert "Traceback" not in said and "run_abandoned" not in said
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("program", [THREADS, TASKS], ids=["threads", "tasks"])
 def test_a_run_that_takes_too_long_is_logged_and_released(program):
     job, said = end_of(program, "0.05")

@@ -138,7 +138,6 @@ def keys(face, client):
     return face.do(client.prefix, "/x").items
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", RECIPES)
 def test_several_clients_at_once(face, client, name):
     uses = Uses(face, RECIPES[name])
@@ -148,7 +147,6 @@ def test_several_clients_at_once(face, client, name):
     uses.check(client, tokens)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", RECIPES)
 def test_an_answer_is_lost_whichever_it_is(face, client, cluster, name):
     """The write was carried out, and is asked for again: it must not count twice."""
@@ -160,7 +158,6 @@ def test_an_answer_is_lost_whichever_it_is(face, client, cluster, name):
     uses.check(client, tokens)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", RECIPES)
 def test_the_leader_is_killed_after_it_committed(face, client, cluster, name):
     uses = Uses(face, RECIPES[name])
@@ -187,7 +184,6 @@ def lease_of(held):
     return getattr(held, "_held", held)._lease
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", HOLDERS)
 def test_a_holder_stands_still_for_longer_than_its_lease_lasts(face, client, name):
     """Another one has its turn, and what the former holder does afterwards changes nothing."""
@@ -209,7 +205,6 @@ def test_a_holder_stands_still_for_longer_than_its_lease_lasts(face, client, nam
     face.do(getattr(successor, recipe.finish))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["WriteLock", "ReadLock", "Semaphore", "Queue"])
 def test_a_client_is_killed_while_it_holds_and_another_while_it_waits(face, client, name):
     """The cluster ends their leases, and all others have their turn."""

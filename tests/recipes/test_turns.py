@@ -39,7 +39,6 @@ def contend(seed, make, check):
     return wakes / ends
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_as_many_hold_a_semaphore_as_it_has_slots_in_the_order_of_asking(seed):
     semaphore = Semaphore(NoClient(), "/slots", SIZE)
@@ -50,7 +49,6 @@ def test_as_many_hold_a_semaphore_as_it_has_slots_in_the_order_of_asking(seed):
     assert contend(seed, lambda rng: semaphore._places(), check) < 2.0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_readers_share_a_lock_writers_do_not_and_nobody_overtakes_a_writer(seed):
     together = []
@@ -69,7 +67,6 @@ def test_readers_share_a_lock_writers_do_not_and_nobody_overtakes_a_writer(seed)
     assert max(together) > 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_each_job_has_one_worker_while_there_are_free_workers_and_no_job_is_lost(seed):
     rng, store = random.Random(seed), Store()
@@ -143,7 +140,6 @@ in_any_order = pytest.mark.parametrize(
 )
 
 
-@pytest.mark.slow
 @in_any_order
 def test_those_that_wait_for_a_barrier_wake_a_few_times_in_whatever_order_it_is_left(
     order, most_wakes, monkeypatch
@@ -154,7 +150,6 @@ def test_those_that_wait_for_a_barrier_wake_a_few_times_in_whatever_order_it_is_
     assert wakes_of(waiting, holders, order, monkeypatch) <= most_wakes
 
 
-@pytest.mark.slow
 @in_any_order
 def test_readers_wake_a_few_times_in_whatever_order_the_writers_before_them_end(
     order, most_wakes, monkeypatch

@@ -14,6 +14,8 @@ from kvstore.watch.watch_plane import WatchPlane
 from raft.applier.applier_actor import ApplierActor
 from tests.simulator.run import first_failure, passed
 
+pytestmark = pytest.mark.full
+
 SECONDS = 3.0
 MOST_SEEDS = 90
 

@@ -7,8 +7,12 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.project.tree import ROOT
 from tests.simulator.run import run_seed
+
+pytestmark = pytest.mark.full
 
 SEED, SECONDS = 11, 3.0
 

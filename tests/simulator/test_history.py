@@ -33,6 +33,7 @@ def done(history: History, kind: str) -> list[Seen]:
     return found
 
 
+@pytest.mark.full
 def test_what_a_run_showed_passes() -> None:
     history, model = fresh()
     history.check(model)
@@ -40,6 +41,7 @@ def test_what_a_run_showed_passes() -> None:
     assert not history.undecided
 
 
+@pytest.mark.full
 def test_a_read_that_shows_another_record_of_its_key_is_found() -> None:
     history, model = fresh()
     reads = [each for each in done(history, "get") if each.records]

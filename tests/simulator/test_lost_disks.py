@@ -11,6 +11,7 @@ SEEDS_PER_GROUP = 6
 SECONDS = 10.0
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_lost_disks_are_replaced_and_nothing_that_was_acknowledged_is_lost(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP

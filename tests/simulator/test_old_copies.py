@@ -14,6 +14,7 @@ SEEDS_PER_GROUP = 4
 SECONDS = 5.0
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_f13_a_node_on_an_old_copy_fences_itself_while_the_same_leader_leads(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP

@@ -93,6 +93,7 @@ def sessions_that_remember_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Sessions, "admit", admit)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

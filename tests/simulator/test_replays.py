@@ -20,6 +20,7 @@ from tests.simulator.workload import Workload
 SEED, SECONDS = 3, 0.5
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_failure_prints_the_command_that_runs_it_again(
     shape: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -65,6 +66,7 @@ def test_an_error_before_a_run_begins_is_a_failure_of_its_seed_too(monkeypatch: 
     assert outcome.report.startswith(f"seed {SEED} failed: KeyError: 'stumbled'\n  replay: ")
 
 
+@pytest.mark.full
 def test_shapes_differ_and_so_do_their_runs() -> None:
     """The names stand for different things, among which is what makes a stream take its time."""
     swarms = {run_seed(SEED, 0.0, shape=name).swarm for name in SHAPES}

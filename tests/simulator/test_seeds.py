@@ -1,6 +1,7 @@
 """Two hundred seeds of the simulator: nothing wrong may happen, and all that is right must, after healing.
 
 A seed that fails names the command that replays it with its trace. In groups, which run beside each other.
+`make test` has the first group.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ SECONDS = 3.0
 RARE = 20
 
 
-@pytest.mark.parametrize("group", range(GROUPS))
+@pytest.mark.parametrize("group", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, GROUPS))])
 def test_seeds_pass(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP
     outcomes = passed(range(first, first + SEEDS_PER_GROUP), SECONDS)

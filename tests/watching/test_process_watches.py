@@ -15,6 +15,8 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
+
 from kvstore import protocol
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.client.blocking.watch import BlockingWatch
@@ -270,6 +272,7 @@ def events_without_before(records: list[Recorded], truth: Truth) -> Counter[bool
     )
 
 
+@pytest.mark.full
 def test_h1_h2_h3_watches_keep_their_promises_while_nodes_are_killed(tmp_path: Path) -> None:
     with ExitStack() as stack:
         cluster = stack.enter_context(ProcessCluster(tmp_path))

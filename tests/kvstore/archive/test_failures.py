@@ -364,6 +364,7 @@ def test_an_archiver_that_saves_nothing_of_use_ends(running, prefix):
         running.service.run(0.2)
 
 
+@pytest.mark.full
 def test_an_archiver_that_is_stuck_in_a_call_ends(running, monkeypatch):
     monkeypatch.setattr(service, "END_SECONDS", 0)
     is_stuck, is_freed = threading.Event(), threading.Event()

@@ -30,7 +30,6 @@ def check_all_that_is_listed(world):
     assert store_at(replay, None).machine.digest() == world.machine.digest()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_two_archivers_that_are_killed_at_any_write_leave_one_unbroken_span(seed):
     world = World(seed=seed, span_seconds=3 * HOUR)
@@ -150,7 +149,7 @@ def test_a_cluster_that_began_anew_with_the_same_id_cannot_write_to_the_archive(
     assert world.place.files == files
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_small_pieces_are_merged_and_no_entry_is_written_often():
     world = World()
     world.save()

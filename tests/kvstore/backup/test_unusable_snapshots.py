@@ -76,7 +76,6 @@ def restore(file: Path, target: Path, expect: int) -> str:
 # ---------------------------------------------------------------- salvage
 
 
-@pytest.mark.slow
 @EACH
 @pytest.mark.parametrize("older_at", [0, 12])
 def test_a_salvage_makes_up_for_an_unusable_snapshot_by_an_older_one_or_the_log(

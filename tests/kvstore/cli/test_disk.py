@@ -76,7 +76,6 @@ def test_a_whole_log_is_told_of(data: Path) -> None:
     assert "last index\t24\n" in simple
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.name)
 def test_a_log_is_refused_as_a_start_would_and_nothing_is_changed(tmp_path: Path, damage: Damage) -> None:
     data = tmp_path / "data"

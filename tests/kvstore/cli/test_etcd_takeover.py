@@ -109,7 +109,6 @@ def test_revisions_go_on_above_those_of_etcd_also_after_a_second_import(both):
     assert (again.changed, again.revision) == (1, done.revision + 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("ahead", "most_raised_keys"), [(0, 1), (1, 1), (2, 0), (20, 0), (20, 1)])
 def test_the_past_of_a_cluster_that_is_ahead_cannot_be_taken_for_that_of_etcd(
     both, ahead, most_raised_keys, monkeypatch

@@ -78,7 +78,7 @@ LAUGHS = "a: &a [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n" + "".join(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("format_name", "text", "said"),
     [
@@ -224,7 +224,7 @@ DEEP = st.recursive(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(st.dictionaries(NAMES, DEEP, max_size=3))
 @example({"a\x85b": "\u2028", "\ufeff": "\xa0", "c": "a\n\ufeffb"})
@@ -233,7 +233,6 @@ def test_any_tree_survives_yaml(tree: Tree) -> None:
     assert flatten(parse(decode(dump(tree, "yaml"), ""), "yaml"), "/p") == flatten(tree, "/p")
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(FLAT, st.sampled_from(["env", "properties"]))
 @example({"A": "a\rb"}, "env")
@@ -243,7 +242,6 @@ def test_names_and_values_survive_a_flat_file_or_are_refused(tree: Any, format_n
     _survives_or_is_refused(tree, format_name)
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.dictionaries(NAMES | st.sampled_from("ABC"), FLAT, max_size=3))
 @example({"\r": {}})

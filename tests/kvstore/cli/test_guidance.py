@@ -49,6 +49,7 @@ def test_version_is_that_of_the_option() -> None:
     assert run(FakeCluster(), "version").stdout == run(FakeCluster(), "--version").stdout
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [("sna", "snapshot"), ("snapshot sa", "salvage save"), ("get --fr", "--from-key")],

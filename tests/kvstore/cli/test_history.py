@@ -23,8 +23,6 @@ from kvstore.protocol import history
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.terminal_tricks import TRICKS, WAIT_SECONDS, assert_is_text
 
-pytestmark = pytest.mark.slow
-
 
 class Desk:
     """Types commands, in which ~ stands for the test's path."""
@@ -57,7 +55,7 @@ class Desk:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory):
+def node(tmp_path_factory, processes):
     with (
         ProcessCluster(tmp_path_factory.mktemp("history"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS, name="billing.py") as client,
@@ -76,6 +74,7 @@ def desk(node, tmp_path, monkeypatch) -> Desk:
 # ---- looking
 
 
+@pytest.mark.full
 def test_the_log_tells_who_did_what_and_why(desk):
     first = desk.put("a", "30")
     desk("put ~/a 90 -m slow")
@@ -259,11 +258,13 @@ def on_terminal(desk, typed, answer):
     return ended.returncode, ended.stderr.decode()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("answer", "code", "values"), [("y", 0, {}), ("", exit_codes.GENERAL, {"a": b"1"})])
 def test_on_a_terminal_the_answer_decides(desk, answer, code, values):
     assert (on_terminal(desk, f"undo {desk.put('a', '1')}", answer)[0], desk.values) == (code, values)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("typed", "how_much"),
     [
@@ -301,6 +302,7 @@ def test_without_a_terminal_a_slip_is_pending_and_the_named_command_takes_it_bac
     assert kept() is None or (kept() != before and not kept()["pending"])
 
 
+@pytest.mark.full
 def test_a_purge_that_leaves_values_below_its_name_fails_and_a_recursive_one_takes_them(desk):
     desk.put("db/password", "hunter2")
     desk.put("db-x", "neighbour")
@@ -395,6 +397,7 @@ def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):
     assert "--keys 1" in desk("quota set ~ --bytes 2000").stderr
 
 
+@pytest.mark.full
 def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
     large = {f"large{number}": bytes([number]) * 900_000 for number in range(6)}  # more than a page
     for name, value in (large | {"z": b"1"}).items():
@@ -411,6 +414,7 @@ def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
     desk("revert --to 1 --yes", "", expect=exit_codes.BAD_KEY)
 
 
+@pytest.mark.full
 def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
     desk.put("a", "1")
     revision = desk.put("oops", "hunter2")

@@ -111,6 +111,7 @@ def assert_equal(source, target):
             assert target.keys[older.key].create_revision < target.keys[younger.key].create_revision
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("first_seed", range(0, 200, 50))
 def test_a_run_makes_the_target_equal_whatever_happened_before(first_seed, monkeypatch):
     monkeypatch.setattr(mirror, "BATCH_KEYS", 2)

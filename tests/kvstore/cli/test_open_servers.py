@@ -45,7 +45,6 @@ def test_an_address_that_others_can_reach_is_refused_unless_insecure(command: st
     assert bound == ["0.0.0.0"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["etcd", "http"])
 @pytest.mark.parametrize(
     ("address", "words", "expected"),

@@ -25,7 +25,7 @@ WAIT_SECONDS = 30
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+def nodes(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[ProcessCluster]:
     with ProcessCluster(tmp_path_factory.mktemp("run"), size=1) as cluster:
         yield cluster
 
@@ -67,6 +67,7 @@ def test_a_key_chooses_no_code_and_is_named_once(key: str, capsys: pytest.Captur
     assert f"/app/{key} is left out" in warning and "--allow " in warning
 
 
+@pytest.mark.full
 def test_a_command_keeps_its_path_unless_a_key_may_set_it(nodes: ProcessCluster) -> None:
     with Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         client.put("/own/path", "/uploads")

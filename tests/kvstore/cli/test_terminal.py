@@ -25,7 +25,7 @@ KEY, VALUE = f"/app/{TRICKS.replace('/', '')}", f"ü{TRICKS}"
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+def nodes(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[ProcessCluster]:
     with (
         ProcessCluster(tmp_path_factory.mktemp("terminal"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
@@ -61,6 +61,7 @@ def on_terminal(nodes: ProcessCluster, *words: str) -> str:
     return shown.decode()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "command",
     [
@@ -99,7 +100,6 @@ def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:
         assert process.communicate(timeout=WAIT_SECONDS)[0] == f"{KEY}\t{VALUE}\n".encode()
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.binary() | st.text().map(str.encode))
 def test_no_bytes_leave_a_control_character(data: bytes) -> None:

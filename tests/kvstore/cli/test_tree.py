@@ -267,7 +267,7 @@ TREES = st.dictionaries(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=150, deadline=None)
 @given(TREES, st.sampled_from(["/", "/app/config"]))
 def test_any_tree_comes_back_equal_from_its_keys(tree: dict[str, Tree], prefix: str) -> None:
@@ -290,7 +290,6 @@ def with_strings(tree: Tree) -> Tree:
 SEGMENTS = st.lists(st.text("~012/", max_size=3), min_size=1, max_size=3)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.dictionaries(SEGMENTS.map("/".join), st.sampled_from(["1", "x", "{}", '"1"']), max_size=5))
 def test_any_keys_come_back_equal_or_are_refused(found: dict[str, str]) -> None:

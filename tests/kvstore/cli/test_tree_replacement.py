@@ -13,7 +13,7 @@ from tests.harness.process_cluster import ProcessCluster
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+def client(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[Client]:
     with (
         ProcessCluster(tmp_path_factory.mktemp("cluster"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=30) as client,
@@ -31,6 +31,7 @@ def replace(client: Client, path: str, wanted: dict[bytes, bytes]) -> int:
     return client.put("/marker", "2").revision - before - 1
 
 
+@pytest.mark.full
 def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> None:
     client.put("/beside", "1")
     assert replace(client, "/a", {b"/a/x": b"1", b"/a/y": b"2"}) == 1
@@ -42,7 +43,6 @@ def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> Non
     assert client.get("/beside") is not None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes", "revisions"), [(8104, 1, 1), (8105, 1, 2), (3, 700_000, 2)])
 def test_one_revision_has_as_much_as_the_protocol_allows(
     client: Client, count: int, size_bytes: int, revisions: int
@@ -53,7 +53,6 @@ def test_one_revision_has_as_much_as_the_protocol_allows(
     assert replace(client, path, {}) == -(-count // 8104)
 
 
-@pytest.mark.slow
 def test_a_tree_that_fits_its_quota_is_reached_and_one_that_does_not_is_not_begun(client: Client) -> None:
     large = b"v" * 1_000_000
     client.quotas.set("/quota", size_bytes=2_500_000)

@@ -207,7 +207,7 @@ def test_an_import_that_fails_says_how_far_it_came(cluster: FakeCluster) -> None
     assert "stopped after 0 of 2 keys; import again to go on" in result.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_an_import_of_large_leaves_is_not_refused_by_its_own_client() -> None:
     """256 puts of 1.5 MB at a time are more than a client lets wait: each attempt ended there."""
     tree = json.dumps({f"{number:02}": "x" * 1_500_000 for number in range(50)})

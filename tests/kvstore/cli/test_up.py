@@ -85,6 +85,7 @@ def page_at(url: str) -> bytes:
             time.sleep(0.05)
 
 
+@pytest.mark.full
 def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal) -> None:
     port = free_port_for(3)
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup does
@@ -131,6 +132,7 @@ def refusal(terminal: Terminal, *arguments: str) -> str:
     return said
 
 
+@pytest.mark.full
 def test_what_is_there_is_neither_mixed_up_nor_lost(terminal: Terminal) -> None:
     port = free_port_for(1)
     first = terminal.start("up", "--nodes", "1", "--port", str(port))
@@ -151,6 +153,7 @@ def test_what_is_there_is_neither_mixed_up_nor_lost(terminal: Terminal) -> None:
     assert notes.read_text() == "mine"
 
 
+@pytest.mark.full
 def test_an_encrypted_cluster_stays_one_until_its_data_is_deleted(
     terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,6 +174,7 @@ def test_an_encrypted_cluster_stays_one_until_its_data_is_deleted(
         assert client.get("/greeting") is None
 
 
+@pytest.mark.full
 def test_a_damaged_node_leaves_the_others_and_a_killed_command_leaves_no_node(terminal: Terminal) -> None:
     cluster = LocalCluster(terminal.directory / "assent-data", 3, free_port_for(3))
     DataDirectory(
@@ -191,6 +195,7 @@ def test_a_damaged_node_leaves_the_others_and_a_killed_command_leaves_no_node(te
     assert left == []
 
 
+@pytest.mark.full
 def test_a_taken_port_for_clients_of_etcd_or_browsers_is_named_and_stops_no_node(
     terminal: Terminal,
 ) -> None:
@@ -247,6 +252,7 @@ def test_a_cluster_that_was_made_in_another_way_is_left_alone(
         existing_cluster(tmp_path)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("has_settings", [False, True])
 def test_a_single_node_needs_no_name(terminal: Terminal, has_settings: bool) -> None:
     """At the ports of the data that is there, since the usual ones may be taken on a machine with tests."""

@@ -238,7 +238,6 @@ def test_without_keys_a_user_has_rights_and_no_key(cluster: Cluster) -> None:
     assert rights(cluster, "web") == ["read /app"]
 
 
-@pytest.mark.slow
 def test_a_password_is_stored_as_its_hash(cluster: Cluster) -> None:
     run(cluster, "add", "web", "--no-key")
     run(cluster, "password", "web", typed="sécret\r\nmore\n")

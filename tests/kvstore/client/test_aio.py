@@ -194,7 +194,6 @@ def test_a_watch_can_be_awaited_iterated_and_left(cluster: FakeCluster) -> None:
     run(cluster, scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("is_consumed", "pauses"), [(False, 0), (True, 0), (True, 1)])
 def test_a_watch_that_is_not_awaited_misses_nothing(
     cluster: FakeCluster, is_consumed: bool, pauses: int

@@ -321,7 +321,6 @@ def test_the_asyncio_face_may_await_its_writes(cluster):
     assert asyncio.run(run()) == [(b"/b", b"1"), (b"/c", b"2"), (b"/d", b"3")]
 
 
-@pytest.mark.slow
 def test_the_asyncio_face_says_what_a_plain_function_lacks(cluster):
     def wrong_key(store):
         return store.get(5)

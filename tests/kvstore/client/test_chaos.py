@@ -23,7 +23,7 @@ values = st.recursive(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(st.lists(values, max_size=7), st.booleans(), st.binary(max_size=40))
 def test_no_frame_of_a_server_can_hurt(items: list[object], is_framed: bool, noise: bytes) -> None:
@@ -125,7 +125,6 @@ class Chaos:
         return [OK, self.applied[session_id, sequence], None]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_every_write_happens_once_or_is_of_unknown_outcome(seed: int) -> None:
     """Random loss of requests, answers and connections, refusals and changes of leader."""

@@ -148,6 +148,7 @@ except Exception as error:
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("limit", "left", "why"),
     [("processes", 1, "no thread can be started"), *(("descriptors", left, WHY) for left in (4, 5, 6))],

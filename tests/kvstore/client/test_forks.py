@@ -198,6 +198,7 @@ elif sys.argv[2] == "daemon":
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("child", "opened"), [("idle", 1), ("daemon", 2)])
 def test_a_child_ends_quietly(cluster: FakeCluster, child: str, opened: int) -> None:
     """It ends as an interpreter does, with all its destructors. A daemon closes what it inherited."""

@@ -126,7 +126,6 @@ def test_a_copy_for_another_process_has_the_name_of_the_file_and_no_secret(
         assert repr(doorkeeper.client.secret) not in repr(vars(client))
 
 
-@pytest.mark.slow
 def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """Whichever of the cluster's keys a node listens with."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))
@@ -141,6 +140,7 @@ def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: F
 # ---- a client that is refused ----
 
 
+@pytest.mark.full
 def test_a_client_whose_key_was_removed_is_told(
     doorkeeper: Doorkeeper, cluster: FakeCluster, key_file: Path
 ) -> None:
@@ -200,6 +200,7 @@ def test_a_status_of_all_says_if_keys_are_why_nobody_answers(cluster: FakeCluste
     assert caught.value.endpoints == tuple(cluster.endpoints)
 
 
+@pytest.mark.full
 def test_a_distant_node_is_heard_out_when_it_is_asked_whether_it_wants_keys(cluster: FakeCluster) -> None:
     with (
         Proxy(cluster.endpoints[0], delay_seconds=0.25) as way,
@@ -210,6 +211,7 @@ def test_a_distant_node_is_heard_out_when_it_is_asked_whether_it_wants_keys(clus
     assert mechanism == WITH_KEYS
 
 
+@pytest.mark.full
 def test_a_node_that_is_starting_is_waited_for(
     doorkeeper: Doorkeeper, cluster: FakeCluster, key_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -246,7 +248,7 @@ def test_nodes_may_listen_with_either_key_of_the_cluster(
         assert all(client.status_all(timeout_seconds=WAIT_SECONDS).values())
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_distant_client_tries_either_key_too(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """It hears only after several round trips that a node has hung up."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))

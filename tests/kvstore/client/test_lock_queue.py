@@ -33,7 +33,6 @@ def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> N
     assert first.place.token < second.place.token < third.place.token
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
     rng = random.Random(seed)

@@ -238,7 +238,7 @@ class FarNode(Nodes):
         return answer
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("round_trip", [0.0005, 0.035, 0.125])
 def test_slices_come_as_fast_as_the_node_sends_them_however_far_it_is(round_trip: float) -> None:
     """Each slice took a round trip."""
@@ -250,7 +250,6 @@ def test_slices_come_as_fast_as_the_node_sends_them_however_far_it_is(round_trip
     assert node.most_on_the_way <= MOST_AHEAD
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("round_trip", [0.0005, 0.035, 0.125])
 def test_a_node_that_holds_few_questions_is_asked_several_at_a_time_too(round_trip: float) -> None:
     """One of version 0.1 holds four, and refuses more."""
@@ -267,7 +266,6 @@ def test_few_slices_are_on_their_way_over_a_slow_link(slice_seconds: float) -> N
     assert node.most_on_the_way <= 4
 
 
-@pytest.mark.slow
 def test_fewer_slices_are_asked_for_when_the_link_becomes_slower() -> None:
     node = FarNode(400, 0.125, 0.004)
     asked_late: list[int] = []

@@ -56,7 +56,6 @@ def write_at_random(client, chance):
     return (client.delete if kind == "delete" else client.delete_tree)(key).revision
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_a_revert_equals_the_read_at_that_revision_and_an_undo_can_be_undone(client, seed, monkeypatch):
     chance, history = random.Random(seed), client.history
@@ -175,14 +174,12 @@ def test_a_restore_leaves_exactly_the_records_of_the_path(client):
     assert state(client) == {b"/app/00000": b"old", b"/app/x": b"old", b"/other": b"stays"}
 
 
-@pytest.mark.slow
 def test_as_many_keys_as_a_transaction_allows_come_back_in_one_revision(client):
     before = fill(client, undo.KEYS_AT_ONCE)
     assert len(client.history.undo(client.delete_tree("/app").revision).revisions) == 1
     assert state(client) == before
 
 
-@pytest.mark.slow
 def test_large_values_take_several_revisions_and_the_largest_come_back_too(client):
     for name in "ab":
         client.put(f"/app/{name}", name * 900_000)

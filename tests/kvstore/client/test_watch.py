@@ -391,7 +391,6 @@ def test_a_consumer_that_is_too_slow_for_the_history_is_told() -> None:
 # ---------------------------------------------------------------- consumers
 
 
-@pytest.mark.slow
 def test_a_slow_consumer_costs_bounded_memory_and_gets_everything() -> None:
     desk = WatchDesk()
     watch = desk.established()
@@ -474,7 +473,6 @@ def test_cancelling_in_every_phase_leaves_nothing_behind() -> None:
 # ---------------------------------------------------------------- whatever happens
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_every_revision_comes_once_and_in_order(seed: int) -> None:
     """Random loss of messages and connections, restarts, lag, new epochs, and a moody consumer."""

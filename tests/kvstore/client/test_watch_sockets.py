@@ -191,7 +191,6 @@ def test_an_asyncio_watch_that_cannot_begin_says_why() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
 def test_a_watch_whose_awaiting_is_given_up_leaves_nothing_behind(cluster: FakeCluster) -> None:
     """Nobody has it in hand to cancel it; it would go on, and keep its queue full, as long as its client."""
 

@@ -49,7 +49,6 @@ def test_a_user_that_has_all_its_watches_is_refused_by_name_and_another_is_not(b
     with_front(scenario)
 
 
-@pytest.mark.slow
 def test_watches_that_are_not_read_lose_their_queues_and_miss_nothing(monkeypatch):
     monkeypatch.setattr(unread, "MAX_EVENT_BYTES", 100_000)
 

@@ -47,7 +47,6 @@ def test_a_short_watch_needs_no_stream_of_its_own():
     with_front(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_each_watch_gets_each_revision_once_whatever_becomes_of_the_tap(seed, monkeypatch):
     monkeypatch.setattr(feeds, "BARRED_SECONDS", 0.0)

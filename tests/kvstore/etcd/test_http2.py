@@ -78,7 +78,6 @@ def test_a_response_larger_than_all_windows_arrives_whole():
     assert server.waiting_bytes(1) == 0
 
 
-@pytest.mark.slow
 def test_a_request_larger_than_all_windows_arrives_whole_if_it_is_consumed():
     client, server = pair()
     client.send_headers(1, POST)
@@ -96,14 +95,12 @@ def test_a_request_larger_than_all_windows_arrives_whole_if_it_is_consumed():
     assert got == sent
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_what_arrives_is_what_was_sent(seed):
     """With any windows, any order of the streams, and a network that cuts the bytes anywhere."""
     Conversation(seed).run()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_a_broken_client_gets_short_answers_and_does_no_harm(seed):
     Onlooker(seed).run()
@@ -122,7 +119,6 @@ def test_new_seeds_for_as_long_as_somebody_asks_for():
             return
 
 
-@pytest.mark.slow
 @given(st.lists(st.binary(max_size=100), max_size=5), st.booleans())
 @settings(max_examples=200, deadline=None, derandomize=True)
 def test_any_bytes_are_taken(pieces, has_begun):

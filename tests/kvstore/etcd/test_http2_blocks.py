@@ -88,7 +88,7 @@ FIELDS = st.lists(
 SIZES = st.none() | st.sampled_from([0, 40, 100, TABLE_BYTES])
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @given(st.lists(st.tuples(FIELDS, st.booleans(), SIZES), max_size=8))
 @settings(max_examples=80, deadline=None, derandomize=True)
 def test_what_any_encoder_writes_is_read(blocks):
@@ -114,7 +114,6 @@ def test_what_is_written_can_be_read_by_any_decoder(blocks, table_bytes):
         start = b""
 
 
-@pytest.mark.slow
 @given(st.lists(st.binary(max_size=60), max_size=5))
 @settings(max_examples=300, deadline=None, derandomize=True)
 def test_any_bytes_are_read_or_refused(blocks):

@@ -309,7 +309,6 @@ def test_a_method_waits_for_a_client_that_reads_slowly():
     with_served(scenario)
 
 
-@pytest.mark.slow
 def test_all_that_send_on_one_stream_go_on_when_the_client_reads_again():
     async def scenario(served: Served) -> None:
         client = await served.connect()

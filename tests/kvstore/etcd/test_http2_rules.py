@@ -529,7 +529,6 @@ def test_streams_beyond_the_limit_are_refused():
     assert len(talk.say(request(ids[-1] + 4))) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("frame", "cost"),
     [

@@ -139,7 +139,6 @@ def test_too_much_is_refused():
         read(PutRequest, f'{{"lease":{"9" * 5000}}}')
 
 
-@pytest.mark.slow
 @given(any_kind)
 @settings(max_examples=100, deadline=None, derandomize=True)
 def test_google_writes_the_same_json(message):
@@ -148,7 +147,6 @@ def test_google_writes_the_same_json(message):
     assert read(type(message), json.dumps(to_json(message))) == message
 
 
-@pytest.mark.slow
 @given(any_kind, st.data())
 @settings(max_examples=100, deadline=None, derandomize=True)
 def test_the_beginning_of_a_value_is_told_from_a_malformed_one(message, data):
@@ -173,7 +171,6 @@ JSON = st.recursive(
 )
 
 
-@pytest.mark.slow
 @given(any_kind, st.data())
 @settings(max_examples=150, deadline=None, derandomize=True)
 def test_any_json_is_a_message_or_malformed(message, data):

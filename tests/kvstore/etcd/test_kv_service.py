@@ -109,7 +109,6 @@ def test_a_number_that_the_api_does_not_have_is_refused(number: int) -> None:
     with_front(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("held", [kv.LONG_ANSWER_BYTES, 5_000_000, 0])
 def test_a_range_is_whole_though_a_node_cuts_its_answer(monkeypatch: pytest.MonkeyPatch, held: int) -> None:
     """Also if the front holds only a part of it, and reads the rest again."""

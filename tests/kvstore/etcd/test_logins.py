@@ -242,7 +242,6 @@ def test_the_name_in_a_certificate_stands_for_a_user():
     with_front(scenario)
 
 
-@pytest.mark.slow
 def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
     async def scenario(front: CalledFront) -> None:
         await add_users(front)

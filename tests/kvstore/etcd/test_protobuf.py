@@ -117,7 +117,6 @@ def test_any_bytes_are_a_message_or_malformed(kind, data):
     assert decode(kind, encode(message)) == message
 
 
-@pytest.mark.slow
 @given(any_kind, st.data())
 @settings(max_examples=150, deadline=None, derandomize=True)
 def test_harmed_messages_are_read_as_google_reads_them(message, data):

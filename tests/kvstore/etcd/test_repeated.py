@@ -49,7 +49,6 @@ def test_only_changed_values_travel_again(monkeypatch):
     with_front(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_repeated_list_is_what_the_store_has(seed, monkeypatch):
     monkeypatch.setattr(repeated, "MAX_RECORDS", 22)

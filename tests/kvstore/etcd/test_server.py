@@ -134,7 +134,7 @@ class Trickle:
         await self._writer.wait_closed()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_renewed_files_are_used_and_a_wrong_pair_is_not(tmp_path, caplog):
     def install(name: str, suffix: str) -> None:
         shutil.copy(CERTIFICATES / f"{name}.{suffix}", tmp_path / "new")
@@ -301,7 +301,6 @@ def test_of_two_servers_that_start_together_the_second_one_says_that_the_port_is
 GREETED = PREFACE + bytes(Frame(SETTINGS, 0, 0))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "begun",
     [
@@ -346,7 +345,6 @@ def test_a_client_of_http_1_may_pause_between_two_requests(monkeypatch):
     with_server(scenario)
 
 
-@pytest.mark.slow
 def test_a_long_list_is_the_same_for_clients_of_grpc_and_of_json():
     """It comes from the nodes in pages, and is sent in as many parts."""
 

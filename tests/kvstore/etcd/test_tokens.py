@@ -21,14 +21,13 @@ from kvstore.protocol_codes import MAX_USER_NAME_BYTES
 WAIT_SECONDS = 10.0
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_stored_hash_is_that_of_one_password_and_never_the_same():
     stored = hashed("sécret")
     assert is_right("sécret", stored) and not is_right("secret", stored)
     assert hashed("sécret") != stored and b"cret" not in stored
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stored", [b"", b"argon2:1", b"\xff", b"scrypt:1"])
 def test_no_password_is_right_where_none_is_stored_or_a_later_version_stored_it(stored):
     assert not is_right("", stored)

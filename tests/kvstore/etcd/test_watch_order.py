@@ -43,7 +43,6 @@ def test_nothing_comes_between_the_fragments_of_a_response(monkeypatch):
     with_front(scenario)
 
 
-@pytest.mark.slow
 def test_progress_parts_the_events_of_a_busy_stream_exactly():
     """Also while watches of the past are added. Clients resume all watches right after that revision."""
 
@@ -70,6 +69,7 @@ def test_progress_parts_the_events_of_a_busy_stream_exactly():
     with_front(scenario)
 
 
+@pytest.mark.full
 def test_a_watch_of_the_future_is_told_no_progress_from_before_it(monkeypatch):
     monkeypatch.setattr(watcher, "PROGRESS_SECONDS", 0.0)
 

@@ -292,7 +292,6 @@ def test_equal_watches_of_many_streams_share_one_subscription() -> None:
     with_front(scenario)
 
 
-@pytest.mark.slow
 def test_a_stream_that_is_not_read_keeps_little_and_misses_nothing() -> None:
     async def scenario(front: CalledFront) -> None:
         stream = front.converse("Watch/Watch")

@@ -143,7 +143,6 @@ def alarms_of(cluster: MemoryCluster, name: str) -> list[tuple[str, str]]:
     return [(alarm.name, alarm.subject) for alarm in status.alarms]
 
 
-@pytest.mark.slow
 def test_the_others_miss_a_member_that_stopped_and_are_content_when_it_is_back(
     cluster: FencedCluster,
 ) -> None:
@@ -173,7 +172,6 @@ def test_a_node_that_is_left_alone_knows_no_leader(cluster: FencedCluster) -> No
     assert alarms_of(cluster, last) == []
 
 
-@pytest.mark.slow
 def test_a_fenced_node_says_so_at_once_and_the_others_that_it_differs(cluster: FencedCluster) -> None:
     bent = next(name for name in cluster.names if name != cluster.leader())
     cluster.bend(bent)

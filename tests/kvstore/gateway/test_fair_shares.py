@@ -93,7 +93,6 @@ class Leader(Node):
         return {key: (self.answered[key] - before[key]) / (self.around.seconds - began) for key in callers}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delay_seconds", [0.002, 0.035])
 def test_a_quiet_user_is_quick_beside_a_flood_and_the_loud_one_keeps_its_rate(delay_seconds: float) -> None:
     leader = Leader(delay_seconds=delay_seconds)
@@ -170,7 +169,6 @@ def limited(requests: int, size_bytes: int = 0) -> Leader:
     return leader
 
 
-@pytest.mark.slow
 def test_a_user_gets_its_rate_in_order_and_a_change_holds_at_once() -> None:
     leader = limited(100)
     rates = leader.rates({LOUD: 300, QUIET: 1}, 2.0)

@@ -233,7 +233,7 @@ def amount(value: Any) -> float:
     return sum(value[:-1]) if isinstance(value, list) else value
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("cause", CAUSES)
 def test_a_series_changes_when_that_happens_which_it_counts(
     cause: Callable[[MemoryCluster, str], None],

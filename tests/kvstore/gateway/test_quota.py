@@ -116,7 +116,6 @@ def test_deletes_and_compaction_still_work_above_the_quota(small_quota: None) ->
     assert (status["quota_exceeded"], status["compact_revision"], status["keys"]) == (True, 5, 7)
 
 
-@pytest.mark.slow
 def test_a_store_that_is_nearly_full_may_be_overwritten_for_ever(small_quota: None) -> None:
     """What is there has 99 % of the quota; the past, which had counted, would have exceeded it at once."""
     cluster = MemoryCluster(7, quota_mib=50_000, history_mib=1 << 30)

@@ -19,8 +19,6 @@ from kvstore.recipes import Schedule
 from tests.kvstore.http.conftest import World
 from tests.kvstore.http.served_site import PASSWORD, WAIT_SECONDS, Browser, Site
 
-pytestmark = pytest.mark.slow
-
 SECRET = "hush"  # is in each value, job and lock that only the admin may see
 PUBLIC = {"/metrics", "/metrics/jobs", "/livez", "/readyz", "/healthz", "/api/cluster"}
 OF_SESSION = {"/api/session", "/api/login", "/api/logout"}

@@ -36,7 +36,7 @@ def test_guesses_are_slowed_down_where_they_come_from() -> None:
     assert taken == FOR_ALL_NAMES.at_once
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attempts, "FOR_ONE_NAME", Pace(1, 1000.0))
     hashed = []
@@ -48,14 +48,12 @@ def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch:
     assert {reply.refusal for reply in second} == {(429, "slow_down")} and len(hashed) == len(names)
 
 
-@pytest.mark.slow
 def test_a_user_with_many_sessions_ends_only_its_own(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions, "MOST_OF_USER", 2)
     browsers = [site.browser(name) for name in ("boss", "ann", "ann", "ann")]
     assert [each.ok("session")["user"] for each in browsers] == ["boss", None, "ann", "ann"]
 
 
-@pytest.mark.slow
 def test_rights_count_at_once_and_also_for_what_was_cached(world: World, site: Site) -> None:
     users = world.root.users
     users.add("role", read="/jobs", operate=True)
@@ -68,7 +66,6 @@ def test_rights_count_at_once_and_also_for_what_was_cached(world: World, site: S
     assert eve.ask("jobs").refusal == (403, "denied") and not eve.ok("session")["may_operate"]
 
 
-@pytest.mark.slow
 def test_the_page_is_told_where_its_user_may_read_and_write(world: World, site: Site) -> None:
     one_key = Right(READS, KEY_RANGE, b"k", b"")
     world.add_user("mixed", write="/app", read_prefix="p", rights=[one_key])
@@ -80,7 +77,6 @@ def test_the_page_is_told_where_its_user_may_read_and_write(world: World, site: 
     assert (auditor["reads"], auditor["writes"]) == (None, [])
 
 
-@pytest.mark.slow
 def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> None:
     boss = site.browser("boss")
     world.root.quotas.set("/hush", keys=1)
@@ -91,7 +87,6 @@ def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> Non
         assert seen["findings"] and "hush" not in repr(seen) and seen["shows_store"] == shows_store
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("proxy", ["127.0.0.1", "::ffff:7f00:1", "127.0.0.0/29", "::ffff:7f00:0/120"])
 def test_a_proxy_is_known_at_a_socket_for_both_families(world: World, proxy: str) -> None:
     try:
@@ -120,7 +115,6 @@ def test_passwords_are_taken_only_from_the_https_of_the_stated_proxy(world: Worl
         assert site.browser(headers=forwarded).log_in("ann").status == 200
 
 
-@pytest.mark.slow
 def test_a_node_serves_logins_over_tls_and_metrics_without_names(world: World) -> None:
     browser = Browser(world.port, has_tls=True)
 
@@ -136,7 +130,6 @@ def test_a_node_serves_logins_over_tls_and_metrics_without_names(world: World) -
     assert "user=" not in browser.ok("/metrics")
 
 
-@pytest.mark.slow
 def test_handshakes_are_bounded_and_a_certificate_is_renewed(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,7 +182,7 @@ def test_an_unencrypted_node_edits_only_on_loopback(tmp_path: Path, flags: dict,
     assert found == [problem] * bool(problem)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("has_keys", "flags", "says"),
     [
@@ -216,7 +209,7 @@ def test_the_command_refuses_what_would_be_open(
     assert ended.returncode == 2 and says in ended.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(("flags", "is_open"), [(["--insecure"], False), (["--published", "--edit"], True)])
 def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loopback(
     tmp_path: Path, flags: list[str], is_open: bool
@@ -238,7 +231,7 @@ def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loop
     assert seen["shows_store"] == seen["may_edit"] == is_open
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("server", ["http", "etcd"])
 def test_a_node_with_swapped_certificate_and_key_does_not_start(tmp_path: Path, server: str) -> None:
     flags = [f"--{plane}=ipc://{tmp_path}/{plane}" for plane in ("client", "watch")]

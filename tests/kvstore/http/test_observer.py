@@ -252,7 +252,6 @@ def test_what_was_committed_is_known_for_the_past_only(nodes: FakeNodes) -> None
     assert observer.committed(1.0) == 10
 
 
-@pytest.mark.slow
 def test_an_hour_of_faults_takes_bounded_room(nodes: FakeNodes) -> None:
     observer = observer_of(nodes)
     for number in range(2 * MOST_ENDED):

@@ -80,7 +80,6 @@ def test_a_request_that_does_not_end_is_given_up(monkeypatch: pytest.MonkeyPatch
     serving(talk)
 
 
-@pytest.mark.slow
 def test_an_answer_that_nobody_reads_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "MOST_SECONDS", 0.2)
     lost = asyncio.Event()

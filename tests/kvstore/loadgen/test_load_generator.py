@@ -119,7 +119,6 @@ def test_keys_are_drawn_from_the_key_space_alike_for_the_same_seed(start: Callab
     assert set(first) == {b"/bench/k%04d" % number for number in range(20)}
 
 
-@pytest.mark.slow
 def test_a_frame_stays_below_the_limit_of_the_protocol(start: Callable[..., Node]) -> None:
     node = start(Store())
     result = run_load(settings("put", node, connections=1, in_flight=6, value_bytes=1 << 20, total=12))
@@ -336,6 +335,7 @@ def test_a_silent_node_is_left_and_nothing_applies_twice(start: Callable[..., No
     assert result.max_ms >= 200
 
 
+@pytest.mark.full
 def test_a_connection_to_a_distant_node_is_not_taken_for_silent(start: Callable[..., Node]) -> None:
     """Its first answer comes late, and so do all others: each connection was given up again and again."""
 
@@ -349,6 +349,7 @@ def test_a_connection_to_a_distant_node_is_not_taken_for_silent(start: Callable[
     assert (result.completed, result.retries) == (3, 0)
 
 
+@pytest.mark.full
 def test_an_endpoint_that_the_name_server_is_silent_about_does_not_stop_the_others(
     start: Callable[..., Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -368,7 +369,6 @@ def test_an_endpoint_that_the_name_server_is_silent_about_does_not_stop_the_othe
         assert node_status("tcp://unknown.test:7001", 0.05) is None
 
 
-@pytest.mark.slow
 def test_many_connections_may_move_at_once_and_again(start: Callable[..., Node]) -> None:
     store = Store()
     moves = 0

@@ -66,6 +66,7 @@ def test_a_new_cluster_has_the_newest_version_before_its_first_write():
         assert protocol.split_results(results[0].blob, 1)[0][0] == protocol.OK
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("wrong_seconds", [6, -HOUR, YEAR])
 @pytest.mark.parametrize("when", ["from the start", "while it leads", "beside a dead voter"])
 def test_the_wrong_clock_of_a_leader_is_outvoted(wrong_seconds, when):
@@ -83,7 +84,6 @@ def test_the_wrong_clock_of_a_leader_is_outvoted(wrong_seconds, when):
     assert abs(cluster.stamps()[revision] - time_ms) < 300 and cluster.at(time_ms) == revision
 
 
-@pytest.mark.slow
 def test_all_members_name_the_wrong_clock_until_it_is_set():
     cluster = Dated(3)
     cluster.dates["n2"] = DATE + 60
@@ -106,7 +106,7 @@ def test_an_answer_that_waited_is_no_reading():
     assert (clocks.time(), clocks.offsets_ms()) == (DATE + 60, {})
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(40))
 def test_with_one_node_a_time_is_right_or_refused_with_the_right_revision_among_the_choices(seed):
     """The clock is wrong for a while, with or without writes, and is set right."""
@@ -142,7 +142,6 @@ def test_a_clock_that_steps_and_comes_back_between_two_writes_spoils_no_other_ti
         assert cluster.at(time_ms) == revision
 
 
-@pytest.mark.slow
 def test_the_time_is_set_back_and_no_stamp_changes():
     cluster = Dated(1)
     sound, _ = cluster.put(), cluster.put()

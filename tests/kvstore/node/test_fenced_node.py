@@ -166,7 +166,6 @@ def low_at_leader(cluster: MemoryCluster) -> object:
     return cluster.status(cluster.leader())["space_low"]
 
 
-@pytest.mark.slow
 def test_a_fenced_node_without_room_stops_nobody(bounded_cluster: FencedCluster) -> None:
     """It can release nothing of its log, so its disk must run low one day: the leader refused all puts then,
     for as long as the fenced node ran."""
@@ -178,7 +177,6 @@ def test_a_fenced_node_without_room_stops_nobody(bounded_cluster: FencedCluster)
     cluster.write(10)
 
 
-@pytest.mark.slow
 def test_a_node_without_room_that_is_fenced_stops_nobody_any_more(bounded_cluster: FencedCluster) -> None:
     """What it had said before is taken back at once, and not when it is forgotten."""
     cluster = bounded_cluster

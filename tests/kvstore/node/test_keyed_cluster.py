@@ -61,7 +61,6 @@ def cluster() -> MemoryCluster:
     return make(1)
 
 
-@pytest.mark.slow
 def test_every_request_about_members_needs_the_right_to_operate(cluster: MemoryCluster) -> None:
     requests = (*ADMIN_REQUESTS, admin.MoveLeader(cluster.leader()))
     assert set(map(type, requests)) == set(admin._VERBS.values()), "a request has no test here"
@@ -167,7 +166,6 @@ def test_a_user_who_marks_its_requests_acts_for_nobody(cluster: MemoryCluster) -
     assert codes_of(root, protocol.READ, user_tag_of(numbers[OTHER]) + get) == [protocol_codes.OK]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_is_written_behind_the_end_of_a_right_on_any_node(seed: int) -> None:
     """The user goes on writing. A node that replays its log, or gets a snapshot, has the same state."""

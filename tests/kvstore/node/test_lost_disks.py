@@ -34,7 +34,6 @@ def assert_nobody_begins(cluster: MemoryCluster, lost: tuple[str, str]) -> None:
     assert cluster.status(survivor)["last_index"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lost", PAIRS)
 def test_two_lost_disks_begin_no_empty_cluster_beside_a_survivor(lost: tuple[str, str]) -> None:
     cluster = begun(1)
@@ -46,7 +45,6 @@ def test_two_lost_disks_begin_no_empty_cluster_beside_a_survivor(lost: tuple[str
     assert_nobody_begins(cluster, lost)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("order", ORDERS)
 def test_nor_if_all_three_start_at_once(order: tuple[str, ...]) -> None:
     cluster = begun(2)
@@ -59,7 +57,6 @@ def test_nor_if_all_three_start_at_once(order: tuple[str, ...]) -> None:
     assert_nobody_begins(cluster, ("n1", "n2"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("order", ORDERS)
 def test_disks_lost_one_after_the_other_are_known_as_lost_after_any_restart(order: tuple[str, ...]) -> None:
     """Each was told so by those who knew it, and its directory remembers it: even if they come later."""
@@ -143,7 +140,6 @@ def replace(cluster: MemoryCluster, name: str) -> dict[str, str]:
     return {member.name: member.role for member in found.members}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("waits", [False, True])
 def test_a_member_with_a_new_disk_comes_back_under_its_name_when_it_is_asked_to(waits: bool) -> None:
     cluster, lost = with_a_lost_disk(11, waits=waits)
@@ -179,7 +175,6 @@ def test_the_old_disk_is_refused_from_then_on() -> None:
     assert cluster.leader() == leader
 
 
-@pytest.mark.slow
 def test_two_of_five_come_back_one_after_the_other() -> None:
     cluster, lost = with_a_lost_disk(13, size=5)
     second = next(name for name in cluster.names if name not in (lost, cluster.leader()))
@@ -215,7 +210,6 @@ def test_a_member_that_has_its_data_stays_as_it_is_and_one_that_is_down_is_waite
     assert "with --peer and without --cluster" in text and "empty its directory again" in text
 
 
-@pytest.mark.slow
 def test_another_leader_finishes_what_was_begun() -> None:
     cluster, lost = with_a_lost_disk(16, size=5)
     leader = cluster.leader()
@@ -228,7 +222,6 @@ def test_another_leader_finishes_what_was_begun() -> None:
     assert replace(cluster, lost)[lost] == "voter"
 
 
-@pytest.mark.slow
 def test_a_member_that_was_away_follows_a_leader_whose_disk_was_replaced_meanwhile() -> None:
     """Its own log has the old storage id, and it would be told the new one only by that leader."""
     cluster = MemoryCluster(17, size=5)

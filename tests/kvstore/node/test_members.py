@@ -100,7 +100,6 @@ def test_a_cluster_of_one_grows_to_five_and_shrinks_to_one_again() -> None:
     assert cluster.status("n5")["keys"] == written
 
 
-@pytest.mark.slow
 def test_every_change_may_be_asked_for_again() -> None:
     """An answer may be lost: what is so already is no failure."""
     cluster = MemoryCluster(seed=24)
@@ -142,7 +141,6 @@ def test_a_change_that_may_not_be_is_refused_with_its_reason_and_changes_nothing
     assert roles(cluster.change(ListMembers())) == voters("n1", "n2", "n3")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("names", [("n1", "n2"), ("n1", "n2", "n3")])
 def test_members_are_not_sent_elsewhere_by_a_slip(names: tuple[str, ...]) -> None:
     """Client ports in place of peer ports, say: with a majority out of reach nothing could ever mend it."""
@@ -159,7 +157,6 @@ def test_members_are_not_sent_elsewhere_by_a_slip(names: tuple[str, ...]) -> Non
     assert roles(cluster.change(ReplaceMember("n1", "n4", ""))) == voters("n2", "n3", "n4")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stays_learner", [False, True])
 def test_a_member_that_was_added_with_a_wrong_endpoint_is_added_again_with_the_right_one(
     stays_learner: bool,
@@ -175,7 +172,6 @@ def test_a_member_that_was_added_with_a_wrong_endpoint_is_added_again_with_the_r
     assert refused(cluster, AddMember("n4", peer_of("n9"), stays_learner)) == "bad_request"
 
 
-@pytest.mark.slow
 def test_a_replacement_with_a_wrong_endpoint_is_asked_for_again_with_the_right_one() -> None:
     cluster = MemoryCluster(seed=40)
     cluster.admin(ReplaceMember("n1", "n4", peer_of("n9")))
@@ -266,7 +262,6 @@ def test_demoting_who_is_needed_for_a_majority_is_refused_and_so_is_the_last_vot
     assert cluster.status(first)["member"] == "learner"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("verb", [DemoteMember, RemoveMember])
 def test_the_only_voter_that_may_lead_leaves_only_if_forced(
     verb: type[DemoteMember] | type[RemoveMember],
@@ -359,7 +354,6 @@ def test_storage_ids_are_written_down_in_the_configuration() -> None:
         }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_node_that_lost_its_disk_is_refused_under_its_old_name(is_restarted: bool) -> None:
     """It would vote a second time. The others refuse it, and it says so itself."""
@@ -414,7 +408,6 @@ def settled(seed: int) -> tuple[MemoryCluster, str, str]:
     return cluster, leader, next(name for name in cluster.names if name != leader)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_told_first", [True, False])
 def test_a_member_that_moves_is_found_at_its_new_address(is_told_first: bool) -> None:
     cluster, leader, moved = settled(60)

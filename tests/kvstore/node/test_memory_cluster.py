@@ -28,7 +28,7 @@ def test_three_nodes_in_one_thread_elect_commit_and_read() -> None:
         assert records == [[b"/a", b"1", 2, 2, 1, 0], [b"/b", b"2", 3, 3, 1, 0]]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_same_seed_is_the_same_history() -> None:
     def history(seed: int) -> list[object]:
         cluster = MemoryCluster(seed)
@@ -143,7 +143,6 @@ def test_who_waits_in_vain_is_told_so_in_time_though_nobody_waited_before() -> N
         cluster.run(0.05)
 
 
-@pytest.mark.slow
 def test_a_node_that_stops_answers_whoever_still_waits() -> None:
     cluster = MemoryCluster(seed=7)
     name = cluster.leader()

@@ -5,14 +5,11 @@ from __future__ import annotations
 
 import gc
 
-import pytest
-
 from kvstore import protocol
 from kvstore.protocol.admin import AddMember, MoveLeader, RemoveMember
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 
 
-@pytest.mark.slow
 def test_whatever_happens_to_nodes_leaves_no_cycle() -> None:
     cluster = MemoryCluster(seed=1, snapshot_interval_entries=40, trailing_entries=5)
     cluster.start_waiting("n4")

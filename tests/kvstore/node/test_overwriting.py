@@ -1,4 +1,4 @@
-"""The same keys written over and over, by a whole node on real files: its disk, log and memory come to rest."""
+"""The same keys written over and over by a whole node on real files: disk, log and memory come to rest."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def looks(path: Path) -> Iterator[Look]:
         storage.close()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_disk_log_and_past_stay_bounded_while_few_keys_are_overwritten(tmp_path: Path) -> None:
     seen = list(looks(tmp_path / "n1"))
     tenth = FRAMES // 10

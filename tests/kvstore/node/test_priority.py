@@ -19,7 +19,6 @@ def put(cluster: MemoryCluster) -> None:
     assert code == protocol.OK
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_node_of_priority_0_never_leads_though_every_leader_dies(seed: int) -> None:
     cluster = MemoryCluster(seed, priorities={"n1": 0})
@@ -47,7 +46,6 @@ def test_leadership_does_not_move_to_a_node_of_priority_0() -> None:
     assert (code, reason) == (protocol.CHANGE_REFUSED, "never_leads")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_node_of_higher_priority_gets_leadership_and_gets_it_back(seed: int) -> None:
     cluster = MemoryCluster(seed, priorities={"n3": 5})

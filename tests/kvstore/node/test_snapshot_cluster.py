@@ -11,7 +11,6 @@ from raft.core.raft_config import RaftConfig
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, core_of, machine_of, make, write
 
 
-@pytest.mark.slow
 def test_each_node_takes_snapshots_and_compacts_its_log() -> None:
     cluster = make(1)
     client = cluster.client(cluster.leader())
@@ -45,7 +44,6 @@ def test_status_tells_of_the_newest_snapshot_and_where_the_log_begins() -> None:
     assert isinstance(bytes_after, int) and bytes_after > 6000
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_follower_that_was_away_catches_up_by_snapshot_under_load_without_an_election(seed: int) -> None:
     """It missed twice the interval and more; the others are not held up meanwhile."""
@@ -72,7 +70,6 @@ def test_a_follower_that_was_away_catches_up_by_snapshot_under_load_without_an_e
     assert there == here  # what happened before the snapshot is known as well
 
 
-@pytest.mark.slow
 def test_all_three_restart_from_their_snapshots() -> None:
     cluster = make(5)
     client = cluster.client(cluster.leader())
@@ -111,7 +108,7 @@ def test_reads_on_a_follower_wait_for_the_snapshot_that_it_installs() -> None:
     assert result[:2] == [0, 3 * INTERVAL + 1]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_receiver_crashes_many_times_in_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
     """With chunks of few bytes there are many middles."""
     small = RaftConfig(snapshot_interval_entries=INTERVAL, trailing_entries=5, snapshot_chunk_bytes=1000)

@@ -61,7 +61,7 @@ def put(cluster: MemoryCluster, leader: str, number: int) -> None:
     assert result[0] == protocol.OK
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_memory_is_bounded_while_a_large_snapshot_is_taken_sent_and_restored(tmp_path: Path) -> None:
     cluster = FileCluster(tmp_path)
     leader = cluster.leader()

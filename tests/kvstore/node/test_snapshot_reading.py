@@ -22,7 +22,6 @@ from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.node.snapshot_requests import NONCE, ask, keys_in, open_at, put, read_all
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("place", ["leader", "follower"])
 def test_what_was_acknowledged_before_is_in_it_on_any_member(place: str) -> None:
     """Again and again: the follower that is asked has heard of the last put only by way of the read index."""
@@ -39,7 +38,6 @@ def test_what_was_acknowledged_before_is_in_it_on_any_member(place: str) -> None
         assert ask(cluster, name, Close(nonce)) == [protocol.OK]
 
 
-@pytest.mark.slow
 def test_what_is_read_stays_as_it_is_while_newer_ones_are_taken() -> None:
     """Snapshots are taken every few entries, and the log is compacted; the reader sees nothing of it."""
     cluster = MemoryCluster(2, snapshot_interval_entries=5, trailing_entries=0)
@@ -84,7 +82,6 @@ def test_without_a_majority_there_is_no_moment_and_it_is_refused() -> None:
     assert isinstance(result, Refusal) and result.code == protocol.NO_LEADER
 
 
-@pytest.mark.slow
 def test_more_than_three_at_a_time_are_refused_until_one_is_closed_or_forgotten() -> None:
     cluster = MemoryCluster(5)
     leader = cluster.leader()
@@ -131,7 +128,6 @@ def test_a_flood_of_reads_is_bounded_and_commands_go_on() -> None:
     assert 1 <= len(answered) <= MAX_WAITING_READS + 6
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("by_leader", [True, False])
 def test_a_node_that_is_asked_for_a_snapshot_gives_up_its_log_behind_it(by_leader: bool) -> None:
     """`assent compact --log`: nothing of the snapshot is read, and no policy would have taken one yet."""

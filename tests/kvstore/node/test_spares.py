@@ -78,7 +78,6 @@ def test_a_spare_takes_the_place_of_a_voter_that_stays_silent() -> None:
     assert members(cluster) == voters(cluster.leader(), other, "n4")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_learner", [False, True])
 def test_without_a_spare_nobody_is_removed(has_learner: bool) -> None:
     """A learner that was added as such stays one."""
@@ -145,7 +144,6 @@ def test_while_another_change_runs_no_spare_takes_a_place() -> None:
     assert members(cluster) == voters(cluster.leader(), other, "n4")
 
 
-@pytest.mark.slow
 def test_each_spare_takes_one_place_and_there_are_always_as_many_voters() -> None:
     cluster = with_spares(7, "n6", size=5)
     first, second, *others = followers(cluster)
@@ -161,7 +159,6 @@ def test_each_spare_takes_one_place_and_there_are_always_as_many_voters() -> Non
     assert members(cluster) == voters(*sorted([cluster.leader(), "n6", "n7", *others]))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_", "role"),
     [
@@ -220,7 +217,7 @@ def restart_all(cluster: MemoryCluster, names: Iterable[str]) -> None:
         cluster.start(name)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_that_a_member_is_a_spare_is_remembered_by_logs_and_snapshots() -> None:
     cluster = MemoryCluster(11, spare_after_seconds=AFTER_SECONDS, snapshot_interval_entries=5)
     cluster.start_waiting("n4")

@@ -37,7 +37,6 @@ def test_a_transaction_is_read_on_every_node_as_it_was_written() -> None:
         assert answer == [OK, 2, True, [[OK, 2, 1, False, [record]]]]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12, 16))
 def test_g1_a_compare_and_put_is_done_once_though_its_leader_dies(seed: int) -> None:
     """Raft §8: it is asked for again at the next leader. Were it done again there, its compare would fail."""

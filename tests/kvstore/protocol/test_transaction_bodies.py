@@ -79,7 +79,6 @@ def test_transactions_nest_at_most_8_deep() -> None:
         inner = nested([], [inner])
 
 
-@pytest.mark.slow
 def test_all_compares_and_operations_together_are_bounded() -> None:
     """Lists of 64 in 64 transactions are within every other limit."""
     inner = nested([ALWAYS] * 64, [read(b"a")] * 64, [read(b"b")] * 63)
@@ -250,7 +249,7 @@ def almost(operations: st.SearchStrategy[Item]) -> st.SearchStrategy[tuple[bytes
 ALMOST_TRANSACTIONS = almost(st.one_of(OPERATIONS, almost(OPERATIONS).map(lambda lists: (6, *lists))))
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=300, deadline=None)
 @given(st.lists(ALMOST_TRANSACTIONS, max_size=6))
 def test_g6_random_transactions_never_raise_and_give_every_replica_the_same(

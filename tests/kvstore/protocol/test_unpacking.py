@@ -58,7 +58,6 @@ def transaction(blob: bytes) -> None:
     assert isinstance(decode_transaction((blob, b"", b""), lambda _: None), bytes)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("claim", [MOST_ITEMS, 4000, 65_535])
 @pytest.mark.parametrize("size_bytes", [900, 4000, 16_000, 300_000])
 @pytest.mark.parametrize("unpack", [frame, crowd, admin, put, transaction, decode_write, decode_read])
@@ -82,6 +81,7 @@ def test_a_request_may_have_many_bodies(count: int, confirmed_below: int) -> Non
     assert request == (protocol.WRITE, 7, 1000, [PUT] * count, confirmed_below)
 
 
+@pytest.mark.full
 def test_large_requests_pass_without_the_c_extension_of_msgpack() -> None:
     program = """
 import msgpack

@@ -113,7 +113,6 @@ def test_what_is_no_such_read_is_refused(arguments: tuple[object, ...]) -> None:
     assert log.ask(children(b"a" * 4098))[0] == protocol.TOO_LARGE
 
 
-@pytest.mark.slow
 def test_what_is_below_a_child_is_passed_over_unread(monkeypatch: pytest.MonkeyPatch) -> None:
     """Three children with ten thousand keys below them cost no more than three."""
     log = Log()
@@ -173,7 +172,6 @@ def test_children_are_of_one_revision_though_others_write() -> None:
 KEYS = st.lists(st.sampled_from([b"a", b"b", b"-", b"/", b"/", b"0"]), min_size=1, max_size=6).map(b"".join)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     st.lists(st.tuples(st.booleans(), KEYS), max_size=30),

@@ -204,7 +204,6 @@ def test_j12_a_poison_read_has_a_result_like_any_other(read: object, code: int) 
     assert Log().ask(msgpack.packb(read))[0] == code
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [1000, UNGUARDED_BYTES, UNGUARDED_BYTES + 1, 1_500_000])
 @pytest.mark.parametrize("filler", [b"\x90", b"\x80", b"\x91\xc0", b"\xc0", b"\xa0", b"\xc1"])
 def test_a_body_of_nothing_but_structure_is_refused_alike_at_any_size(size: int, filler: bytes) -> None:
@@ -280,7 +279,7 @@ ALMOST_CHANGES = st.tuples(
 MARKS = st.sampled_from([b"", b"", user_tag_of(2), user_tag_of(3), user_tag_of(4), user_tag_of(2)[:5]])
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=400, deadline=None)
 @given(
     st.lists(

@@ -59,7 +59,7 @@ def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatc
     assert downgraded(expected, 97) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
 def test_release_0_2_restores_it_whole(path: Path, tmp_path: Path):
     content = path.read_bytes()
@@ -75,7 +75,7 @@ def test_release_0_2_restores_it_whole(path: Path, tmp_path: Path):
     assert done.stdout == result, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
 def test_release_0_3_restores_what_it_gets_and_this_version_finds_nothing_missing(path: Path, tmp_path: Path):
     content = path.read_bytes()

@@ -53,7 +53,6 @@ def test_the_table_has_every_operation() -> None:
     assert {row.operation for row in TABLE.values()} == known
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("what", TABLE)
 def test_each_operation_needs_its_right(what: str) -> None:
     operation, body, allowed = TABLE[what]

@@ -277,7 +277,6 @@ def test_g9_a_tick_that_tells_no_later_time_is_counted_from_all_the_same() -> No
     assert 10 <= cluster.run_until_ended(7) - granted_at <= 10 + LATE_SECONDS
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("drift", [0.0, 0.2])
 def test_g9_many_changes_of_leader_end_no_lease_early_and_none_late(drift: float) -> None:
     """Late is what a leader that was there all the time ends later than it could."""
@@ -451,7 +450,6 @@ def test_g9_on_whole_nodes_a_lease_ends_by_itself_also_under_another_leader() ->
     assert ask(cluster, bodies.list_body(), is_read=True)[2] == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_g9_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(seed: int) -> None:
     """So it is late by the time without a leader: a timeout, which is drawn, and the votes."""
@@ -467,7 +465,6 @@ def test_g9_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(
     assert cluster.clock.now() - granted_at >= 3
 
 
-@pytest.mark.slow
 def test_g9_on_whole_nodes_a_lease_that_is_renewed_outlives_leader_after_leader() -> None:
     """Each is killed, with what it had not synced, and comes back as a follower; in the end nobody renews."""
     cluster = MemoryCluster(5)

@@ -340,7 +340,6 @@ def random_body(chance: random.Random, index: int) -> bytes | None:
     return protocol.put_body(0, 0, 0, key, b"v", lease=chance.choice([0, lease]))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_g3_replicas_agree_whatever_the_batches_and_across_snapshots(seed: int) -> None:
     """Whether a lease has ended is decided by the log alone: here nobody has a clock."""

@@ -43,7 +43,6 @@ def result_of(steps: Iterator[Any]) -> list[Any]:
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flags", [0, PREV_KV])
 @pytest.mark.parametrize("is_last", [True, False])
 @pytest.mark.parametrize("prefix", [b"", b"k", b"k012", b"none"])
@@ -107,7 +106,6 @@ def restored_later(log: Log) -> None:
     restore_all(log.machine, other.machine.snapshot())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("happens", "tells_previous"),
     [(compacted_before, True), (compacted_there, False), (compacted_behind, None), (restored_later, None)],
@@ -133,7 +131,6 @@ def test_what_is_given_up_between_the_steps(
         assert {event[7] is not None for event in events} == {tells_previous}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("after", [2, 3])
 def test_a_compaction_past_a_revision_that_was_the_oldest_already_is_noticed(full: Log, after: int) -> None:
     """The events were taken out of the list that was being read, and the watcher went on behind them."""

@@ -44,7 +44,7 @@ def test_there_are_kinds_enough() -> None:
     assert len(KINDS) >= LEAST_KINDS
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=150, deadline=None)
 @given(STEPS)
 def test_any_operations_have_the_results_of_a_plain_model(steps: list[tuple[str, Random]]) -> None:
@@ -66,7 +66,6 @@ def played(seed: int, length: int) -> tuple[Pair, Counter[str]]:
     return pair, kinds
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_long_stories_have_the_results_of_a_plain_model_and_meet_everything(seed: int) -> None:
     pair, kinds = played(seed, 3000)

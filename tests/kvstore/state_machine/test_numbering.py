@@ -76,7 +76,6 @@ def test_no_number_comes_twice_however_often_a_file_is_restored():
         assert highest < min(given_out(cluster, b"b" if turn != 3 else b"c")) < 2**53
 
 
-@pytest.mark.slow
 def test_a_store_of_any_size_is_raised_and_its_past_is_compacted():
     old = Log()
     old.apply(*(protocol.put_body(0, 0, 0, b"/%d" % number, b"") for number in range(MAX_RAISED_KEYS + 1)))
@@ -125,7 +124,6 @@ def test_a_clock_that_is_behind_raises_a_second_restore_above_the_first():
     assert raised_revision(60 * SECOND, NOW) >= raised_revision(0, NOW) + 60_000
 
 
-@pytest.mark.slow
 def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_told_to_wait():
     old = Log()
     old.put(b"/a")

@@ -91,7 +91,6 @@ class Unhurried(Sessions):
         return False
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_any_log_has_the_same_results_and_leaves_the_same_state_one_by_one(seed: int) -> None:
     chance = Random(seed)
@@ -140,7 +139,6 @@ def with_users(log: Log) -> tuple[list[int], list[bytes]]:
     return sessions, marks
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_the_puts_of_users_have_the_same_results_and_leave_the_same_state_one_by_one(seed: int) -> None:
     """Mostly each in a session of its own, in runs of one user or of several."""
@@ -236,7 +234,6 @@ def test_retries_between_new_puts_are_not_decoded_again_and_again(monkeypatch: p
     assert together < 1.25 * alone, f"{together} of {alone}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [1000, 6000])
 def test_what_only_looks_like_puts_is_unpacked_once_and_little_at_a_time(
     size_bytes: int, monkeypatch: pytest.MonkeyPatch

@@ -106,7 +106,6 @@ def test_a_late_first_step_behind_a_compaction_says_so() -> None:
     assert finish(wide)[0] == finish(narrow)[0] == protocol.COMPACTED
 
 
-@pytest.mark.slow
 def test_half_made_pages_of_many_readers_do_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """Sixty readers of values of 3 KB held 355 MiB after one step; a thousand would have held gigabytes."""
     for module in (long_range_reads, reads):
@@ -205,7 +204,6 @@ SMALL_KEYS = st.binary(min_size=1, max_size=2).map(lambda data: bytes(byte % 4 +
 STEPS = st.lists(st.tuples(st.booleans(), SMALL_KEYS, st.sampled_from([b"", b"\0", b"b", b"c"])), max_size=40)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(STEPS, STEPS, st.integers(0, 4), st.integers(0, 3), st.integers(1, 3))
 def test_an_answer_in_steps_is_what_a_dumb_store_has(
@@ -256,7 +254,7 @@ def test_an_answer_in_steps_is_what_a_dumb_store_has(
         patch.undo()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_eight_readers_of_the_past_leave_the_loop_to_others() -> None:
     """No step does much, though the store has a hundred thousand keys."""
     log = Log()

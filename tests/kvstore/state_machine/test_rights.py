@@ -24,7 +24,6 @@ SOME_KEY = st.lists(st.sampled_from(LETTERS), min_size=1, max_size=3).map(bytes)
 SOME_RANGE = st.tuples(SOME_KEY, st.one_of(st.just(b""), st.just(b"\x00"), SOME_KEY))
 
 
-@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.lists(SOME_RANGE, max_size=5), SOME_RANGE)
 def test_a_range_is_covered_if_each_of_its_keys_is_in_one_of_the_ranges(
@@ -34,7 +33,6 @@ def test_a_range_is_covered_if_each_of_its_keys_is_in_one_of_the_ranges(
     assert covered == all(any(is_in(key, *each) for each in granted) for key in KEYS if is_in(key, *asked))
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(SOME_KEY.map(normal_path), max_size=3), SOME_KEY)
 def test_a_tree_has_its_path_and_what_is_below_it(paths: list[bytes], key: bytes) -> None:

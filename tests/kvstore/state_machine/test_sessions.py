@@ -207,7 +207,6 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(STEPS, st.integers(1, 4000))
 def test_no_sequence_is_applied_twice_and_the_bytes_add_up(

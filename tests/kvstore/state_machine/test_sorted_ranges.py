@@ -287,7 +287,6 @@ def expected_records(
     return chosen
 
 
-@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(
     STEPS, st.integers(0, 5), st.integers(0, 1), st.tuples(BOUNDS, BOUNDS, BOUNDS, BOUNDS), st.integers(0, 4)

@@ -159,7 +159,6 @@ def test_a_revision_larger_than_all_answers_at_once_is_told_to_who_watches(
     assert len(only) > 20_000, "a second one at once is too much"
 
 
-@pytest.mark.slow
 def test_large_values_are_not_all_given_in_one_turn() -> None:
     """Each was encoded before it was refused: the reads of one frame took seconds."""
     log = Log()
@@ -350,6 +349,7 @@ def test_g14_replicas_agree_however_the_log_is_cut_into_batches(seed: int) -> No
     assert len(prints) == 1
 
 
+@pytest.mark.full
 def test_g14_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_builds() -> None:
     """The order of a set or of str hashes, and the compiled or the plain msgpack, must show nowhere."""
     code = (
@@ -412,7 +412,6 @@ def test_the_status_says_what_an_operator_asks_for() -> None:
     }
 
 
-@pytest.mark.slow
 def test_a_key_with_a_value_of_100_bytes_costs_at_most_700_bytes() -> None:
     log = Log()
     count = 4000

@@ -153,7 +153,6 @@ def test_a_page_of_the_history_ends_before_a_long_revision() -> None:
     assert page is not None and page.more and page.revisions == [(3001, [])]
 
 
-@pytest.mark.slow
 def test_pages_that_begin_in_a_long_revision_are_answered_one_by_one() -> None:
     """Watchers are sent there by the same revision, all of them at once. Four of the pages came in one step,
     and each was a tenth of a second for a hundred thousand keys."""

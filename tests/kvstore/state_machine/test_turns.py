@@ -181,7 +181,6 @@ def test_remembered_results_count_as_often_as_they_are_given() -> None:
     assert set(turns_of(log, [body] * 20)) == {1}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topics", "most"),
     [
@@ -215,7 +214,6 @@ def test_the_watchers_are_told_before_the_time_is_asked_for() -> None:
     assert all(told == applied for told, applied in seen)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flags", [PREV_KV | IGNORE_VALUE, 0], ids=["puts", "transactions"])
 def test_results_of_one_call_have_a_bound_whatever_the_time_is(flags: int) -> None:
     """Fifty kilobytes of requests must not become gigabytes of results on every node."""

@@ -158,7 +158,6 @@ PUTS = st.sampled_from([b"a", b"b", b"ab"]).map(lambda key: (key, b""))
 DELETES = st.tuples(st.sampled_from([b"a", b"b"]), st.sampled_from([b"\x00", b"b"]))
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     st.lists(st.lists(st.one_of(PUTS, PUTS, DELETES), max_size=6), max_size=12),

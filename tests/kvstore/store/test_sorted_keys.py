@@ -11,7 +11,6 @@ from sortedcontainers import SortedList
 from kvstore.store.fast_sorted_inserts import RUN_KEYS, add_keys, extend_in_order, remove_keys
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_parts_of_any_size_make_the_list_that_the_library_makes_and_checks(seed: int) -> None:
     chance = Random(seed)

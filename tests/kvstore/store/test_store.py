@@ -136,7 +136,6 @@ COMMANDS = st.one_of(
 )
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(COMMANDS, max_size=40), KEYS, KEYS)
 def test_any_history_leaves_what_a_plain_model_leaves(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -89,7 +88,6 @@ def test_history_comes_in_pages() -> None:
     assert seen == list(range(2, 12))
 
 
-@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.data())
 def test_h1_h2_h10_a_watcher_misses_nothing_and_sees_nothing_twice(data: st.DataObject) -> None:

@@ -149,7 +149,6 @@ def memory_bytes() -> int:
     return int(psutil.Process(os.getpid()).memory_info().rss)
 
 
-@pytest.mark.slow
 def test_a_slow_watcher_does_not_grow_the_memory_of_the_server_without_bound(sockets: SocketWorld) -> None:
     """Four times what its queue may hold is published to it; a second of the same kind costs hardly more,
     since they wait for the same messages."""

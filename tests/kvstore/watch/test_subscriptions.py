@@ -80,7 +80,6 @@ def test_large_records_before_are_not_encoded_to_be_thrown_away(monkeypatch: pyt
     assert plane.status()["large_frames"] == 7 and len(plane.announcements()) == 8
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [7_000, 20_000], ids=["too many for a message", "too many for a turn"])
 @pytest.mark.parametrize("is_full", [False, True])
 def test_a_delete_of_many_keys_is_not_looked_at_key_by_key_for_each_stream(is_full: bool, count: int) -> None:
@@ -122,7 +121,6 @@ def positions(low: int, high: int, neighbours: int) -> list[int]:
 SPANS = st.tuples(st.binary(min_size=1, max_size=2), st.binary(max_size=2))
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     st.sets(st.binary(min_size=1, max_size=2), min_size=2, max_size=40),
@@ -150,7 +148,6 @@ def test_what_a_revision_means_to_streams_is_the_same_by_keys_and_by_streams(
     assert told == {topic: found for topic, found in expected.items() if found}
 
 
-@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     st.sets(st.text("-/0a", min_size=1, max_size=3).map(str.encode), min_size=2, max_size=8),
