@@ -32,6 +32,7 @@ def of_strangers(verb, key, signed):
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"  # a writer waits for "100 Continue"
+    disable_nagle_algorithm = True  # or each body waits 40 ms for the acknowledgement of its headers
 
     def handle_any(self):
         url = urlsplit(self.path)

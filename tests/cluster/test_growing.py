@@ -134,7 +134,8 @@ def test_a_waiting_node_does_not_begin_by_itself_and_init_happens_once(tmp_path:
         cluster.launch("n1", "n2", "n3")
         time.sleep(0.5)  # more than two election timeouts
         assert {(cluster.status(name) or {})["role"] for name in cluster.names} == {"waiting"}
-        assert "waits to be added" in assent(cluster, "member", "list", expect=exit_codes.NO_LEADER).stderr
+        in_vain = assent(cluster, "--timeout", "5", "member", "list", expect=exit_codes.NO_LEADER)
+        assert "waits to be added" in in_vain.stderr
         commands = [
             subprocess.Popen(
                 [
