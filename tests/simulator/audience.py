@@ -289,10 +289,11 @@ class Audience:
         return all(spectator.has_seen_all() for spectator in self.spectators)
 
     def check(self) -> None:
-        """Raises Violation unless each watch kept its promises. After close(), it must have missed nothing."""
+        """Raises Violation unless each watch kept its promises. After close(), none may lack an event."""
         truth = Truth(self.model.compact_revision)
         for revision, key, record in self.model.changes:
             truth.add(revision, key, record)
+        truth.revision = self.model.revision  # the raise after a restore changes no key
         counts = self.cluster.trace.counts
         for spectator in self.spectators:
             spectator.count()

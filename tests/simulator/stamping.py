@@ -49,7 +49,10 @@ class Stamping:
             self._trace.counts["time of a leader is behind"] += command[-1] < (self._time_ms or 0)
             self._time_ms = max(self._time_ms or 0, command[-1])
         message = command[1] if operation == codes.WITH_MESSAGE else ""
-        if (revision := self._model.revision) not in self._stamps:
+        # An expiry makes a revision for each lease. The raise after a restore leaves numbers out.
+        latest = self._model.revision
+        first = next(reversed(self._stamps)) + 1 if operation == codes.LEASE_EXPIRE else latest
+        for revision in [each for each in range(first, latest + 1) if each not in self._stamps]:
             cause = CAUSES.get(operation, BY_WRITE)
             self._stamps[revision] = None if self._time_ms is None else (self._time_ms, cause, message)
             self._made_at[revision] = cluster.schedule.now

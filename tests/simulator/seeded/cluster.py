@@ -1,7 +1,7 @@
 """Nodes with seeds in the simulator: their lives, mounts and addresses, and a name server.
 
-A process runs production's `Lives`, as `run_lives` does. While it serves, it is a node like any other here, and
-is judged by the oracles of its cluster.
+A process runs production's `Lives`, as `run_lives` does. While it serves, it is a node like any other here,
+and is judged by the oracles of its cluster.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """What befalls nodes with seeds, beside all that befalls any node.
 
 Troubles begin at random times, and also right at events such as the beginning of a rebuild: those windows are
-so short that chance seldom meets them. Most troubles leave a majority its data, so that the run goes on. Now and
-then one does not, or all volumes go at once.
+so short that chance seldom meets them. Most troubles leave a majority its data, so that the run goes on. Now
+and then one does not, or all volumes go at once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Three faults of release 0.4, to be put back for a moment. The random runs must find each without a story."""
+"""Three faults of release 0.4, to be put back for a moment. Random runs must find each without a story."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One run with seeds. After the troubles, one cluster must have all nodes as its members, with hardly any help.
+"""One run with seeds. After the troubles, all nodes must be members of one cluster, with hardly any help.
 
 The only excuse for a loss is that a majority has lost its data. Then the nodes get empty volumes, and must
 restore or found a cluster.

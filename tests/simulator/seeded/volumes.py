@@ -1,7 +1,7 @@
 """The volumes of nodes with seeds, and the oracle that guards the data on them.
 
-Data may be moved or deleted only after a committed configuration has replaced its storage id. Until then, only
-a process that has opened it may change it.
+Data may be moved or deleted only after a committed configuration has replaced its storage id. Until then,
+only a process that has opened it may change it.
 """
 
 from __future__ import annotations
