@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from actors import Actor, EndpointUnusable
+from kvstore.protocol.admin import endpoints_of
 from kvstore.seeds.hello import Hello, is_sound
 
 FRESH_SECONDS: Final = 3.5  # a node that has said nothing for longer is not counted on
@@ -75,7 +76,7 @@ class Neighbours:
         if self._look_up is not None:
             self._seeds = self._look_up(is_searching)
             self._has_many |= any(len(found) > 1 for found in self._seeds.values())
-            wanted.update(members, *self._seeds.values())
+            wanted.update(members, self._possible_leaders(own, now), *self._seeds.values())
         if not is_searching:
             wanted.discard(self._endpoint)
         for endpoint in sorted(self._called - wanted):
@@ -85,6 +86,19 @@ class Neighbours:
             ways = tuple(sorted(self._known[endpoint].ways)) if endpoint in self._known else ()
             with suppress(EndpointUnusable):  # no descriptor is left for now
                 self._host.call(endpoint, own._replace(called=endpoint, answers=ways))
+
+    def _possible_leaders(self, own: Hello, now: float) -> list[str]:
+        """The voters that the others name, while none of them leads. The leader may be no seed."""
+        ours = [hello for hello in (own, *self.others(now)) if own.cluster_id in (0, hello.cluster_id)]
+        if any(hello.leads for hello in ours):
+            return []
+        found = {
+            at
+            for named in (hello.configuration for hello in ours[1:])
+            for name, at in endpoints_of(named.addresses).items()
+            if name in named.voters and name != own.name
+        }
+        return sorted(found)[:MOST_NEIGHBOURS]
 
     def others(self, now: float) -> list[Hello]:
         """What the other nodes have said lately."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.protocol.admin import ReplaceMember
+from kvstore.protocol.admin import MoveLeader, ReplaceMember
 from tests.forming import stories
 from tests.forming.simulated import SimulatedWorld
 from tests.forming.world import NAMES, THREE, Seen
@@ -78,3 +78,15 @@ def test_too_few_founders_are_no_alarm_on_a_node_that_founds_nothing(world):
     world.wait(5)
     alarms = {name: {alarm for alarm, _ in seen.alarms} for name, seen in world.look().items()}
     assert "founders_few" in alarms["n3"] - alarms["n2"]
+
+
+def test_a_new_node_finds_a_leader_that_is_no_seed(world):
+    world.is_one_name, world.founders = False, ()
+    world.start_in_any_order(NAMES[:4])
+    world.settle(THREE, ["n4"])
+    world.want_voters(4)
+    world.settle(NAMES[:4])
+    assert world.ask(MoveLeader("n4"))[0] == protocol.OK
+    world.start("n5")
+    world.settle(NAMES[:4], ["n5"])
+    assert world.leader().label == "n4"
