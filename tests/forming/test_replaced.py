@@ -26,14 +26,13 @@ def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
     while not world.machines["n3"].serves:
         world.schedule.run_until(world.schedule.now + 0.001)
         assert world.schedule.now < 600
-    world.kill("n2")
-    world.kill("n4")
+    leader = world.leader().label
+    world.kill(leader)  # the other voter stays, and tells n1 and n3 who the members are now
     world.start("n1")
     for _ in range(80):
         world.step()
         assert world.leader() is None
-    world.start("n2")
-    world.start("n4")
+    world.start(leader)
     world.settle(THREE, ["n4"])
 
 

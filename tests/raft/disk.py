@@ -170,6 +170,8 @@ class SimulatedDisk:
 
     def rename(self, source: Path, target: Path) -> None:
         self._step("rename")
+        if source not in self.names:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(source))
         inode = self.names[source]
 
         def change(names: Names) -> None:

@@ -94,7 +94,7 @@ class SeededNemesis(Nemesis):
             return
         rng, leader = self._rng, self._cluster.leader()
         self._trace.say(node.name, f"strike at {event}")
-        returns = list(self._away.values()) if rng.random() < 0.6 else []
+        returns = dict(self._away) if rng.random() < 0.7 else {}
         if leader is not None and rng.random() < 0.7:
             self._take_away(leader, rng.uniform(0.5, SPARE_AFTER_SECONDS))
         if rng.random() < 0.2:
@@ -103,15 +103,30 @@ class SeededNemesis(Nemesis):
             self._partition()
         if self._own and rng.random() < 0.3:
             rng.choice(self._own)[1]()
-        for bring_back in returns:
+        for bring_back in returns.values():
             bring_back()
+        if returns and rng.random() < 0.5:
+            self._later(rng.uniform(0, 2), lambda: self._take_all_away(but={node.name, *returns}))
+
+    def _take_all_away(self, but: set[str]) -> None:
+        for name, node in self._cluster.nodes.items():
+            if name not in but:
+                self._take_away(node, self._rng.uniform(1, SPARE_AFTER_SECONDS))
 
     # -- silence and addresses -------------------------------------------------------------------------
 
     def _silence(self) -> None:
         """For so long that a learner gets its vote, or that it is retired."""
-        if not self._away or self._rng.random() < 0.2:
-            self._take_away(self._victim(), SPARE_AFTER_SECONDS * self._rng.uniform(1, 7))
+        rng = self._rng
+        if not self._away or rng.random() < 0.2:
+            seconds = SPARE_AFTER_SECONDS * rng.uniform(1, 7)
+            self._take_away(self._victim(), seconds)
+            # What it misses makes it dangerous, so something happens while it is away.
+            missed = rng.choice([self._wipe, self._wipe, self._unmount, self._move, self._command])
+            self._later(seconds * rng.uniform(0.4, 0.9), missed)
+
+    def _later(self, seconds: float, begin: Callable[[], None]) -> None:
+        self._cluster.schedule.after(seconds, lambda: self._is_over or begin())
 
     def _take_away(self, node: SeededNode, seconds: float) -> None:
         cluster, name = self._cluster, node.name
@@ -212,10 +227,10 @@ class SeededNemesis(Nemesis):
 
     def _mount_later(self, node: SeededNode, volume: Volume, seconds: float) -> None:
         def mount() -> None:
-            if not self._is_over and volume in node.shelf:
+            if volume in node.shelf:
                 self._swap(node, volume, "volume returns", is_down=False)
 
-        self._cluster.schedule.after(seconds, mount)
+        self._later(seconds, mount)
 
     # -- operators -------------------------------------------------------------------------------------
 
