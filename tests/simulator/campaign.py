@@ -136,13 +136,37 @@ EXPECTED = (
     "watcher's connection ended",
     "writes",
 )
+EXPECTED_WITH_SEEDS = (
+    "all volumes late",
+    "all volumes lost",
+    "command DemoteMember",
+    "command MoveLeader",
+    "command PromoteMember",
+    "command RemoveMember",
+    "command ReplaceMember",
+    "command WantVoters",
+    "damage found",
+    "data given up",
+    "directory changed",
+    "name unknown",
+    "new address",
+    "new node",
+    "restored",
+    "silence over",
+    "strike at configuration",
+    "strike at joined",
+    "strike at transfer begun",
+    "volume returns under a running node",
+    "volume vanishes under a running node",
+    "volume wiped",
+)
 # More than one run in a hundred that the second check could not decide is a failure to look.
 MOST_UNDECIDED = 0.01
 
 
-def missing_coverage(counts: Counter[str]) -> list[str]:
+def missing_coverage(counts: Counter[str], expected: tuple[str, ...] = EXPECTED) -> list[str]:
     """What never happened, or too seldom."""
-    missing = [name for name in EXPECTED if not counts[name]]
+    missing = [name for name in expected if not counts[name]]
     runs = counts["runs"]
     if counts["undecided histories"] > MOST_UNDECIDED * runs:
         missing.append(f"a verdict on {counts['undecided histories']} histories")
@@ -184,7 +208,7 @@ class Campaign:
 
     def missing(self) -> list[str]:
         """What never happened, or too seldom. In runs of one kind much cannot: of them nothing is missed."""
-        return missing_coverage(self.counts) if self._shape is None else []
+        return missing_coverage(self.counts, EXPECTED + EXPECTED_WITH_SEEDS) if self._shape is None else []
 
     def _note(self, outcome: Outcome) -> None:
         self.counts.update(outcome.counts)

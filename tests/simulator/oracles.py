@@ -125,7 +125,7 @@ class Oracles:
     def _await_raise(self) -> None:
         self._restored_at.add(len(self.applied_bodies))
         self.model.await_raise()
-        self.times.begin_again()
+        self.times.begin_again(len(self.applied_bodies))
 
     # -- the disk --------------------------------------------------------------------------------------
 

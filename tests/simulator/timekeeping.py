@@ -70,6 +70,7 @@ class Timekeeping:
         self._lives: dict[str, Life] = {}
         self._told: dict[tuple[Index, bytes], Told] = {}
         self._tick_index: Index = 0  # of the last tick
+        self._restored_index: Index = 0
         self._counts: dict[Term, Count | None] = {}  # with which its leader should count; None: nobody knows
         self._is_vague: dict[Term, bool] = {}  # that count may be too far ahead
         self._end_told: dict[int, Index] = {}  # by lease: the tick that gave it its end
@@ -124,9 +125,9 @@ class Timekeeping:
 
     # -- what they say ---------------------------------------------------------------------------------
 
-    def begin_again(self) -> None:
-        """After a restore, nobody knows from when on the first leader counts."""
-        self._tick_index = 0
+    def begin_again(self, index: Index) -> None:
+        """After a restore, nobody knows from when on the first leader counts, or when renewals came."""
+        self._tick_index, self._restored_index = 0, index
 
     def check(self, index: Index, body: bytes, swarm: Swarm) -> None:
         """Of an entry that is applied for the first time anywhere, before the model applies it."""
@@ -165,7 +166,7 @@ class Timekeeping:
             if known.ends_at_ms is None and known.renewed_at <= seen_index:
                 self._end_told[lease] = index
                 since_ms = next(at for at, seen in _pairs(moments) if seen >= known.renewed_at)
-                if told is not None and count is not None:
+                if told is not None and count is not None and known.renewed_at > self._restored_index:
                     ahead_ms = count.time_at(told.came[known.renewed_at - 1]) - since_ms
                     least_ms = -1000 * GRAIN_SECONDS - SLACK_MS if is_prompt else -inf
                     _judge(f"the renewal of lease {lease} at {index}", ahead_ms, least_ms)

@@ -17,7 +17,7 @@ from tests.simulator.seeded.cluster import FOUNDERS, SPARE_AFTER_SECONDS, Seeded
 from tests.simulator.seeded.operator import Operator, can_decide
 from tests.simulator.seeded.volumes import Volume
 
-# The events at which troubles strike, and how often at most.
+# The events at which troubles strike, and how often at most. That is also how often a strike ends silences.
 EVENTS = {
     "joined": 0.9,
     "data given up": 0.5,
@@ -94,7 +94,7 @@ class SeededNemesis(Nemesis):
             return
         rng, leader = self._rng, self._cluster.leader()
         self._trace.say(node.name, f"strike at {event}")
-        returns = dict(self._away) if rng.random() < 0.7 else {}
+        returns = dict(self._away) if rng.random() < EVENTS[event] else {}
         if leader is not None and rng.random() < 0.7:
             self._take_away(leader, rng.uniform(0.5, SPARE_AFTER_SECONDS))
         if rng.random() < 0.2:
@@ -119,11 +119,11 @@ class SeededNemesis(Nemesis):
         """For so long that a learner gets its vote, or that it is retired."""
         rng = self._rng
         if not self._away or rng.random() < 0.2:
-            seconds = SPARE_AFTER_SECONDS * rng.uniform(1, 7)
+            seconds = SPARE_AFTER_SECONDS * rng.uniform(1, 9)
             self._take_away(self._victim(), seconds)
             # What it misses makes it dangerous, so something happens while it is away.
             missed = rng.choice([self._wipe, self._wipe, self._unmount, self._move, self._command])
-            self._later(seconds * rng.uniform(0.4, 0.9), missed)
+            self._later(seconds * rng.uniform(0.3, 0.7), missed)
 
     def _later(self, seconds: float, begin: Callable[[], None]) -> None:
         self._cluster.schedule.after(seconds, lambda: self._is_over or begin())

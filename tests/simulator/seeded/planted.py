@@ -1,6 +1,13 @@
-"""Three faults of release 0.4, to be put back for a moment. Random runs must find each without a story."""
+"""Three faults of release 0.4, to be put back for a moment. Random runs must find each without a story.
+
+`python -m tests.simulator.seeded.planted` tries the seeds of `make sim` that have nodes with seeds, in order.
+"""
 
 from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
 
 import pytest
 
@@ -11,6 +18,10 @@ from raft.core.storages import Storages
 from raft.disk import data_directory, wal
 from raft.disk.data_directory import DataDirectory, make_and_hold
 from raft.disk.held_directory import Held
+from tests.simulator.run import run_seed
+from tests.simulator.shapes import SEEDED
+
+Plant = Callable[[pytest.MonkeyPatch], None]
 
 
 def votes_count_by_name(patch: pytest.MonkeyPatch) -> None:
@@ -49,3 +60,35 @@ def waiting_nodes_never_look_again(patch: pytest.MonkeyPatch) -> None:
 
 def _by_path(path, files) -> Held:
     return Held(path, files, lambda: False, lambda: None)
+
+
+# With the words of the oracles that see the harm. A run that fails for another reason has found nothing.
+PLANTS: dict[Plant, str] = {
+    files_are_reached_by_path: "no committed configuration has replaced|takes intact data for damage",
+    waiting_nodes_never_look_again: "no committed configuration has replaced",
+    votes_count_by_name: "without committed entry| lead term ",
+}
+
+
+def search(plant: Plant, most_runs: int) -> str:
+    """Says which run is the first to find the fault, or nothing."""
+    with pytest.MonkeyPatch.context() as patch:
+        plant(patch)
+        for number in range(1, most_runs + 1):
+            failure = run_seed(2 * number, shape=SEEDED).failure
+            if failure and re.search(PLANTS[plant], failure):
+                return f"found by run {number}, seed {2 * number}: {failure}"
+    return ""
+
+
+def main() -> int:
+    missed = 0
+    for plant in PLANTS:
+        found = search(plant, 1000)
+        print(f"{plant.__name__}: {found or 'not found'}", flush=True)
+        missed += not found
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
