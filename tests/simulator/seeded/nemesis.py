@@ -43,7 +43,7 @@ class SeededNemesis(Nemesis):
         super().__init__(cluster, rng)
         self._operator = operator
         self._away: dict[str, Callable[[], None]] = {}  # silent nodes, and what brings each back
-        self._strikes_from = 0.0
+        self._heard_at: dict[str, float] = {}  # by event, which may come on several nodes at once
         # Each kind with the share of the runs that have it, and the mean of the seconds between two.
         kinds = [
             (0.8, 12.0, self._silence),
@@ -61,7 +61,7 @@ class SeededNemesis(Nemesis):
         self._own = [(mean, begin) for share, mean, begin in kinds if rng.random() < share]
         unit = cluster.swarm.calm * self._timeout
         self._kinds += [(mean / unit, begin) for mean, begin in self._own]
-        self._events = {name: most * rng.choice([0.0, 0.3, 1.0, 1.0]) for name, most in EVENTS.items()}
+        self._events = {name: most * rng.choice([0.0, 0.5, 1.0, 1.0, 1.0]) for name, most in EVENTS.items()}
 
     def start(self) -> None:
         super().start()
@@ -83,9 +83,10 @@ class SeededNemesis(Nemesis):
     def _hear(self, name: str, event: str) -> None:
         """It is told in the middle of a turn, so the blow follows that."""
         schedule, node = self._cluster.schedule, self._cluster.nodes.get(name.partition("/")[0])
-        is_due = event in self._events and node is not None and schedule.now >= self._strikes_from
-        if is_due and self._rng.random() < self._events[event]:
-            self._strikes_from = schedule.now + 1.0
+        if event not in self._events or node is None or schedule.now < self._heard_at.get(event, -1) + 1:
+            return
+        self._heard_at[event] = schedule.now
+        if self._rng.random() < self._events[event]:
             schedule.after(self._rng.choice([0.0, 0.0, 0.002, 0.02]), lambda: self._strike(node, event))
 
     def _strike(self, node: SeededNode, event: str) -> None:
