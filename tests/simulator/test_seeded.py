@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from random import Random
+from types import SimpleNamespace
+
 import pytest
 
+from raft.disk.data_directory import LOG_NAME
+from tests.simulator.clocks import Schedule
 from tests.simulator.run import passed, run_seed
 from tests.simulator.seeded import planted
+from tests.simulator.seeded.cluster import SeededNode
+from tests.simulator.seeded.volumes import DATA, Data, Volume
 from tests.simulator.shapes import SEEDED
+from tests.simulator.tracing import Trace, Violation
 
 
 @pytest.mark.parametrize(
@@ -25,5 +34,20 @@ def test_a_seed_has_one_trace():
 
 
 @pytest.mark.full
-def test_a_node_that_changes_a_volume_which_it_has_not_opened_is_seen():
-    assert planted.search(planted.files_are_reached_by_path, 20)
+@pytest.mark.parametrize("plant", planted.PLANTS)
+def test_a_planted_fault_still_fits_the_code(plant):
+    with pytest.MonkeyPatch.context() as patch:
+        plant(patch)
+        assert run_seed(2, 0.1, shape=SEEDED).counts["founded"]
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.parametrize("harm", [Volume.unlink, lambda volume, path: volume.rename(path, DATA / "other")])
+def test_data_may_go_only_after_it_was_replaced(harm, is_replaced):
+    node = SeededNode("n1", Random(1), Trace(Schedule(), keep=False))
+    volume, segment = node.mounted, DATA / LOG_NAME / "0000000001.wal"
+    volume.create(segment)
+    volume.data = Data(SimpleNamespace(may_give_up=lambda *_: is_replaced), 7)
+    with nullcontext() if is_replaced else pytest.raises(Violation, match="no committed configuration"):
+        harm(volume, segment)
+    assert (segment in volume.names) != is_replaced
