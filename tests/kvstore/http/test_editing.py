@@ -109,11 +109,11 @@ def test_plans_are_bounded(world: World, ann: Browser, bound: str, monkeypatch: 
 
 
 def test_a_revision_that_is_gone_or_not_there_yet_is_explained(world: World, ann: Browser) -> None:
-    gone = world.root.put("/app/past", "1").revision
-    world.root.compact(newest := world.root.put("/app/past", "2").revision)
+    gone = world.root.put("/app/gone", "1").revision
+    world.root.compact(newest := world.root.put("/app/gone", "2").revision)
     for revision, words in ((10**9, f"the newest is {newest}"), (gone, f"revision left is {newest}")):
         assert words in ann.ask("plan", {"action": "revert", "path": "/app", "to": revision}).body["error"]
-        for read in ("keys?path=/app", "keys/value?key=/app/past"):
+        for read in ("keys?path=/app", "keys/value?key=/app/gone"):
             assert words in ann.ask(f"{read}&at={revision}").body["error"]
 
 
