@@ -137,7 +137,7 @@ class DataDirectory:
         try:
             found = _read(self.path, FailStop(self._files))
         except StorageError:
-            return  # the next start judges that
+            return  # a lack of descriptors must not end the node, and the next start judges damage
         if (found.identity, found.founding.storage_id) != (self.identity, self.founding.storage_id):
             raise DirectoryChanged(self.path, "has got the identity of other data")
 

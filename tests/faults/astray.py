@@ -124,7 +124,7 @@ def of_lost_record(scene: Scene, steps: list[Step], lost: Step, target: Astray) 
         return {REFUSED} if renames and renames[0] in scene.segments else {WHOLE}
     if name not in scene.segments:
         return {WHOLE}
-    if lost.point == "segment switch: write seal" and scene.is_switching:
+    if lost.point == "segment switch: write seal" and scene.is_switching and [name] == scene.segments[-2:-1]:
         return {WHOLE}
     if name != scene.segments[-1]:
         return {REFUSED}

@@ -163,7 +163,9 @@ class HardDisk(SimulatedDisk):
             self._files.close(self._real.pop(descriptor))
 
     def read(self, path: Path) -> bytes:
-        self._arrive("read", points.START + "read", path)
+        # A running node looks at its identity, and goes on if that fails. This is no point of the write path.
+        if path.name != "identity" or not any(self._path_of(each).suffix == ".wal" for each in self._real):
+            self._arrive("read", points.START + "read", path)
         return self._files.read(path)
 
     def pread(self, descriptor: int, length_bytes: int, offset: int) -> bytes:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
 from tests.faults import page
+from tests.faults.astray import of_lost_record
+from tests.faults.hard_disk import Astray
 from tests.faults.matrix import (
     COLUMNS,
     NODE_COLUMNS,
@@ -16,12 +19,17 @@ from tests.faults.matrix import (
     promised,
     run_node_row,
     run_row,
+    scenes,
     steps,
     steps_of_node,
     words_of,
+    workplace,
 )
+from tests.faults.moments import Stop
 from tests.faults.nodes import NODE_FAULTS
 from tests.faults.points import POINTS
+from tests.faults.promises import FAULTS, run_fault
+from tests.faults.script import small_chunks
 
 BOUNDED = Effort(picks=1)
 
@@ -53,6 +61,20 @@ def test_a_node_that_serves_clients_meets_faults_at_every_point(point: str) -> N
 )
 def test_two_of_three_serve_on_and_the_third_comes_back_with_everything(point: str, fault: str) -> None:
     check(run_node_row(point, BOUNDED, [fault], size=3))
+
+
+def test_a_failed_read_of_any_start_ends_the_node() -> None:
+    [fault] = [each for each in FAULTS if each.name == "EIO on the call"]
+    with small_chunks(), workplace() as root:
+        last = Stop(steps()["start: read"][-1], "before", "start: read")
+        assert run_fault(fault, root, last, 1) == "ended"
+
+
+def test_a_lost_seal_is_spare_only_before_the_newest_segment() -> None:
+    scene = next(each for each in scenes().values() if len(each.segments) > 2 and each.is_switching)
+    for name, word in zip(scene.segments[-3:], ("refused", "whole")):
+        lost = scene.step._replace(point="segment switch: write seal", path=Path(name))
+        assert of_lost_record(scene, [], lost, Astray(Path("elsewhere"), 0)) == {word}
 
 
 def check(row: Row) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from pathlib import Path
@@ -66,6 +67,18 @@ def test_no_call_follows_the_path_to_another_directory(tmp_path, part, cluster_i
     directory.close()
     assert contents(data / part) == before
     assert len(os.listdir("/dev/fd")) == descriptors
+
+
+def test_a_node_goes_on_if_it_cannot_look_at_its_identity(tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError(errno.EIO, "unreadable")
+
+    directory, log = opened(tmp_path)
+    monkeypatch.setattr(OsFiles, "read", fail)
+    log.check_space()
+    work(log, 1, 5)
+    log.close()
+    directory.close()
 
 
 def test_a_changed_link_and_a_path_that_leads_nowhere_are_noticed(tmp_path):
