@@ -280,7 +280,8 @@ class Peers:
             "event=refused_by node=%s reason=%r remedy=%r",
             node,
             reason,
-            f"start {name} on the directory that it had last; if it is lost: `assent member replace {name}`",
+            f"check that the volume of {name} is mounted, and start it on the directory that it had last. If "
+            f"that is lost: `assent member replace {name}`",
         )
 
 

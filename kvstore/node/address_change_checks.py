@@ -13,7 +13,7 @@ from kvstore.protocol.admin import (
     split_storage,
     unmarked,
 )
-from kvstore.protocol.member_notes import note_of, wanted_voters, with_note
+from kvstore.protocol.member_notes import NOT_HEARD, note_of, wanted_voters, with_note
 from raft import Configuration
 from raft.actor_messages import ChangeConfiguration
 from raft.changes import Verb
@@ -59,6 +59,8 @@ def keep_notes(now: Configuration, message: ChangeConfiguration) -> None:
         wanted = max(wanted, len(now.voters | now.incoming | {*message.nodes}))
     for name in () if message.verb == Verb.REMOVE else message.nodes:
         note = note_of(now.addresses.get(name, ""))._replace(voters=wanted, retired=0)
+        if name not in now.members:
+            note = note._replace(own_setting=NOT_HEARD)
         if message.verb == Verb.RENEW:
             note = note._replace(rebuilding=1)
         if address := message.addresses.get(name) or now.addresses.get(name):

@@ -28,9 +28,9 @@ from kvstore.protocol.admin import (
 )
 from kvstore.seeds import founding
 from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
-from kvstore.seeds.hello import Hello, State, in_order
+from kvstore.seeds.hello import Hello, Hold, State, in_order
 from kvstore.seeds.member import SETTLE_SECONDS
-from kvstore.seeds.neighbours import MOST_NEIGHBOURS, LookUp, Neighbours
+from kvstore.seeds.neighbours import FRESH_SECONDS, MOST_NEIGHBOURS, LookUp, Neighbours
 from raft.core.raft_config import MEBIBYTE
 
 log = logging.getLogger("assent.seeds")
@@ -41,6 +41,7 @@ INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
 INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
 RESTORE_AGAIN_SECONDS: Final = 10.0
 COPY_SECONDS: Final = 5.0  # for which files that somebody puts into the directory must rest
+NAMESAKE_SECONDS: Final = 2 * FRESH_SECONDS  # for less, a leader may mean this node's own former process
 OLD_MEMBER_ANNOUNCEMENTS: Final = 15  # after this many without a hello, a member is taken for 0.3
 
 Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
@@ -93,6 +94,8 @@ class SeededWaiting(WaitingActor):
         self._restoring: tuple[Found, Future[bool | str]] | None = None
         self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
         self._reason, self._tell_at = "", 0.0
+        self._name_in_use_since: float | None = None
+        self._is_namesake_until = 0.0
         self._is_done = False
 
     def on_start(self) -> None:
@@ -124,6 +127,7 @@ class SeededWaiting(WaitingActor):
         now = self.now()
         if self._has_other_data(now):
             return
+        self._note_namesake(now)
         view = self._view(now)
         decision = founding.decide(view)
         waits = self._restore(decision, now) if self._restoring else self._carry_out(decision, view, now)
@@ -151,6 +155,17 @@ class SeededWaiting(WaitingActor):
             )
             self.set_deadline(now + TICK_SECONDS)
         return True
+
+    def _note_namesake(self, now: float) -> None:
+        """A node that has run beside the member is not that member with a new disk. So it does not take a
+        restart of the member for its loss."""
+        holds = (hello.hold_of(self.node) for hello in self._neighbours.others(now) if hello.leads)
+        if Hold.NAME_IN_USE not in holds:
+            self._name_in_use_since = None
+        elif self._name_in_use_since is None:
+            self._name_in_use_since = now
+        elif now - self._name_in_use_since >= NAMESAKE_SECONDS:
+            self._is_namesake_until = now + self._settings.spare_after_seconds
 
     def _view(self, now: float) -> View:
         settings, ticket, others = self._settings, self._home.ticket, self._neighbours.others(now)
@@ -187,6 +202,7 @@ class SeededWaiting(WaitingActor):
             self._served,
             not settings.no_founding,
             self._home.lack_of_room(settings.disk_reserve_mib * MEBIBYTE) if is_led else "",
+            now < self._is_namesake_until,
         )
         founders = founding.founders_of(view)
         asks = 0 if settings.no_repair or founding.why_not_ask(view) else founding.cluster_to_ask(own, others)

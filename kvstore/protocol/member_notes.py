@@ -8,9 +8,11 @@ written only once every member knows them. Fields that a later version adds are 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import NOTE_MARK, is_spare, join_address, split_storage
+
+NOT_HEARD: Final = 100  # the own_setting of a member that an operator has added. No --voters is as high
 
 
 class Note(NamedTuple):

@@ -41,6 +41,7 @@ class View(NamedTuple):
     served: int = 0  # the cluster whose data this process has had, before its path led elsewhere
     may_found: bool = True
     lacks_room: str = ""  # why its disk could not take the cluster's data
+    is_namesake: bool = False  # lately, it has run beside the member of its name
 
 
 class Wait(NamedTuple):
@@ -88,6 +89,11 @@ def why_not_ask(view: View) -> Wait | None:
     leaders = [hello for hello in view.others if hello.leads and hello.cluster_id == cluster_id]
     if not leaders:
         return None
+    if view.is_namesake:
+        return Wait(
+            f"two nodes are named {own.name}, and the other one is the member: stop this one, or rename it. "
+            f"If this one is the right one, stop the other, and run `assent member replace {own.name}`"
+        )
     if view.lacks_room:
         return Wait(view.lacks_room)
     if own.state is not State.EMPTY or len(view.at_seeds) != 1:

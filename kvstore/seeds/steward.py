@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import MAX_MEMBERS, is_spare, join_address, mark_spare, split_address
-from kvstore.protocol.member_notes import Note, is_auto, note_of, wanted_voters, with_note
+from kvstore.protocol.member_notes import NOT_HEARD, Note, is_auto, note_of, wanted_voters, with_note
 from kvstore.seeds.hello import Hello, Hold, State, in_order, members_among, name_order, storage_in
 from raft import Configuration
 
@@ -149,7 +149,8 @@ def _notes(scene: Scene) -> dict[str, Note]:
         notes = {name: note._replace(founder=name in founders) for name, note in notes.items()}
     setting = before = max((note.setting for note in notes.values()), default=0)
     for name, hello in sorted(_members_heard(scene).items()):
-        if hello.voters not in (0, before, notes[name].own_setting):
+        last = notes[name].own_setting
+        if last != NOT_HEARD and hello.voters not in (0, before, last):
             wanted = setting = hello.voters
         notes[name] = notes[name]._replace(own_setting=hello.voters)
     pending = {name: notes[name].voters for name in now.incoming & notes.keys() if setting == before}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.protocol.admin import MoveLeader, ReplaceMember
+from kvstore.protocol.admin import AddMember, MoveLeader, ReplaceMember
 from tests.forming import stories
 from tests.forming.simulated import SimulatedWorld
 from tests.forming.world import NAMES, THREE, Seen
@@ -64,6 +64,28 @@ def test_the_setting_of_a_new_node_takes_no_votes(world):
     world.start("n4", voters=1)
     world.wait(20)
     world.settle(THREE, ["n4"])
+
+
+def test_the_setting_of_a_node_that_an_operator_has_added_takes_no_votes(world):
+    stories.begin(world)
+    assert world.ask(AddMember("n4", "tcp://10.9.9.9:7101", True))[0] == protocol.OK
+    world.start("n4", voters=1)
+    world.wait(20)
+    world.settle(THREE, ["n4"])
+    world.kill("n4")
+    world.start("n4", voters=2)
+    world.settle(["n1", "n2"], ["n3", "n4"])
+
+
+@pytest.mark.parametrize("name", ["n1", "n2"])
+def test_a_namesake_takes_a_stopped_members_place_only_when_asked(world, name):
+    stories.begin(world)
+    world.start("twin", name=name, spare_after_seconds=600)
+    world.wait(15)
+    world.kill(name)
+    world.stay_empty(["twin"], f"member replace {name}")
+    assert world.ask(ReplaceMember(name, name, ""))[0] == protocol.OK
+    world.until("the twin votes", lambda seen: seen["twin"].voters == {*THREE})
 
 
 def test_too_few_founders_are_no_alarm_on_a_node_that_founds_nothing(world):
