@@ -46,7 +46,6 @@ class SeededNemesis(Nemesis):
         self._heard_at: dict[str, float] = {}  # by event, which may come on several nodes at once
         # Each kind with the share of the runs that have it, and the mean of the seconds between two.
         kinds = [
-            (0.8, 12.0, self._silence),
             (0.7, 12.0, self._wipe),
             (0.5, 15.0, self._unmount),
             (0.8, 10.0, self._remount),
@@ -55,13 +54,20 @@ class SeededNemesis(Nemesis):
             (0.3, 20.0, self._hide),
             (0.5, 12.0, self._command),
             (0.2, 40.0, self._add_node),
-            (0.8, 10.0, self._pass_days),
             (0.3, 50.0, self._disaster),
         ]
-        self._own = [(mean, begin) for share, mean, begin in kinds if rng.random() < share]
+        # Under many kinds at once, a cluster seldom gets far with its mending. So half of the runs have few.
+        density = rng.choice([0.15, 1.0])
+        self._own = [(12.0, self._silence), (10.0, self._pass_days)]
+        self._own += [(mean, begin) for share, mean, begin in kinds if rng.random() < share * density]
+        self._kinds = [kind for kind in self._kinds if rng.random() < density]
         unit = cluster.swarm.calm * self._timeout
         self._kinds += [(mean / unit, begin) for mean, begin in self._own]
-        self._events = {name: most * rng.choice([0.0, 0.5, 1.0, 1.0, 1.0]) for name, most in EVENTS.items()}
+        self._events = {
+            name: most * rng.choice([0.5, 1.0, 1.0])
+            for name, most in EVENTS.items()
+            if rng.random() < max(most, 0.8 * density)
+        }
 
     def start(self) -> None:
         super().start()
