@@ -35,7 +35,7 @@ def test_one_node_of_three_is_ready_alone_feeds_the_watchdog_and_says_that_it_st
             cluster.start("n1")
             told = told_up_to("READY=1", pretended)
             assert told[0].startswith("EXTEND_TIMEOUT_USEC=")
-            status = cluster.told_up_to("an answer", lambda: cluster.status("n1"))
+            status = cluster.wait_for("an answer", lambda: cluster.status("n1"))
             assert status["leader"] is None
             for _ in range(3):
                 told_up_to("WATCHDOG=1", pretended)
