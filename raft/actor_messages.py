@@ -275,6 +275,8 @@ class MembershipChanged:
     configuration: bytes  # encoded (raft/core/membership.py)
     is_committed: bool
     is_removed: bool  # this node was a member and was removed, which is final
+    committed_index: int = 0  # while it is not committed: the last one that is, in the same form
+    committed: bytes = b""
 
 
 @dataclass(slots=True)

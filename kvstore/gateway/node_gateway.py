@@ -271,7 +271,7 @@ class NodeGateway(GatewayActor):
     def _on_membership_changed(self, message: MembershipChanged) -> None:
         super()._on_membership_changed(message)
         self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
-        self._committed = self._member_news or self._committed
+        self._committed = self._member_news or MemberNews(message.committed_index, message.committed)
         self._space_alarm.follow(self.membership.configuration)
         self._tell(self._peers.audience(), self._member_news)
         if self._clocks is not None:

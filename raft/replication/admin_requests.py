@@ -155,6 +155,9 @@ class AdminRequests:
             history.uncommitted_index == NEVER,
             core.is_removed,
         )
+        if not news.is_committed:
+            news.committed_index, committed = history.logged_at(core.commit_index)
+            news.committed = committed.encode()
         for actor in ("election", "applier", "gateway"):
             self._send_local(actor, news)
 

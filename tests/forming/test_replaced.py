@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
+from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.protocol.admin import AddMember, MoveLeader, ReplaceMember
 from tests.forming import stories
 from tests.forming.simulated import SimulatedWorld
@@ -111,3 +112,23 @@ def test_a_new_node_finds_a_leader_that_is_no_seed(world):
     world.start("n5")
     world.settle(NAMES[:4], ["n5"])
     assert world.leader().label == "n4"
+
+
+def test_a_founder_without_a_log_elects_one_that_has_restarted_during_a_change(world):
+    world.restores = True
+    world.start_in_any_order(THREE, allow_empty_source=True)
+    world.settle(THREE)
+    world.await_archive()
+    world.lose_all(THREE)
+    world.start_in_any_order(THREE)
+    world.schedule.run_until(world.schedule.now + 60, lambda: world.machines["n3"].serves)
+    world.kill("n3")
+    world.until("a leader", lambda _: world.leader())
+    world.wait(3)
+    world.kill("n2")
+    world.post("n1", "replication", ChangeVoters(1, 5))
+    world.step()  # the change is logged, and cannot be committed
+    world.kill("n1")
+    world.start("n1")
+    world.start("n3")
+    world.until("a leader", lambda _: world.leader())

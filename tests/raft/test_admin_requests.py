@@ -113,7 +113,7 @@ def test_the_members_are_told_at_the_start_when_they_change_and_when_that_is_com
     bench.ask(ChangeConfiguration(7, "remove", ["c"], {}, False))
     (appended,) = bench.told(MembershipChanged)
     left = Members("ab", removed="c")
-    assert appended == MembershipChanged(2, left.encode(), False, False)
+    assert appended == MembershipChanged(2, left.encode(), False, False, 1, Members("abc").encode())
     bench.hear("b", AppendResponse(1, 2))
     (committed,) = bench.told(MembershipChanged)
     assert committed == MembershipChanged(2, left.encode(), True, False)
