@@ -136,9 +136,9 @@ def test_a_page_that_comes_too_late_is_given_more_time() -> None:
     for _ in range(700):
         desk.run(0.1)
         asked += [(round(desk.now), each) for each in desk.take(STALE_READ)]
-    assert [at - asked[0][0] for at, _ in asked[:6]] == [0, 2, 6, 14, 22, 30]
+    assert [at - asked[0][0] for at, _ in asked[:6]] == [0, 2, 6, 14, 30, 62]
     desk.holds_answers = False
-    desk.run(40.0)
+    desk.run(70.0)
     assert desk.revisions(watch) == [2]
     assert watch.page_seconds == 2
 
