@@ -236,7 +236,7 @@ class NodeGateway(GatewayActor):
             self._peers.fall_silent()
         members = self._member.members_heard(configuration)
         self._peers.find({each.name: each.endpoint for each in members if each.has_seeds and each.is_reached})
-        for each in members:
+        for each in self._member.heard_of_cluster():
             self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
 
     def _founders(self, now: float) -> Founders:
@@ -307,9 +307,12 @@ class NodeGateway(GatewayActor):
             self._peers.hear_news(node, message)
 
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
-        """Answers nodes that have a member's name and another data directory: they are not listened to."""
+        """Answers nodes that have a member's name and another data directory. Only their news is heard: all
+        members that this node knows may have had their disks replaced while it was away."""
         for sender, message in batch:
-            if type(message) is Announce:
+            if type(message) is MemberNews:
+                self._peers.hear_news(sender.node, message)
+            elif type(message) is Announce:
                 known = f"{self.storage_of(sender.node):016x}"
                 self.send(Address(sender.node, self.name), StorageRefused(known))
                 self._tell(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now

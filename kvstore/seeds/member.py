@@ -123,6 +123,10 @@ class Member:
         heard = members_among(self._others, configuration, self._own.cluster_id)
         return [hello for name, hello in heard.items() if name != self._own.name]
 
+    def heard_of_cluster(self) -> list[Hello]:
+        """What the nodes with data of this cluster have said, whatever their data directories."""
+        return [hello for hello in self._others if hello.cluster_id == self._own.cluster_id]
+
     def waiting(self) -> dict[str, str]:
         """The nodes that wait for an operator, and why."""
         leaders = [each for each in (self._own, *self._others) if each.leads]

@@ -238,6 +238,22 @@ def test_a_member_that_was_away_follows_a_leader_whose_disk_was_replaced_meanwhi
     assert cluster.status(away)["applied_index"] == cluster.status(lost)["applied_index"]
 
 
+def test_a_member_that_was_away_follows_although_all_other_disks_were_replaced_meanwhile() -> None:
+    cluster = MemoryCluster(17, size=5)
+    cluster.leader()
+    cluster.run(3.0)
+    away, *others = sorted(cluster.names, key=lambda name: name == cluster.leader())
+    cluster.crash(away)
+    for lost in others:
+        if lost == cluster.leader():
+            cluster.change(MoveLeader(others[0]))
+        lose(cluster, lost)
+        replace(cluster, lost)
+    cluster.start(away)
+    cluster.run(4.0)
+    assert cluster.status(away)["applied_index"] == cluster.status(cluster.leader())["applied_index"]
+
+
 def test_a_new_member_has_its_data_before_the_next_heartbeat() -> None:
     """It had to wait for an announcement to connect, to ask, and for two heartbeats."""
     cluster = MemoryCluster(seed=9, heartbeat_interval_ms=1000, election_timeout_ms=5000)
