@@ -88,7 +88,6 @@ class Nemesis:
                 continue
             if not node.alive:
                 cluster.start(node)
-            node.busy_until = cluster.schedule.now  # a sync that would have taken seconds is done
             cluster.resume(node)
         self._trace.say("*", "healed", names_of(spared))
 

@@ -134,6 +134,8 @@ class Simulation:
     def _heal(self) -> None:
         spared = self._spared()
         self.nemesis.end(spared)
+        # A slow sync that has begun takes its time: to cut it short would set the node's clock back.
+        self.schedule.run_until(max(self.schedule.now, *(node.busy_until for node in spared)))
         self._wait(LEADER_TIMEOUTS, lambda: self._has_leader(spared), "there is no leader")
         self.nemesis.relieve_bent_leader()
         self._finish(spared)
