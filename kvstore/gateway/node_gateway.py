@@ -25,7 +25,7 @@ from kvstore.gateway.session_names import SessionNames
 from kvstore.protocol.history import version_bodies
 from kvstore.protocol.member_notes import is_auto, note_of
 from kvstore.protocol_codes import CLUSTER_VERSION
-from kvstore.seeds.hello import Hello, State, in_order
+from kvstore.seeds.hello import Hello, Introduction, State, in_order
 from kvstore.seeds.member import Facts, Held, Member, Seeding
 from kvstore.seeds.neighbours import MOST_WAYS
 from raft.actor_messages import (
@@ -209,6 +209,8 @@ class NodeGateway(GatewayActor):
 
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         for _, message in batch:
+            if type(message) is Introduction and self._member.neighbours.meet(message, self.now()):
+                continue
             if type(message) is not Hello or not self._member.neighbours.hear(message, self.now()):
                 self.counters["malformed_hello"] += 1
             elif message.endpoint == self._peers.own.peer_endpoint and message.called not in self._own_ways:

@@ -82,7 +82,7 @@ from kvstore.process.memory import (
 from kvstore.process.memory_limit import MemoryGauge
 from kvstore.process.signals import stopping_signals
 from kvstore.protocol.admin import split_address
-from kvstore.seeds.hello import Hello
+from kvstore.seeds.hello import Hello, Introduction
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
@@ -372,6 +372,7 @@ def _make_codec() -> Codec:
         codec.register(tag, relayed, remote=True)
     codec.register(FIRST_FREE_TAG + 8, Hello, remote=True)
     codec.register(FIRST_FREE_TAG + 9, MemoryNotice, remote=True)
+    codec.register(FIRST_FREE_TAG + 10, Introduction, remote=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)

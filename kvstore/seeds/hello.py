@@ -126,6 +126,12 @@ class Hello(NamedTuple):
         return dict(zip(self.held, self.holds)).get(name)
 
 
+class Introduction(NamedTuple):
+    """Where the sender hears members that have moved. Two that are no seeds could not find each other."""
+
+    endpoints: tuple[str, ...]
+
+
 def is_sound(hello: Hello) -> bool:
     """Whether the fields can be used. Names end up in logs and configurations, and endpoints are dialled."""
     lists = hello.held, hello.founders, hello.promised_names, hello.answers

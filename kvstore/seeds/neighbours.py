@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from actors import Actor, EndpointUnusable
-from kvstore.protocol.admin import endpoints_of
-from kvstore.seeds.hello import Hello, is_sound
+from kvstore.protocol import MalformedFrame
+from kvstore.protocol.admin import check_address, endpoints_of
+from kvstore.seeds.hello import Hello, Introduction, is_sound
 
 FRESH_SECONDS: Final = 3.5  # a node that has said nothing for longer is not counted on
 FORGET_SECONDS: Final = 10.0
@@ -42,6 +43,7 @@ class Neighbours:
         self._look_up = look_up
         self._seeds: Mapping[str, tuple[str, ...]] = {}
         self._known: dict[str, _Neighbour] = {}  # by the endpoint that each one has told; with this node
+        self._introduced: dict[str, float] = {}  # endpoints that others have told of, and when
         self._called: set[str] = set()
         self._has_many = False  # a seed has had several addresses
 
@@ -65,18 +67,30 @@ class Neighbours:
             known.ways[hello.called] = now
         return True
 
+    def meet(self, introduction: Introduction, now: float) -> bool:
+        """Returns whether the message was taken."""
+        try:
+            for endpoint in introduction.endpoints[:MOST_NEIGHBOURS]:
+                check_address(endpoint)
+                if len(self._introduced) < MOST_NEIGHBOURS:
+                    self._introduced[endpoint] = now
+        except MalformedFrame:
+            return False
+        return True
+
     def call(self, own: Hello, now: float, *, is_searching: bool, members: Iterable[str] = ()) -> None:
         """Says `own` to everybody. `members` are further endpoints, in case that the seeds leave some out."""
         for endpoint, known in list(self._known.items()):
             known.ways = {way: at for way, at in known.ways.items() if now - at <= FRESH_SECONDS}
             if now - known.heard_at > FORGET_SECONDS:
                 del self._known[endpoint]
+        self._introduced = {at: told for at, told in self._introduced.items() if now - told <= FRESH_SECONDS}
         # Two nodes without seeds have no reason to go on talking.
         wanted = {at for at, known in self._known.items() if own.has_seeds or known.hello.has_seeds}
         if self._look_up is not None:
             self._seeds = self._look_up(is_searching)
             self._has_many |= any(len(found) > 1 for found in self._seeds.values())
-            wanted.update(members, self._possible_leaders(own, now), *self._seeds.values())
+            wanted.update(members, self._possible_leaders(own, now), self._introduced, *self._seeds.values())
         if not is_searching:
             wanted.discard(self._endpoint)
         for endpoint in sorted(self._called - wanted):
@@ -86,6 +100,18 @@ class Neighbours:
             ways = tuple(sorted(self._known[endpoint].ways)) if endpoint in self._known else ()
             with suppress(EndpointUnusable):  # no descriptor is left for now
                 self._host.call(endpoint, own._replace(called=endpoint, answers=ways))
+        if is_searching:
+            self._introduce(own, now)
+
+    def _introduce(self, own: Hello, now: float) -> None:
+        """Tells members of each other that have moved while no leader could note it."""
+        ours = [each for each in self.others(now) if own.cluster_id and each.cluster_id == own.cluster_id]
+        noted = endpoints_of(own.configuration.addresses)
+        moved = tuple(each.endpoint for each in ours if noted.get(each.name, each.endpoint) != each.endpoint)
+        if len(moved) > 1 and not any(each.leads for each in (own, *ours)):
+            for endpoint in filter(self._called.__contains__, moved):
+                with suppress(EndpointUnusable):
+                    self._host.call(endpoint, Introduction(moved))
 
     def _possible_leaders(self, own: Hello, now: float) -> list[str]:
         """The voters that the others name, while none of them leads. The leader may be no seed."""

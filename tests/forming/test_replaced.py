@@ -114,6 +114,21 @@ def test_a_new_node_finds_a_leader_that_is_no_seed(world):
     assert world.leader().label == "n4"
 
 
+def test_voters_that_are_no_seeds_find_each_other_at_new_addresses(world):
+    world.is_one_name, world.founders = False, ()
+    world.start_in_any_order(NAMES[:5])
+    world.settle(THREE, NAMES[3:5])
+    world.want_voters(5)
+    world.settle(NAMES[:5])
+    for name in NAMES[:5]:
+        world.kill(name)
+    for name in ("n4", "n5"):
+        world.move(name)
+        world.start(name)
+    world.start("n3", priority=0)  # the only one that hears both cannot lead
+    world.until("there is a leader", lambda seen: any(each.leads for each in seen.values()))
+
+
 def test_a_founder_without_a_log_elects_one_that_has_restarted_during_a_change(world):
     world.restores = True
     world.start_in_any_order(THREE, allow_empty_source=True)
