@@ -185,7 +185,9 @@ class Oracles:
         if index:
             self._trace.counts["restart from a snapshot"] += 1
         promised = (shadow.snapshot_index, shadow.pending_snapshot, shadow.pending_install)
-        if index not in promised or index < shadow.snapshot_index:
+        # In place of a damaged snapshot, an older one will do if the log has the entries since then.
+        has_gone_back = index < shadow.snapshot_index and getattr(node.disk, "is_damaged", False)
+        if (index not in promised or index < shadow.snapshot_index) and not has_gone_back:
             raise Violation(f"{node.name} recovered a snapshot at {index}, and had promised {promised}")
         if not recovered.first_index - 1 <= index <= recovered.last_index and index:
             raise Violation(

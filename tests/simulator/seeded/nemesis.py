@@ -123,7 +123,7 @@ class SeededNemesis(Nemesis):
     # -- silence and addresses -------------------------------------------------------------------------
 
     def _silence(self) -> None:
-        """For so long that a learner gets its vote, or that it is retired."""
+        """A node is silent until a learner gets its vote, or until it is retired."""
         rng = self._rng
         if not self._away or rng.random() < 0.2:
             seconds = SPARE_AFTER_SECONDS * rng.uniform(1, 9)

@@ -27,6 +27,10 @@ def can_decide(era: Era, volumes: Mapping[str, Volume]) -> bool:
     return bool(deciding) and all(is_majority(each, intact) for each in deciding)
 
 
+def _reason_to_wait(node: SeededNode) -> str:
+    return node.system._by_port["client"]._reason if node.alive and not node.serves else ""
+
+
 class Operator:
     """Owned by one simulation."""
 
@@ -56,7 +60,7 @@ class Operator:
             cluster.trace.say("*", "majority lost")
         for name, node in cluster.nodes.items():
             if era is None and node.alive:
-                cluster.kill(node)  # who has heard of data founds nothing
+                cluster.kill(node)  # a node that has heard of data would found nothing
             mounted = {name: node.mounted for name, node in cluster.nodes.items()}
             is_foreign = node.mounted.data is None or node.mounted.data.era is not era
             if best[name] is not node.mounted and (is_foreign or not can_decide(era, mounted)):
@@ -72,7 +76,8 @@ class Operator:
         return max(own, key=lambda each: each.data.storage_id in known) if own else Volume(node)
 
     def stand_by(self) -> None:
-        """From now on: lets a second rebuild go on, and restarts nodes that have ended."""
+        """From now on: lets a second rebuild go on, restarts nodes that have ended, and empties the directory
+        of a founder that asks for it."""
         cluster, leader = self._cluster, self._cluster.leader()
         holds = (
             leader.gateway._member.holds if leader is not None and hasattr(leader.gateway, "_member") else {}
@@ -83,6 +88,10 @@ class Operator:
         for node in cluster.nodes.values():
             if node.has_refused:
                 cluster.trace.say(node.name, "unusable data taken away")
+                cluster.mount(node, Volume(node))
+            elif f"empty the directory of {node.name}" in _reason_to_wait(node) and not cluster.led_eras():
+                cluster.trace.say(node.name, "promise taken away")
+                cluster.kill(node)
                 cluster.mount(node, Volume(node))
             if not node.alive:
                 cluster.start(node)
