@@ -9,7 +9,7 @@ PYTHON ?= $(shell for each in /usr/bin/python3 python3.11 python3; do \
   $$each -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && break; done; echo $$each)
 VENV   ?= .venv
 BIN    := $(VENV)/bin
-SOURCE := actors raft kvstore bench examples assentd.py
+SOURCE := actors raft kvstore assentd bench examples
 CODE   := $(SOURCE) tests
 # The versions of tools and libraries. To take the newest ones: make clean test CONSTRAINTS=
 CONSTRAINTS ?= constraints.txt

@@ -3,10 +3,11 @@
 
 FROM python:3.13-slim AS build
 WORKDIR /source
-COPY LICENSE README.md assentd.py pyproject.toml setup.cfg setup.py ./
+COPY LICENSE README.md pyproject.toml setup.cfg setup.py ./
 COPY actors actors
 COPY raft raft
 COPY kvstore kvstore
+COPY assentd assentd
 RUN python -m venv /opt/assent && /opt/assent/bin/pip install --no-cache-dir '.[bcrypt,encryption,http,s3]'
 
 FROM python:3.13-slim

@@ -136,6 +136,8 @@ if TYPE_CHECKING:
     from kvstore.key_files import KeyFileUnusable
     from kvstore.protocol.users import Limits, Right, User, UserKey
 
+Watch = BlockingWatch  # beside AsyncWatch, as Lock is beside AsyncLock
+
 __all__ = [
     "Alarm",
     "AmbiguousPath",
@@ -267,6 +269,7 @@ __all__ = [
     "Users",
     "UsersUnsupported",
     "ValueProvided",
+    "Watch",
     "WatchBatch",
     "WatchRangeEmpty",
 ]

@@ -7,6 +7,8 @@ it uses, so that programs in other languages can take part.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from kvstore.recipes.barrier import Barrier
 from kvstore.recipes.cache import Cache, Changed
 from kvstore.recipes.cache_file import CacheFileUnusable
@@ -56,3 +58,17 @@ __all__ = [
     "SizesDiffer",
     "WriteLock",
 ]
+
+# These need pydantic, which is optional. So they are imported when they are first used, and never by `*`.
+if TYPE_CHECKING:
+    from kvstore.recipes.settings import CacheSource, InvalidSettings, Settings
+
+    __all__ += ["CacheSource", "InvalidSettings", "Settings"]
+else:
+
+    def __getattr__(name):
+        if name in ("CacheSource", "InvalidSettings", "Settings"):
+            from kvstore.recipes import settings
+
+            return getattr(settings, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -46,7 +46,7 @@ class Image:
         """Without a commit, it has the files as they are now."""
         source = directory / "source"
         source.mkdir(parents=True)
-        parts = [*PACKAGES, "assentd.py", DOCKERFILE]
+        parts = [*PACKAGES, DOCKERFILE]
         packing = ["git", "archive", commit, *parts] if commit else ["tar", "c", *parts]
         packed = subprocess.run(packing, cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "x"], cwd=source, input=packed, check=True)

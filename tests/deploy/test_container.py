@@ -55,7 +55,6 @@ def test_it_copies_all_that_the_program_consists_of() -> None:
     copied = {word for line in lines("COPY") if "--from" not in line for word in line.split()[:-1]}
     assert copied >= {
         *PACKAGES,
-        "assentd.py",
         "setup.cfg",
         "setup.py",
         "pyproject.toml",

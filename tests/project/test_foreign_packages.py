@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from assentd.collisions import PACKAGES
 from tests.kvstore.cli.up_ports import free_port_for
-from tests.project.tree import PACKAGES, ROOT
+from tests.project.tree import ROOT
 
 pytestmark = pytest.mark.full
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.full
 @pytest.fixture
 def site(tmp_path: Path) -> Path:
     """A folder in which Assent is installed, but for the contents of its packages."""
-    shutil.copy(ROOT / "assentd.py", tmp_path)
+    shutil.copytree(ROOT / "assentd", tmp_path / "assentd")
     lines = []
     for package in PACKAGES:
         (tmp_path / package).mkdir()

@@ -305,6 +305,10 @@ TABLE = {
     ),
     # All else that it needs is imported when a test asks for it.
     "kvstore/testing/plugin.py": Room(("kvstore.client", "kvstore.testing"), PURE | {"asyncio", "pytest"}),
+    "assentd": Room(
+        ("assentd.*", "kvstore.cli", "kvstore.client", "kvstore.recipes", "kvstore.testing"),
+        PURE | {"importlib", "pathlib"},
+    ),
     "kvstore": Room(("kvstore.protocol",)),
     "kvstore/client_lease_clock.py": Room((), PURE | {"sys", "time"}),
     "kvstore/default_endpoints.py": Room((), PURE | {"os"}),
@@ -314,7 +318,7 @@ TABLE = {
     ),
 }
 # Packages whose __init__ hands on names of the folders below or beside it.
-FACES = frozenset({"raft", "kvstore.client"})
+FACES = frozenset({"assentd", "raft", "kvstore.client"})
 
 
 def room_of(path: Path) -> str:

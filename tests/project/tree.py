@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("actors", "raft", "kvstore")
+PACKAGES = ("actors", "raft", "kvstore", "assentd")
 
 
 @functools.cache

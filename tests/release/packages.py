@@ -77,7 +77,7 @@ def build_python(clone: Path, folder: Path) -> tuple[Path, Path]:
     with tarfile.open(archive) as opened:
         names = {member.name.partition("/")[2] for member in opened if member.isfile()}
     check_files(archive.name, names, committed, "MANIFEST.in")
-    program = {name for name in committed if name.partition("/")[0] in (*PACKAGES, "assentd.py")}
+    program = {name for name in committed if name.partition("/")[0] in PACKAGES}
     with zipfile.ZipFile(wheel) as opened:
         check_files(wheel.name, set(opened.namelist()), program, "setup.cfg")
     return archive, wheel

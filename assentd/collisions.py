@@ -1,39 +1,21 @@
-"""The console script `assent`. If the command fails because another package is in the way, it says which.
+"""Tells which other package is in the way of one of Assent's, and what to do about it.
 
 Other distributions have packages called `actors`, `raft` or `kvstore`, too. One that is installed later
 replaces Assent's files, and a module of that name earlier on the path hides them. So nothing of Assent is
-imported at the top of this module, nor what only an error needs.
+imported here.
 """
 
 from __future__ import annotations
 
-import sys
-
-TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
-if TYPE_CHECKING:
-    from pathlib import Path
+from importlib import metadata, util
+from pathlib import Path
 
 DISTRIBUTION = "assentd"
 PACKAGES = ("actors", "raft", "kvstore")
 
 
-def main() -> None:
-    try:
-        from kvstore.cli import main as run
-
-        run()
-    except Exception as error:
-        found = foreign_package()
-        if found is None:
-            raise
-        sys.exit(f"assent: {found}\n({type(error).__name__}: {error})")
-
-
 def foreign_package() -> str | None:
     """Names the first package that is not Assent's, and says what to do. None if all are."""
-    from importlib import util
-    from pathlib import Path
-
     for package in PACKAGES:
         try:
             spec = util.find_spec(package)
@@ -61,9 +43,6 @@ def foreign_package() -> str | None:
 
 def _own_file(package: str) -> tuple[Path, int | None] | None:
     """The `__init__.py` that Assent installed, and its size then. None if Assent runs from source."""
-    from importlib import metadata
-    from pathlib import Path
-
     try:
         files = metadata.files(DISTRIBUTION) or []
     except metadata.PackageNotFoundError:
@@ -83,14 +62,8 @@ def _size(file: Path) -> int | None:
 
 def _owners(file: str) -> set[str]:
     """The distributions that have installed a file of this name."""
-    from importlib import metadata
-
     return {
         each.metadata["Name"]
         for each in metadata.distributions()
         if any(str(name) == file for name in each.files or ())
     }
-
-
-if __name__ == "__main__":
-    main()

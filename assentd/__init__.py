@@ -1,0 +1,42 @@
+"""Assent for programs: the clients, the recipes, and a cluster for tests.
+
+    from assentd import AsyncClient, Client, Queue, Settings
+
+The names are those of `kvstore.client` and `kvstore.recipes`. Each is imported when it is first used: the
+command `assent` begins here, too, and only `Settings` needs pydantic.
+"""
+
+TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
+if TYPE_CHECKING:
+    from kvstore.client import *  # noqa: F403
+    from kvstore.recipes import *  # noqa: F403
+    from kvstore.testing.cluster import ClusterFailed as ClusterFailed
+    from kvstore.testing.cluster import ClusterForTests as ClusterForTests
+else:  # hidden from type checkers, which would take any name for one that exists
+
+    def __getattr__(name):
+        # Tools probe modules for all kinds of names. Ours are those of classes.
+        if name[:1].isupper() or name == "__all__":
+            from assentd.names import find
+
+            globals()[name] = find(name)
+            return globals()[name]
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__():
+        return sorted({*globals(), *__getattr__("__all__")})
+
+
+def main() -> None:
+    """The console script `assent`. If it fails because another package is in the way, it says which."""
+    try:
+        from kvstore.cli import main as run
+
+        run()
+    except Exception as error:
+        from assentd.collisions import foreign_package
+
+        found = foreign_package()
+        if found is None:
+            raise
+        raise SystemExit(f"assent: {found}\n({type(error).__name__}: {error})") from None

@@ -1,0 +1,27 @@
+"""Finds what a program imports from `assentd`, and loads no more of Assent than that takes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_FOR_TESTS: Final = ("ClusterFailed", "ClusterForTests")
+
+
+def find(name: str) -> object:
+    """The class of this name, or the list `__all__`. Raises AttributeError."""
+    from kvstore import client
+
+    if name in client.__all__:
+        return getattr(client, name)
+    if name in _FOR_TESTS:
+        from kvstore.testing import cluster
+
+        return getattr(cluster, name)
+
+    from kvstore import recipes
+
+    if name == "__all__":
+        return [*client.__all__, *recipes.__all__, *_FOR_TESTS]
+    if not hasattr(recipes, name):
+        raise AttributeError(f"module 'assentd' has no attribute {name!r}")
+    return getattr(recipes, name)
