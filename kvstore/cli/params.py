@@ -67,7 +67,7 @@ class Duration(click.types.IntParamType):
     _most_days = 99_999_999
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.cli.times import parse_duration
+        from kvstore.durations import parse_duration
 
         if isinstance(value, int):
             return value
@@ -106,7 +106,7 @@ class Address(click.Path):
 
 
 class Seconds(click.types.FloatParamType):
-    """A time between two bounds, which `--help` does not show."""
+    """A time such as 0.5, 2s or 5m, between two bounds, which `--help` does not show."""
 
     name = "seconds"
 
@@ -114,16 +114,18 @@ class Seconds(click.types.FloatParamType):
         self._least, self._most = least, most
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        from kvstore.durations import seconds_of
+
         try:
-            number = float(value)
-        except ValueError:
-            number = float("nan")
+            number = float(seconds_of(value))
+        except ValueError as error:
+            self.fail(f"{value!r} {error}.", param, ctx)
         if number != number:
             self.fail(f"{value!r} is not a number of seconds.", param, ctx)
         if number < self._least:
-            self.fail(f"{value} seconds are too short: expected {self._least:g} or more.", param, ctx)
+            self.fail(f"{number:.12g} seconds are too short: expected {self._least:g} or more.", param, ctx)
         if number > self._most:
-            self.fail(f"{value} seconds are too long: expected at most {self._most:g}.", param, ctx)
+            self.fail(f"{number:.12g} seconds are too long: expected at most {self._most:g}.", param, ctx)
         return number
 
 

@@ -10,13 +10,8 @@ import re
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import Final
 
-_UNITS: Final = {"day": 86_400, "hour": 3600, "minute": 60, "second": 1}
-_SECONDS: Final = {
-    spelling: seconds
-    for unit, seconds in (_UNITS | {"week": 7 * 86_400, "hr": 3600, "min": 60, "sec": 1}).items()
-    for spelling in (unit, unit + "s", unit[0])
-}
-_PART: Final = r"([0-9]{1,12}) ?([a-zA-Z]+) ?"
+from kvstore.durations import UNITS, WHOLE_PART, parse_duration
+
 _MOMENT: Final = r"""(?xi)
     (?: (?P<day> today | yesterday | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{8}(?=t) ) (?: t | \ (?:at\ )? | $ ) )?
     (?:
@@ -28,21 +23,6 @@ _MOMENT: Final = r"""(?xi)
 """
 _EXPECTED: Final = "expected a time such as 14:05, 'yesterday 14:05', '2h ago' or 2026-05-06T14:05:00+02:00"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-
-
-def parse_duration(text: str) -> int:
-    """Returns the seconds of "30d", "1h30m" or "2 weeks". Raises ValueError."""
-    text = " ".join(text.split())
-    if not re.fullmatch(f"(?:{_PART})+", text):
-        raise ValueError("is no duration: expected a whole number with s, m, h, d or w, such as 30d")
-    seconds = 0
-    for number, unit in re.findall(_PART, text):
-        if unit == "M" or unit.lower() not in _SECONDS:
-            raise ValueError(
-                f"has the unit {unit!r}: expected s, m, h, d or w. Write months and years in days"
-            )
-        seconds += int(number) * _SECONDS[unit.lower()]
-    return seconds
 
 
 def parse_time(text: str, now: datetime, zone: tzinfo | None = None, *, is_start: bool = False) -> datetime:
@@ -70,7 +50,7 @@ def _moment(text: str, now: datetime, zone: tzinfo | None, is_start: bool) -> da
     found = re.fullmatch(_MOMENT, text)
     if text and found:
         return _of_calendar(found, now, zone, is_start)
-    if re.fullmatch(f"(?:{_PART})+", text):
+    if re.fullmatch(f"(?:{WHOLE_PART})+", text):
         seconds = parse_duration(text)
         if is_start:
             return now - timedelta(seconds=seconds)
@@ -131,7 +111,7 @@ def format_time(moment: datetime, zone: tzinfo | None = None) -> str:
 def format_duration(seconds: int) -> str:
     """Writes "30 days" or "1 hour 30 minutes"."""
     parts = []
-    for unit, unit_seconds in _UNITS.items():
+    for unit, unit_seconds in UNITS.items():
         count, seconds = divmod(seconds, unit_seconds)
         if count:
             parts.append(f"{count} {unit}{'s' * (count != 1)}")
