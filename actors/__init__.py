@@ -4,7 +4,7 @@
     system.add(MyActor())
     system.run()
 
-The package knows nothing of Raft or the store, and imports no other package of this repository.
+The package knows nothing of Raft or the store.
 
 The files are loaded when one of the exported names is first used: a short command of the client needs only
 `actors.host_lookup`, and should not wait for the others.
@@ -13,6 +13,8 @@ The files are loaded when one of the exported names is first used: a short comma
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+
+from assentd.namesakes import give_way
 
 if TYPE_CHECKING:
     from actors.actor import Actor
@@ -79,3 +81,6 @@ def __getattr__(name: str) -> object:
         files = (clock, memory_transport, sockets, system, transport, worker_transport)
         return next(vars(file)[name] for file in files if name in vars(file))
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+give_way(__name__)  # to a project's own `actors`

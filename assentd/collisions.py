@@ -1,8 +1,8 @@
 """Tells which other package is in the way of one of Assent's, and what to do about it.
 
 Other distributions have packages called `actors`, `raft` or `kvstore`, too. One that is installed later
-replaces Assent's files, and a module of that name earlier on the path hides them. So nothing of Assent is
-imported here.
+replaces Assent's files, and a `kvstore` earlier on the path hides Assent's. So nothing of Assent is imported
+here. An `actors` or `raft` elsewhere on the path does no harm: see `namesakes`.
 """
 
 from __future__ import annotations
@@ -16,17 +16,12 @@ PACKAGES = ("actors", "raft", "kvstore")
 
 def foreign_package() -> str | None:
     """Names the first package that is not Assent's, and says what to do. None if all are."""
+    if hiding := _hiding_kvstore():
+        return f"{hiding} hides Assent's package `kvstore`. Rename it, or take it off the module search path."
     for package in PACKAGES:
-        try:
-            spec = util.find_spec(package)
-        except ValueError:  # of a module without a spec
-            spec = None
-        place = spec.origin if spec is not None else None
         own = _own_file(package)
-        if own is None or (place is not None and Path(place) == own[0] and _size(own[0]) == own[1]):
+        if own is None or _size(own[0]) == own[1]:
             continue  # as it was installed, or run from source
-        if place is not None and Path(place) != own[0]:
-            return f"{place} hides Assent's package `{package}`. Rename it, or take it off PYTHONPATH."
         others = ", ".join(_owners(f"{package}/__init__.py") - {DISTRIBUTION})
         what = (
             f"the distribution {others} has replaced"
@@ -39,6 +34,17 @@ def foreign_package() -> str | None:
             "or wheel that it came from."
         )
     return None
+
+
+def _hiding_kvstore() -> str | None:
+    try:
+        spec = util.find_spec("kvstore")
+    except ValueError:  # of a module without a spec
+        return None
+    if spec is None or spec.origin is None:
+        return None
+    own = Path(__file__).parents[1] / "kvstore" / "__init__.py"
+    return None if Path(spec.origin).resolve() == own.resolve() else spec.origin
 
 
 def _own_file(package: str) -> tuple[Path, int | None] | None:

@@ -8,8 +8,23 @@ _FOR_TESTS: Final = ("ClusterFailed", "ClusterForTests")
 
 
 def find(name: str) -> object:
-    """The class of this name, or the list `__all__`. Raises AttributeError."""
-    from kvstore import client
+    """The class of this name, or the list `__all__`. Raises AttributeError.
+
+    Raises ImportError if another package is in the way, and says which.
+    """
+    try:
+        return _find(name)
+    except ImportError as error:
+        from assentd.collisions import foreign_package
+
+        found = foreign_package()
+        if found is None:
+            raise
+        raise ImportError(f"cannot import {name} from assentd: {found}") from error
+
+
+def _find(name: str) -> object:
+    import kvstore.client as client
 
     if name in client.__all__:
         return getattr(client, name)

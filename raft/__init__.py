@@ -7,6 +7,7 @@ may import `kvstore`.
 
 from __future__ import annotations
 
+from assentd.namesakes import give_way
 from raft.actor_messages import Reason
 from raft.core import Core
 from raft.core.entries import (
@@ -105,3 +106,5 @@ __all__ = [
     "Transferring",
     "WholeRestorer",
 ]
+
+give_way(__name__)  # to a project's own `raft`

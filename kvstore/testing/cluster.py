@@ -28,6 +28,8 @@ _STATUS_SECONDS = 0.5
 _LOOK_SECONDS = 0.02
 _LOG_LINES = 15
 _ATTEMPTS = 3  # to start at free ports, which another program may take first
+# Not `python -m`: only a module that is imported gets Assent's `actors` beside those of a project.
+_NODE = "from kvstore.testing.disconnectable_node import main; main()"
 
 Found = TypeVar("Found")
 
@@ -47,14 +49,8 @@ class _Node:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         with its_end, log_file.open("ab") as log:
             self.process = subprocess.Popen(
-                # -P: a folder `raft` or `actors` of the program under test must not hide Assent's.
-                [
-                    sys.executable,
-                    "-P",
-                    "-m",
-                    "kvstore.testing.disconnectable_node",
-                    *map("=".join, settings.items()),
-                ],
+                # -P: no module of the program under test must hide one that the node needs.
+                [sys.executable, "-P", "-c", _NODE, *map("=".join, settings.items())],
                 env=environment,
                 stdin=its_end.fileno(),
                 stdout=log,

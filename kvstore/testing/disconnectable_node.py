@@ -1,6 +1,6 @@
 """A node that a test can cut off from the network.
 
-    python -m kvstore.testing.disconnectable_node SETTING=VALUE …
+`main()` runs it, in a process with the arguments SETTING=VALUE ….
 
 Its standard input is a socket to the process that runs the tests. Each byte from there is an order, which the
 node carries out and sends back. When that process ends, however it does, the node ends as well.
@@ -58,5 +58,5 @@ def _take_orders(transport: CuttableTransport) -> None:
     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 
 
-if __name__ == "__main__":
+def main() -> None:
     run_node(load_settings(dict(word.split("=", 1) for word in sys.argv[1:]), {}), _make_transport)

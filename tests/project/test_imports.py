@@ -61,6 +61,7 @@ COMMANDS = Room(("actors", "raft", "raft.*", "kvstore.*"), ANYTHING | {"click"})
 # A folder, or a single file of one that has a rule of its own. The rule in words is the folder's docstring.
 TABLE = {
     "actors": Room(("actors",), ANYTHING - {"asyncio"} | {"zmq", "msgpack"}),
+    "actors/__init__.py": Room(("actors", "assentd.namesakes")),
     "raft/core": Room(("raft.core",), PURE | {"sys"}),
     "raft/core/crc.py": Room((), PURE | {"zlib_ng"}),
     # The one file of the core that logs: nothing that the core hands out shows that a snapshot came damaged.
@@ -78,7 +79,13 @@ TABLE = {
     ),
     "raft": Room(("raft.core", *RAFT_INTERFACES, *RAFT_MESSAGES), PURE | {"pathlib"}),
     "raft/__init__.py": Room(
-        ("raft.core", "raft.proposer.commands_in_flight", *RAFT_INTERFACES, *RAFT_MESSAGES)
+        (
+            "assentd.namesakes",
+            "raft.core",
+            "raft.proposer.commands_in_flight",
+            *RAFT_INTERFACES,
+            *RAFT_MESSAGES,
+        )
     ),
     "raft/message_tags.py": Room(("actors", "raft.core", *RAFT_MESSAGES)),
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
@@ -303,10 +310,20 @@ TABLE = {
         ),
         ANYTHING | {"psutil"},
     ),
-    # All else that it needs is imported when a test asks for it.
-    "kvstore/testing/plugin.py": Room(("kvstore.client", "kvstore.testing"), PURE | {"asyncio", "pytest"}),
+    "kvstore/testing/plugin.py": Room(("assentd.pytest_plugin",)),
+    "assentd/pytest_plugin.py": Room(("assentd",), PURE | {"asyncio", "pytest"}),
+    "assentd/namesakes.py": Room((), PURE | {"builtins", "importlib", "os", "sys"}),
+    "kvstore/__init__.py": Room(("assentd.namesakes",)),
     "assentd": Room(
-        ("assentd.*", "kvstore.cli", "kvstore.client", "kvstore.recipes", "kvstore.testing"),
+        (
+            "assentd",
+            "assentd.*",
+            "kvstore",
+            "kvstore.cli",
+            "kvstore.client",
+            "kvstore.recipes",
+            "kvstore.testing",
+        ),
         PURE | {"importlib", "pathlib"},
     ),
     "kvstore": Room(("kvstore.protocol",)),
@@ -512,7 +529,7 @@ def test_an_actor_of_raft_is_handed_its_chance(path):
 
 
 @pytest.mark.full
-def test_modules_are_loaded_by_name_in_one_place_only():
+def test_modules_are_loaded_by_name_in_two_places_only():
     """Whatever is loaded by a computed name would pass by the walk above."""
     users = []
     for path in python_files(*PACKAGES):
@@ -520,7 +537,7 @@ def test_modules_are_loaded_by_name_in_one_place_only():
             name = getattr(node, "attr", None) or getattr(node, "id", None)
             if isinstance(node, (ast.Attribute, ast.Name)) and name in ("import_module", "__import__"):
                 users.append(str(path))
-    assert users == ["kvstore/cli/__init__.py"]
+    assert sorted(set(users)) == ["assentd/namesakes.py", "kvstore/cli/__init__.py"]
 
 
 @pytest.mark.full

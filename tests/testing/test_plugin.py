@@ -140,10 +140,10 @@ def test_it(assent_client):
 
 def test_the_plugin_loads_nothing_of_assent_before_a_test_asks() -> None:
     code = (
-        "import sys, pytest; before = set(sys.modules); import kvstore.testing.plugin; "
+        "import sys, pytest; before = set(sys.modules); import assentd.pytest_plugin; "
         "print(sorted(set(sys.modules) - before))"
     )
     done = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=RUN_SECONDS
     )
-    assert done.stdout == "['kvstore', 'kvstore.testing', 'kvstore.testing.plugin']\n", done.stderr
+    assert done.stdout == "['assentd', 'assentd.pytest_plugin']\n", done.stderr
