@@ -229,7 +229,7 @@ def version_line() -> str:
     show_envvar=True,
     callback=read_endpoints,
     metavar="ENDPOINTS",
-    help="Where the nodes listen for clients: tcp://HOST:PORT,… One that answers is enough.",
+    help="Where the nodes listen for clients: HOST:PORT,… One that answers is enough.",
 )
 @click.option(
     "--keys",

@@ -108,8 +108,8 @@ class KeyNotFound(AssentError):
 
     __slots__ = ("key",)
 
-    def __init__(self, key: str) -> None:
-        super().__init__(f"key not found: {key}")
+    def __init__(self, key: str, hint: str = "") -> None:
+        super().__init__(f"key not found: {key}{hint and '. '}{hint}")
         self.key = key
 
 

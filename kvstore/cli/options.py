@@ -156,9 +156,9 @@ def read_endpoints(ctx: click.Context, parameter: click.Parameter, value: str) -
 
 def parse_endpoints(ctx: click.Context, parameter: click.Parameter, value: str) -> tuple[str, ...]:
     """Endpoints separated by commas. A usage error names a malformed one."""
-    from kvstore.protocol.endpoints import EXPECTED, parse_endpoint
+    from kvstore.protocol.endpoints import EXPECTED, parse_endpoint, with_scheme
 
-    endpoints = tuple(part.strip() for part in value.split(",") if part.strip())
+    endpoints = tuple(with_scheme(part.strip()) for part in value.split(",") if part.strip())
     if not endpoints:
         raise click.BadParameter(f"no endpoint given; expected {EXPECTED}", ctx, parameter)
     for endpoint in endpoints:

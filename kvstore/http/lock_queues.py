@@ -6,12 +6,14 @@ of its contenders. So locks are found through leases, and each is read as its co
 
 from __future__ import annotations
 
+import asyncio
 from time import monotonic
 from typing import Final, NamedTuple
 
 from kvstore.client import AsyncClient, Compacted, KeyValue, RangeResult
 from kvstore.client.locks.contenders import find_all, lock_of
 from kvstore.http.lease_listing import Reading, read_leases
+from kvstore.http.recipe_places import is_lock
 
 MOST_LEASES: Final = 5000  # that are searched for the keys of contenders
 MOST_KEYS: Final = 100  # of one lease: a lock has a lease of its own, so others are for other things
@@ -51,7 +53,7 @@ class LockQueues:
         self._since: dict[tuple[bytes, int], tuple[int, bool]] = {}  # by lock and token: it never changes
 
     async def find(self, reading: Reading) -> Found:
-        """Returns the locks and elections that have a contender, or had one a moment ago."""
+        """Returns the names that have a contender, or had one a moment ago. Some may be those of recipes."""
         began = monotonic()
         if began < self._found_until:
             return self._found
@@ -62,9 +64,20 @@ class LockQueues:
         self._found_until = monotonic() + REST * (monotonic() - began)
         return self._found
 
-    async def read(self, name: bytes, reading: Reading) -> Queue:
+    async def read_some(self, names: list[bytes], most: int, reading: Reading) -> tuple[list[Queue], int]:
+        """Returns the first `most` locks among these names, and how many names were not looked at."""
+        locks: list[Queue] = []
+        while names and (room := most - len(locks)):
+            queues = await asyncio.gather(*(self._read(each, reading) for each in names[:room]))
+            locks += [each for each in queues if each.size]
+            names = names[room:]
+        return locks, len(names)
+
+    async def _read(self, name: bytes, reading: Reading) -> Queue:
         page = await self._contenders(name, reading)
-        if not page.items:
+        if not page.items or not await self._client.lowlevel.run(
+            is_lock(name, page.items[0], reading["consistency"]), reading["timeout_seconds"]
+        ):
             return Queue(name, 0, [])
         token = page.items[0].create_revision
         since = self._since.get((name, token))

@@ -49,6 +49,7 @@ from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.past_reader import Moment, PastReader
 from kvstore.http.problems import is_heard
+from kvstore.http.recipe_places import is_lock
 from kvstore.protocol_codes import READS, TREE
 
 PAGE: Final = 200  # names or keys in one answer
@@ -247,8 +248,11 @@ async def shown_record(reader: PastReader, record: KeyValue, *, is_whole: bool) 
     """Describes a version with its value, which is cut if it is long, unless `is_whole`."""
     value = record.value if is_whole else beginning_of(record.value, VALUE_BYTES)
     [version] = await _versions(reader, [record])
-    lock = text_of(lock_of(record.key, record.lease))
-    return {**version, "value": text_of(value), "is_cut": len(value) < len(record.value), "lock": lock}
+    shown = {**version, "value": text_of(value), "is_cut": len(value) < len(record.value)}
+    lock = lock_of(record.key, record.lease)
+    if lock and not await reader.run(is_lock(lock, record)):
+        return {**shown, "lock": "", "is_of_recipe": True}
+    return {**shown, "lock": text_of(lock)}
 
 
 class _Store:
@@ -399,15 +403,13 @@ class _Store:
         """All locks and elections, or the one with this `name`."""
         name = asked.key("name").rstrip(b"/")
         names, is_all = ([name], True) if name else await self._locks.find(reading)
-        queues = await asyncio.gather(*(self._locks.read(each, reading) for each in names[:PAGE]))
+        queues, unread = await self._locks.read_some(names, PAGE, reading)
         shown = [each for queue in queues for each in queue.contenders[: None if name else 1]]
         owners = await self._owners([each.lease for each in shown], reading)
         return {
-            "locks": await asyncio.gather(
-                *(self._lock(each, owners, reading) for each in queues if each.size)
-            ),
-            "count": len(names),
-            "is_all": is_all and len(names) <= PAGE,
+            "locks": await asyncio.gather(*(self._lock(each, owners, reading) for each in queues)),
+            "count": len(queues) + unread,
+            "is_all": is_all and not unread,
         }
 
     async def _lock(self, queue: Queue, owners: dict[int, str], reading: Reading) -> Found:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import NamedTuple
 
+from kvstore.durations import parse_duration
 from kvstore.key_files import KeyFileUnusable, read_cluster_keys
 from kvstore.node import seed_settings
 from kvstore.process import proxies
@@ -209,7 +210,7 @@ def _path(value: object) -> Path:
 
 
 def _endpoint(value: object) -> str:
-    text = _text(value)
+    text = endpoints.with_scheme(_text(value))
     try:
         endpoints.parse_endpoint(text)
     except ValueError as error:
@@ -268,6 +269,15 @@ def _whole_number(least: int, most: int) -> Callable[[object], int]:
     return parse
 
 
+def _seconds(least: int) -> Callable[[object], int]:
+    def parse(value: object) -> int:
+        with suppress(ValueError):  # a number, or what is refused below
+            value = parse_duration(_text(value))
+        return _whole_number(least, 10**9)(value)
+
+    return parse
+
+
 _milliseconds = _whole_number(5, 60_000)
 
 
@@ -313,12 +323,12 @@ def _cluster(value: object) -> dict[str, str]:
         raise ValueError(f"{len(pairs)} nodes")
     cluster: dict[str, str] = {}
     owners: dict[str, str] = {}
-    for name, endpoint in pairs:
+    for name, given in pairs:
         if not node_names.is_name(name):
             raise ValueError(f"{name!r} is not a name")
         if name in cluster:
             raise ValueError(f"the name {name!r} is there twice")
-        _endpoint(endpoint)
+        endpoint = _endpoint(given)
         if endpoints.parse_endpoint(endpoint).is_wildcard:
             raise ValueError(f"{name} has {endpoint!r}, to which no other node can connect")
         if endpoint in owners:
@@ -413,7 +423,11 @@ _SETTINGS = (
         False,
     ),
     _Setting(
-        "spare_after_seconds", _whole_number(10, 10**9), "a whole number of seconds, at least 10", 600, False
+        "spare_after_seconds",
+        _seconds(10),
+        "a whole number of seconds, at least 10, or a time: 5m",
+        600,
+        False,
     ),
     _Setting(
         "snapshot_interval_entries", _whole_number(1, 10**9), "a whole number, at least 1", 100_000, False
@@ -423,7 +437,9 @@ _SETTINGS = (
     _Setting("max_log_mib", _whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
     _Setting("history_revisions", _whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False),
     _Setting("history_mib", _whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
-    _Setting("history_seconds", _whole_number(0, 10**9), "a whole number of seconds; 0: no bound", 0, False),
+    _Setting(
+        "history_seconds", _seconds(0), "a whole number of seconds, or a time: 12h; 0: no bound", 0, False
+    ),
     _Setting("memory_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
     _Setting("quota_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
     _Setting("keys", _key_file, "the key file of the cluster, which is the same on every node", None, False),

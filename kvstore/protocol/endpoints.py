@@ -32,6 +32,11 @@ class Endpoint(NamedTuple):
         return self.host in WILDCARDS or (bool(self.host) and _literal_is_unspecified(self.host))
 
 
+def with_scheme(text: str) -> str:
+    """Completes an address that somebody has typed: "localhost:7001" means "tcp://localhost:7001"."""
+    return f"tcp://{text}" if text and "://" not in text else text
+
+
 def parse_endpoint(text: str) -> Endpoint:
     """Raises ValueError, whose text says what is wrong and begins with a verb."""
     if text.startswith("ipc://"):

@@ -25,6 +25,7 @@ from kvstore.errors import (
     OutcomeUnknown,
     Unreachable,
 )
+from kvstore.protocol.endpoints import with_scheme
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Member, Membership, NodeStatus
@@ -413,7 +414,7 @@ def _find_waiting(client: Client, seconds: float) -> dict[str, NodeStatus]:
 def _wanted(members: str | None, waiting: dict[str, NodeStatus], invocation: Invocation) -> dict[str, str]:
     if members is not None:
         pairs = [part.strip().partition("=") for part in members.split(",")]
-        wanted = {name: endpoint for name, _, endpoint in pairs}
+        wanted = {name: with_scheme(endpoint) for name, _, endpoint in pairs}
         if len(wanted) < len(pairs) or not all(wanted.values()):
             expected = "expected n1=tcp://HOST:PORT,n2=…, each name once"
             raise click.BadParameter(f"{members!r}: {expected}", param_hint="--cluster")

@@ -20,7 +20,7 @@ from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.cli.progress import Progress
-from kvstore.errors import Compacted
+from kvstore.errors import AssentError, Compacted
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
 from kvstore.protocol_codes import MAX_KEY_BYTES
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 _NO_END = b"\0"  # of a range
 SORT_TARGETS = ("key", "version", "create", "mod", "value")
+
+_HINT_SECONDS = 0.5  # for each request that only serves a hint
 
 
 class PutCommand(click.Command):
@@ -174,11 +176,35 @@ def _item(client: Client, key: str, revision: int, consistency: Consistency) -> 
             item = client.get(name, revision=revision, consistency=consistency)
         except Compacted:
             item = client.history.as_of(revision, name, match="key").get(name)
-    if item is None:
-        raise KeyNotFound(key)
+        if item is None:
+            raise KeyNotFound(key, "" if revision else _what_is_near(client, key))
     if not item.create_revision:
         raise Purged(f"the value that {key} had then was purged")
     return item
+
+
+def _what_is_near(client: Client, key: str) -> str:
+    """Says what may have been meant by a key that does not exist. Empty if nothing is found at once."""
+    import shlex
+
+    def has_key(start: bytes, end: bytes) -> bool:
+        try:
+            found = client.range(
+                start, end, limit=1, keys_only=True, consistency="local", timeout_seconds=_HINT_SECONDS
+            )
+        except AssentError:
+            return False
+        return bool(found.items)
+
+    path = key.rstrip("/")
+    for guess in [path] if key.startswith("/") else [path, f"/{path}"]:
+        name = os.fsencode(guess)
+        if guess not in (key, "") and has_key(name, name + b"\0"):
+            return f"Did you mean {guess}?"
+        if has_key(*prefix_range(name + b"/")):
+            below_it = shlex.quote(f"{guess}/")
+            return f"There are keys below {guess or '/'}: `assent get --prefix {below_it}` shows them"
+    return ""
 
 
 def _pages(

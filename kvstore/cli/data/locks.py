@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 FAR_SECONDS = 10**9  # more than the cluster grants, so that its refusal names the limit
 ALERT_SECONDS = 0.5  # the longest wait, because a signal right before a wait does not end it
 
+_GUESSED_COMMANDS = ("list", "ls", "show", "status")  # which `assent lock` takes for names
+
 
 class HeldBy(AssentError):
     """Another client held the lock for as long as this one waited."""
@@ -93,6 +95,8 @@ def lock(
 
     Example: assent lock /locks/report --wait 60 -- ./make-report
     """
+    if name in _GUESSED_COMMANDS and not command:
+        output.say(f"assent: this takes a lock named {name}. The web UI lists the locks that are held")
     holder = f"{os.uname().nodename}, process {os.getpid()}"
     _hold(ctx, name, os.fsencode(holder), ttl_seconds, wait_seconds, command)
 
@@ -160,7 +164,7 @@ def _hold(
         with _campaign(client, election, name, value, wait_seconds, guard) as held:
             code = None
             if guard is None:
-                _hold_alone(ctx.obj, held)
+                _hold_alone(ctx.obj, name, held)
             else:
                 code = guard.run(held.remaining, command, _environment(ctx.obj, held))
             if code is None:
@@ -169,12 +173,16 @@ def _hold(
     ctx.exit(code)
 
 
+def _is_read_by_a_person(name: str) -> bool:
+    return sys.stderr.isatty() or name in _GUESSED_COMMANDS
+
+
 def _campaign(
     client: Client, election: Election, name: str, value: bytes, wait_seconds: float, guard: Guard | None
 ) -> Leadership:
     from kvstore.client import HeldByAnother
 
-    if sys.stderr.isatty() and (holder := election.leader()) is not None:
+    if _is_read_by_a_person(name) and (holder := election.leader()) is not None:
         output.say(f"assent: waiting: {HeldBy(name, holder, user_of(client, holder.lease))}")
     on_lost = None if guard is None else guard.end
     try:
@@ -196,12 +204,14 @@ def _environment(invocation: Invocation, held: Leadership) -> dict[bytes, bytes]
     }
 
 
-def _hold_alone(invocation: Invocation, held: Leadership) -> None:
+def _hold_alone(invocation: Invocation, name: str, held: Leadership) -> None:
     """Shows the key and the token, and returns when the lock is lost."""
     if invocation.write_out == "json":
         output.write_json({"key": output.json_bytes(held.key), "token": held.token})
     else:
         output.write_line(held.key, str(held.token).encode())
     output.flush()
+    if _is_read_by_a_person(name):
+        output.say(f"assent: holding {name} until Ctrl-C, because no `-- COMMAND` was given")
     while not held.lost.wait(ALERT_SECONDS):
         pass

@@ -13,7 +13,6 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client.engine.engine import Engine
-from kvstore.errors import SystemUnsupported
 
 LONGEST_SLEEP_SECONDS: Final = 60.0
 LATE_SECONDS: Final = 0.02  # a thread that wakes later than this is held up
@@ -47,8 +46,6 @@ class WaitingThreads:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        if not hasattr(select, "poll"):
-            raise SystemUnsupported
         self._poll = select.poll()
         self._descriptors: set[int] = set()
         self._alarm_in, self._alarm_out = socket.socketpair()

@@ -142,9 +142,9 @@ class ClientCore:
             if not is_name(call.node):
                 raise ValueError(f"endpoint: {endpoint!r} names no node: expected {EXPECTED}")
             return
-        call.pinned = self.links.pin(endpoint)
-        if endpoint not in self.links.configured:
-            call.node = self.links.detours.name_at(endpoint)
+        link = call.pinned = self.links.pin(endpoint)
+        if link.endpoint not in self.links.configured:
+            call.node = self.links.detours.name_at(link.endpoint)
 
     def submit(self, call: Call, now: float) -> None:
         """Takes a call, which leaves at the next flush(). If this raises, the call was not taken."""

@@ -14,6 +14,7 @@ at, and a caller has its answer before the rest is read.
 from __future__ import annotations
 
 import random
+import select
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +23,7 @@ from kvstore.client.engine.program import this_program
 from kvstore.client.engine.sockets import Connections
 from kvstore.client.engine.watches import Watches
 from kvstore.client.results import State
-from kvstore.errors import ClientClosed
+from kvstore.errors import ClientClosed, SystemUnsupported
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -44,6 +45,8 @@ class Engine:
         keys: ClientKeys | None = None,
         name: str | None = None,
     ) -> None:
+        if not hasattr(select, "poll"):  # first, because such a system also lacks what follows
+            raise SystemUnsupported
         program = this_program(name)
         self.connections = Connections(self, keys)
         self.core = ClientCore(

@@ -39,7 +39,7 @@ from kvstore.errors import (
 )
 from kvstore.protocol.channels import request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
-from kvstore.protocol.endpoints import parse_endpoint
+from kvstore.protocol.endpoints import parse_endpoint, with_scheme
 from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
 
 if TYPE_CHECKING:
@@ -216,6 +216,7 @@ class Links:
         """Returns the link for calls to this endpoint alone. Raises ValueError if it is invalid."""
         if not isinstance(endpoint, str):
             raise TypeError(wrong("endpoint", endpoint, "a str"))
+        endpoint = with_scheme(endpoint)
         try:
             parse_endpoint(endpoint)
         except ValueError as error:

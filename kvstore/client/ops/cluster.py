@@ -28,6 +28,7 @@ from kvstore.protocol.clients import (
     decode_paths,
     encode_verb,
 )
+from kvstore.protocol.endpoints import with_scheme
 from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
@@ -295,6 +296,6 @@ def _name(name: str) -> str:
 
 def _address(address: str) -> str:
     try:
-        return admin.check_address(address)
+        return admin.check_address(with_scheme(address) if isinstance(address, str) else address)
     except MalformedFrame as error:
         raise BadRequest(error.reason) from None

@@ -21,7 +21,7 @@ from kvstore.client.ops.call import (
 from kvstore.default_endpoints import VARIABLE, default_endpoints
 from kvstore.errors import AssentError, EmptyKey, TooLarge
 from kvstore.protocol import admin
-from kvstore.protocol.endpoints import EXPECTED, parse_endpoint
+from kvstore.protocol.endpoints import EXPECTED, parse_endpoint, with_scheme
 from kvstore.protocol_codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
 
 if TYPE_CHECKING:
@@ -353,7 +353,7 @@ def endpoint_list(endpoints: str | Sequence[str] | None, keys: ClientKeys | None
     for endpoint in given.split(",") if isinstance(given, str) else given:
         if not isinstance(endpoint, str):
             raise TypeError(wrong("endpoints", endpoint, expected))
-        found += [endpoint.strip()] if endpoint.strip() else []
+        found += [with_scheme(endpoint.strip())] if endpoint.strip() else []
     if endpoints is None:
         for endpoint in found:
             try:

@@ -158,6 +158,10 @@ export class KeyView {
       return may.write(key) && make("p", { class: "actions quiet" },
         make("span", {}, "This key belongs to the lock ", link, ", so it cannot be edited."));
     }
+    if (record?.is_of_recipe) {
+      return may.write(key) && make("p", { class: "actions quiet" },
+        "This key is the place of a running program, for example in a queue, so it cannot be edited.");
+    }
     return actions(
       may.write(key) && button(record ? "Edit" : "Give it a value", () => editKey(key)),
       may.write(`${key}/`) && isPath(key) && button("New key below", () => createKey(`${key}/`)),

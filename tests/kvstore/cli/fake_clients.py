@@ -158,7 +158,14 @@ class FakeClient:
         return self._cluster.at(revision).get(key)
 
     def range(
-        self, key: bytes, end: bytes, *, limit: int = 0, revision: int = 0, keys_only: bool = False
+        self,
+        key: bytes,
+        end: bytes,
+        *,
+        limit: int = 0,
+        revision: int = 0,
+        keys_only: bool = False,
+        **_: object,
     ) -> RangeResult:
         self._cluster.before_page()
         records = self._cluster.at(revision)

@@ -288,7 +288,7 @@ def test_a_defect_is_not_hidden(cluster: FakeCluster) -> None:
         ["get"],
         ["get", "/a", "--limit", "2"],
         ["get", "--prefix", "/a", "--raw"],
-        ["--endpoints", "127.0.0.1:7001", "get", "/a"],
+        ["--endpoints", "127.0.0.1", "get", "/a"],
         ["--endpoints", ",", "get", "/a"],
         ["--timeout", "0", "get", "/a"],
         ["watch", "/a", "--rev", "0"],
@@ -331,7 +331,7 @@ def test_endpoints_come_from_flag_or_environment(cluster: FakeCluster) -> None:
 def test_wrong_endpoints_of_the_environment_stop_only_who_needs_them(
     cluster: FakeCluster, tmp_path: Path
 ) -> None:
-    environment = {"ASSENT_ENDPOINTS": "127.0.0.1:7001"}
+    environment = {"ASSENT_ENDPOINTS": "http://a:1"}
     for words, code in (
         (["node", "--help"], exit_codes.OK),
         (["wal", "check", str(tmp_path)], exit_codes.DATA_DIRECTORY),
@@ -340,7 +340,7 @@ def test_wrong_endpoints_of_the_environment_stop_only_who_needs_them(
     ):
         result = CliRunner().invoke(cli, words, obj=cluster, env=environment)
         assert result.exit_code == code, result.output
-        assert ("'127.0.0.1:7001' does not begin with" in result.stderr) is (code == exit_codes.USAGE)
+        assert ("'http://a:1' does not begin with" in result.stderr) is (code == exit_codes.USAGE)
 
 
 def test_every_exit_code_is_documented() -> None:
@@ -372,7 +372,7 @@ def test_every_error_that_leaves_the_outcome_open_has_the_code_that_says_so() ->
 def test_a_node_with_wrong_settings_names_all_of_them(cluster: FakeCluster) -> None:
     result = run(cluster, "node", "--name", "a b", "--client", "x", expect=exit_codes.USAGE)
     assert "3 problems with the settings" in result.stderr
-    for name in ("name: 'a b'", "data_dir: missing", "client: 'x'"):
+    for name in ("name: 'a b'", "data_dir: missing", "client: 'tcp://x'"):
         assert f"\n  {name}" in result.stderr
 
 

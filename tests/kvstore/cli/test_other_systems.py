@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import os
 import select
 
 import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
-from kvstore.client import Client
+from kvstore.client import AsyncClient, Client
 from kvstore.errors import SystemUnsupported
 
 
 @pytest.fixture(autouse=True)
 def windows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(select, "poll")
+    monkeypatch.delattr(os, "uname")
 
 
-def test_a_client_names_what_works_on_windows() -> None:
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_a_client_names_what_works_on_windows(kind: type) -> None:
     with pytest.raises(SystemUnsupported, match=r"Windows Subsystem for Linux \(WSL\)"):
-        Client("tcp://127.0.0.1:1")
+        kind("tcp://127.0.0.1:1")
 
 
 @pytest.mark.parametrize("command", ["get /a", "node --name n1"])

@@ -90,8 +90,8 @@ def test_without_endpoints_it_goes_where_the_command_line_goes(
         assert ",".join(client._engine.core.links.configured) == expected
         if isinstance(client, Client):
             client.close()
-    monkeypatch.setenv("ASSENT_ENDPOINTS", "127.0.0.1:7001")
-    with pytest.raises(ValueError, match=r"^ASSENT_ENDPOINTS: '127\.0.* does not begin with tcp://"):
+    monkeypatch.setenv("ASSENT_ENDPOINTS", "http://127.0.0.1:7001")
+    with pytest.raises(ValueError, match=r"^ASSENT_ENDPOINTS: 'http://127\.0.* does not begin with tcp://"):
         face()
 
 

@@ -334,6 +334,35 @@ def test_a_lock_is_shown_with_its_contenders_and_no_other_keys(run):
     run(scenario)
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "is_lock"),
+    [
+        ("/mail/takers", "delays", False),
+        ("/slots", "size=3", False),
+        ("/shards/members", "size=8", False),
+        ("/services//web%2Fhost:80", "", False),
+        ("/job/schedule", "", False),
+        ("/locks/schedule", "", True),
+        ("/locks/takers", "", True),
+        ("/locks/members", "host-1", True),
+    ],
+)
+def test_the_place_of_a_recipe_is_no_lock(run, monkeypatch, name, value, is_lock):
+    async def scenario(page: Page) -> None:
+        await page.client.put("/job/schedule", '{"assent_schedule": 1}')
+        lease = await page.client.grant_lease(60)
+        await page.client.put(f"{name}/{lease.id:x}", value, lease=lease)
+        async with page.client.lock("/z"):
+            found = await page.ask("locks")
+        assert [each["name"] for each in found["locks"]] == [name if is_lock else "/z"]
+        assert found["count"] == 1 + is_lock
+        shown = await page.ask("keys/value", key=f"{name}/{lease.id:x}")
+        assert shown["record"]["lock"] == (name if is_lock else "")
+
+    monkeypatch.setattr(store_as_json, "PAGE", 1)  # the places of recipes take no room from locks
+    run(scenario)
+
+
 # -- what this page may read
 
 

@@ -185,7 +185,7 @@ def test_names_with_dots_need_no_quotes_in_the_table_of_a_file(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("endpoint", "wrong"),
     [
-        ("127.0.0.1:7001", "does not begin with tcp:// or ipc://"),
+        ("http://127.0.0.1:7001", "does not begin with tcp:// or ipc://"),
         ("inproc://x", "does not begin with tcp:// or ipc://"),
         ("tcp://", "has neither host nor port"),
         ("tcp://:7001", "has no host"),
@@ -299,7 +299,7 @@ def test_an_open_peer_endpoint_is_refused_too() -> None:
         ("n1=tcp://127.0.0.1:7101,n1=tcp://127.0.0.1:7102", "the name 'n1' is there twice"),
         ("n1=tcp://127.0.0.1:7101,n2=tcp://127.0.0.1:7101", "n1 and n2 have the same endpoint"),
         ("n1=tcp://127.0.0.1:7101,n 2=tcp://127.0.0.1:7102", "'n 2' is not a name"),
-        ("n1=tcp://127.0.0.1:7101,n2=127.0.0.1:7102", "'127.0.0.1:7102' does not begin with"),
+        ("n1=tcp://127.0.0.1:7101,n2=127.0.0.1", "'tcp://127.0.0.1' has no port"),
         ("n1=tcp://127.0.0.1:7101,n2", "'n2' has no '='"),
         ("n1=tcp://127.0.0.1:7101,", "'' has no '='"),
         ("n1=tcp://*:7101", "to which no other node can connect"),

@@ -1,0 +1,32 @@
+"""Tells the contenders for locks from the places of recipes, whose keys have the same form.
+
+May know: the keys that docs/recipes/keys.md describes. Those of a party or a barrier are exactly those of an
+election, so they pass for one.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from kvstore.client import KeyValue, PermissionDenied, RangeResult
+from kvstore.client.history.job_keys import STATE, is_state
+from kvstore.client.ops.kv import Consistency, range_call
+from kvstore.client.steps import Steps
+
+_SIZE: Final = re.compile(rb"size=[0-9]+")  # the value in a semaphore, a double barrier or a partitioner
+_LINE_FOR_ADDRESS: Final = re.compile(rb"//[^/]+%2F[^/]+\Z")  # of a registry
+
+
+def is_lock(name: bytes, contender: KeyValue, consistency: Consistency = "linearizable") -> Steps[bool]:
+    """Tells whether `name` is a lock or an election, judging by one of its contenders."""
+    is_of_queue = name.endswith(b"/takers") and contender.value == b"delays"
+    if is_of_queue or _SIZE.fullmatch(contender.value) or _LINE_FOR_ADDRESS.search(name):
+        return False
+    if not name.endswith(STATE):
+        return True
+    try:
+        state: RangeResult = yield range_call((name, name + b"\0"), consistency)
+    except PermissionDenied:
+        return True
+    return not any(map(is_state, state.items))  # otherwise it is the run of a scheduled job

@@ -1,0 +1,46 @@
+"""The README's commands that install Assent from a clone, with the pip that comes with this Python."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs.markdown import blocks
+from tests.docs.tour import README
+
+# Tests use no package index. So the clone builds itself, and has only the metadata of Assent.
+PROJECT = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+BACKEND = """
+import zipfile
+
+def build_wheel(folder, *_, **__):
+    name, about = "assentd-1-py3-none-any.whl", "assentd-1.dist-info/"
+    with zipfile.ZipFile(f"{folder}/{name}", "w") as wheel:
+        wheel.writestr(about + "METADATA", "Metadata-Version: 2.1\\nName: assentd\\nVersion: 1\\n")
+        wheel.writestr(about + "WHEEL", "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n")
+        wheel.writestr(about + "RECORD", "")
+    return name
+"""
+
+
+@pytest.mark.full
+def test_the_install_line_works_as_written(tmp_path: Path) -> None:
+    clone = tmp_path / "clone"
+    clone.mkdir()
+    (clone / "pyproject.toml").write_text(PROJECT)
+    (clone / "backend.py").write_text(BACKEND)
+    commit = "git init -q && git add . && git -c user.name=a -c user.email=a@example.org commit -qm a"
+    environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PIP_NO_INDEX": "1"}
+    subprocess.run(commit, shell=True, cwd=clone, env=environment, check=True, timeout=60)
+    [commands] = [block.text for block in blocks(README) if "git+URL" in block.text]
+    [beginning] = re.findall(r"`(file://\w*)` and the path", README.read_text())
+    script = commands.partition("assent up")[0].replace("URL", f"{beginning}{clone}")
+    ended = subprocess.run(
+        ["sh", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300
+    )
+    assert "Successfully installed assentd" in ended.stdout, ended.stderr

@@ -1,0 +1,52 @@
+"""`from assentd import …` has all that programs use, and loads only what is asked for."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+import assentd
+from kvstore import client, recipes
+from kvstore.recipes import settings
+from kvstore.testing import cluster
+from tests.project.tree import ROOT
+
+
+def printed(code: str) -> str:
+    ended = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert ended.stderr == ""
+    return ended.stdout.strip()
+
+
+@pytest.mark.parametrize("module", [client, recipes, settings])
+def test_it_has_the_same_classes_as_the_old_imports(module):
+    for name in module.__all__:
+        assert getattr(assentd, name) is getattr(module, name), name
+
+
+def test_it_has_the_cluster_for_tests_and_short_names():
+    assert assentd.ClusterForTests is cluster.ClusterForTests
+    assert assentd.Watch is client.BlockingWatch
+    assert recipes.Settings is settings.Settings
+    assert {"Client", "Queue", "ClusterFailed"} <= set(dir(assentd))
+
+
+def test_a_name_that_it_lacks_is_an_error():
+    with pytest.raises(ImportError, match="cannot import name 'Clinet' from 'assentd'"):
+        from assentd import Clinet  # noqa: F401
+
+
+@pytest.mark.full
+def test_each_name_loads_only_what_it_needs():
+    code = "import sys; before = set(sys.modules); import assentd; print(set(sys.modules) - before)"
+    code += "; assentd.Client; print({'asyncio', 'kvstore.recipes', 'raft'} & set(sys.modules))"
+    assert printed(code) == "{'assentd'}\nset()"
+
+
+@pytest.mark.full
+def test_only_settings_need_pydantic():
+    code = "import sys; sys.modules['pydantic'] = None\nfrom assentd import *\n"
+    code += "try: from assentd import Settings\nexcept ImportError as error: print(error)"
+    assert "assentd[settings]" in printed(code)
