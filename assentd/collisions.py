@@ -47,14 +47,14 @@ def _hiding_kvstore() -> str | None:
     return None if Path(spec.origin).resolve() == own.resolve() else spec.origin
 
 
-def _own_file(package: str) -> tuple[Path, int | None] | None:
+def _own_file(package: str) -> tuple[Path, int] | None:
     """The `__init__.py` that Assent installed, and its size then. None if Assent runs from source."""
     try:
         files = metadata.files(DISTRIBUTION) or []
     except metadata.PackageNotFoundError:
         return None
     for file in files:
-        if file.as_posix() == f"{package}/__init__.py":
+        if file.as_posix() == f"{package}/__init__.py" and file.size is not None:  # a clone records none
             return Path(str(file.locate())), file.size
     return None
 

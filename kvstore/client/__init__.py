@@ -1,14 +1,22 @@
 """The client library: `Client`, which blocks, and `AsyncClient`, for asyncio, with the same methods.
 
-It may know the protocol, ZeroMQ and backup files, but nothing of a node's internals. The one exception is
-`ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
+    from assentd import Client
 
-`blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
-with `blocking/client.py` for a method, or with `engine/core.py` for what happens to a request.
+    with Client("localhost:7001") as client:
+        client.put("/app/config/timeout", "30")
+        print(client.get("/app/config/timeout"))
 
-AsyncClient, transactions and locks are imported when they are first used, so that a short command starts
-quickly.
+Their methods return the other classes here. Each error of Assent is an `AssentError`.
 """
+
+# The client may know the protocol, ZeroMQ and backup files, but nothing of a node's internals. The one
+# exception is `ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
+#
+# `blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
+# with `blocking/client.py` for a method, or with `engine/core.py` for what happens to a request.
+#
+# AsyncClient, transactions and locks are imported when they are first used, so that a short command starts
+# quickly.
 
 from __future__ import annotations
 

@@ -192,8 +192,7 @@ def derive_cluster_id(cluster: Mapping[str, str], token: str = "") -> int:
 
 
 def _name(value: object) -> str:
-    text = _text(value)
-    if not node_names.is_name(text):
+    if not node_names.is_name(text := _text(value)):
         raise ValueError(f"{text!r} is not a name")
     return text
 
@@ -219,8 +218,7 @@ def _endpoint(value: object) -> str:
 
 
 def _reachable(value: object) -> str:
-    text = _endpoint(value)
-    if endpoints.parse_endpoint(text).is_wildcard:
+    if endpoints.parse_endpoint(text := _endpoint(value)).is_wildcard:
         raise ValueError(f"{text!r} is an endpoint to which nobody can connect")
     return text
 
@@ -391,6 +389,7 @@ class _Setting(NamedTuple):
 
 # Leases are renewed each third of their TTL. So two thirds of the shortest are left when a leader fails.
 MOST_ELECTION_MS = LEAST_TTL_SECONDS * 2000 // 3
+_SECONDS_EXPECTED = "a whole number of seconds or a time such as 5m"
 _MILLISECONDS_EXPECTED = "a whole number of milliseconds, 5 to 60000"
 _ELECTION_EXPECTED = f"a whole number of milliseconds, at most {MOST_ELECTION_MS}"
 _SETTINGS = (
@@ -422,24 +421,13 @@ _SETTINGS = (
         1,
         False,
     ),
-    _Setting(
-        "spare_after_seconds",
-        _seconds(10),
-        "a whole number of seconds, at least 10, or a time: 5m",
-        600,
-        False,
-    ),
-    _Setting(
-        "snapshot_interval_entries", _whole_number(1, 10**9), "a whole number, at least 1", 100_000, False
-    ),
+    _Setting("spare_after_seconds", _seconds(10), f"{_SECONDS_EXPECTED}, at least 10", 600, False),
     _Setting("trailing_entries", _whole_number(0, 10**9), "a whole number, at least 0", 10_000, False),
     _Setting("disk_reserve_mib", _whole_number(0, 1 << 20), "a whole number of MiB", 64, False),
     _Setting("max_log_mib", _whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
     _Setting("history_revisions", _whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False),
     _Setting("history_mib", _whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
-    _Setting(
-        "history_seconds", _seconds(0), "a whole number of seconds, or a time: 12h; 0: no bound", 0, False
-    ),
+    _Setting("history_seconds", _seconds(0), f"{_SECONDS_EXPECTED}; 0: no bound", 0, False),
     _Setting("memory_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
     _Setting("quota_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
     _Setting("keys", _key_file, "the key file of the cluster, which is the same on every node", None, False),
