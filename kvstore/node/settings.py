@@ -422,6 +422,9 @@ _SETTINGS = (
         False,
     ),
     _Setting("spare_after_seconds", _seconds(10), f"{_SECONDS_EXPECTED}, at least 10", 600, False),
+    _Setting(
+        "snapshot_interval_entries", _whole_number(1, 10**9), "a whole number, at least 1", 100_000, False
+    ),
     _Setting("trailing_entries", _whole_number(0, 10**9), "a whole number, at least 0", 10_000, False),
     _Setting("disk_reserve_mib", _whole_number(0, 1 << 20), "a whole number of MiB", 64, False),
     _Setting("max_log_mib", _whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
