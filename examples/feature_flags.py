@@ -6,7 +6,7 @@ Of two people who switch a flag at the same time, the second one is told.
 from flask import Flask, abort, redirect, render_template_string, request
 from werkzeug import Response
 
-from kvstore.client import Client, Compare, Operation
+from assentd import Client, Compare, Operation
 
 PAGE = """<title>Flags</title><table>{% for name, state, flag in flags %}
 <tr><td>{{ name }}<td>{{ state }}<td>changed {{ flag.version }} times

@@ -8,8 +8,7 @@ import os
 
 from flask import Flask
 
-from kvstore.client import Client
-from kvstore.recipes import Cache
+from assentd import Cache, Client
 
 app = Flask(__name__)
 settings = Cache(Client(), "/web/config").start(may_be_empty=True)

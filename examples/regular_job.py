@@ -4,7 +4,7 @@ import os
 import socket
 import time
 
-from kvstore.client import AssentError, Client, Operation
+from assentd import AssentError, Client, Operation
 
 PAUSE_SECONDS = float(os.environ.get("EVERY", "1"))
 me = f"{socket.gethostname()}-{os.getpid()}"

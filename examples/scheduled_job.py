@@ -4,8 +4,7 @@ import os
 
 from flask import Flask
 
-from kvstore.client import Client
-from kvstore.recipes import Run, Schedule
+from assentd import Client, Run, Schedule
 
 app = Flask(__name__)
 

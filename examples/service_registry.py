@@ -9,8 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from kvstore.client import AssentError, Client
-from kvstore.recipes import Registry
+from assentd import AssentError, Client, Registry
 
 with Client() as client:
     services = Registry(client, "/services", ttl_seconds=5)

@@ -8,8 +8,7 @@ import os
 import sys
 import time
 
-from kvstore.client import AssentError, Client
-from kvstore.recipes import Queue, RateLimit, Semaphore
+from assentd import AssentError, Client, Queue, RateLimit, Semaphore
 
 with Client() as client:
     jobs = Queue(client, "/queue/jobs", ttl_seconds=5)

@@ -17,7 +17,7 @@ const QUEUE_COLUMNS = [
 const ADVICE =
   "To find all locks, this page needs the right “operate”. One of them can be shown by its name, as in #locks/app/leader.";
 const HINT =
-  "The first in the queue holds a lock. Semaphores, readers’ locks and parties have such queues, too, and let in " +
+  "The first in the queue holds a lock. Readers’ locks, parties and barriers have such queues, too, and let in " +
   "more than the first.";
 let asking;
 
