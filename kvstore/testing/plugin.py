@@ -1,3 +1,17 @@
 """The earlier name of `assentd.pytest_plugin`, for projects that load the plugin by its name."""
 
-from assentd.pytest_plugin import *  # noqa: F403
+from assentd.pytest_plugin import (
+    assent_async_client,
+    assent_client,
+    assent_cluster,
+    pytest_addoption,
+    pytest_runtest_setup,
+)
+
+__all__ = [
+    "assent_async_client",
+    "assent_client",
+    "assent_cluster",
+    "pytest_addoption",
+    "pytest_runtest_setup",
+]

@@ -6,7 +6,7 @@ import re
 
 from tests.docs.markdown import ROOT, anchors
 
-FOLDERS = ("actors", "raft", "kvstore", "deploy", "bench", "examples")
+FOLDERS = ("actors", "raft", "kvstore", "assentd", "deploy", "bench", "examples")
 ENDINGS = {".py", ".yml", ".yaml", ".tpl", ".txt", ".service", ".env", ".js"}
 # Released programs and alert rules send operators to these sections of docs/operations.md, and to those of
 # the alarms. They run on after an upgrade, so a section stays even when nothing in this tree names it.

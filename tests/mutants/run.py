@@ -29,6 +29,7 @@ TOPS = (
     "actors",
     "raft",
     "kvstore",
+    "assentd",
     "tests",
     "bin",
     "bench",
