@@ -58,6 +58,7 @@ def check_command(command: tuple[str, ...]) -> None:
         raise CommandUnusable(command[0], "there is no such program")
 
 
+_SEARCH_SECONDS = 0.5  # for descendants, before a signal: nobody adopts them once their parent has ended
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _PASSED_ON = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
@@ -138,11 +139,16 @@ class ChildCommand:
 
         So it does with descendants outside the group, as under `timeout`, unless the command has ended.
         """
-        from kvstore.cli.data.descendants import outside_group, signal_kept
+        from kvstore.cli.data.descendants import outside_group, signal_all, signal_kept
+        from kvstore.client_lease_clock import lease_now
 
-        outside = outside_group(self.process.pid) if self.process.poll() is None else []
-        self._signal(signal.SIGTERM)
-        signal_kept(outside, signal.SIGTERM)
+        leader, found = self.process.pid, {}
+        if self.process.poll() is None:
+            until = lease_now() + _SEARCH_SECONDS
+            found = signal_all(leader, signal.SIGTERM, head_start_seconds=_SEARCH_SECONDS, until=until)
+        else:
+            self._signal(signal.SIGTERM)
+        outside = outside_group(leader, found)
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(self._grace_seconds)
         self._signal(signal.SIGKILL)

@@ -2,19 +2,27 @@
 
 Knows processes and signals. Only Linux lets a process adopt orphans. Elsewhere, a process whose parent has
 ended is found only by its group.
+
+A search may have to read every process of the machine. So it goes in small steps, and no signal waits for its
+end: a group is signalled on time, and each process outside the group as soon as it is found.
 """
 
 from __future__ import annotations
 
 import ctypes
+import math
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
 import psutil
 
+from kvstore.client_lease_clock import lease_now
+
+HEAD_START_SECONDS: Final = 0.05  # of a search before a signal, which may end the parents that lead to others
+PROC: Final = "/proc"
 _SET_SUBREAPER: Final = 36
 _GET_SUBREAPER: Final = 37
 _prctl: Final = ctypes.CDLL(None).prctl if sys.platform == "linux" else None  # looked up before any fork
@@ -38,27 +46,90 @@ def collect_orphans(own_child: int = 0) -> None:
             os.waitpid(ended.si_pid, os.WNOHANG)
 
 
-def living_below(leader: int, *others: int) -> dict[int, int]:
-    """Returns the group of each living process that is in the group of `leader`, is one of `others`, or
-    descends from any of these. The leader itself is left out."""
-    groups: dict[int, int] = {}
-    children: dict[int, list[int]] = {}
-    for process_id in psutil.pids() if _sees_own_processes() else ():
-        with suppress(psutil.Error, OSError):
-            process = psutil.Process(process_id)
-            with process.oneshot():
-                # A process whose first thread has ended looks like a zombie, too.
-                if process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1:
-                    groups[process_id] = os.getpgid(process_id)
-                    children.setdefault(process.ppid(), []).append(process_id)
+def signal_all(
+    leader: int,
+    number: int,
+    *others: int,
+    head_start_seconds: float = HEAD_START_SECONDS,
+    until: float = math.inf,
+) -> dict[int, int]:
+    """Signals the group of `leader`, `others`, and all that descends from these, each process once.
+
+    Returns the group of each process that it has found by the time `until` of the lease clock.
+    """
     found: dict[int, int] = {}
-    waiting = [*others, *(each for each, group in groups.items() if group == leader)]
-    while waiting:
-        if (each := waiting.pop()) in groups and each not in found:
-            found[each] = groups[each]
-            waiting += children.get(each, ())
-    found.pop(leader, None)
+    search = _search(leader, others)
+    signal_at = min(until, lease_now() + head_start_seconds)
+    while lease_now() < signal_at and (step := next(search, None)) is not None:
+        found |= step
+    signal_each([-leader, *(each for each, group in found.items() if group != leader)], number)
+    while lease_now() < until and (step := next(search, None)) is not None:
+        signal_each((each for each, group in step.items() if group != leader), number)
+        found |= step
     return found
+
+
+def _search(leader: int, others: tuple[int, ...]) -> Iterator[dict[int, int]]:
+    """Yields, for each short step, the living processes that it has found, with their groups."""
+    below, seen = {leader, *others}, {leader}
+    strangers: dict[int, list[tuple[int, int]]] = {}  # by their parent, which may yet turn out to be below
+    for process_id in _candidates(leader, others) if _sees_own_processes() else ():
+        step: dict[int, int] = {}
+        if process_id and process_id not in seen and (place := _parent_and_group(process_id)):
+            seen.add(process_id)
+            parent, group = place
+            if group == leader or parent in below or process_id in below:
+                waiting = [(process_id, group)]
+                for each, its_group in waiting:
+                    step[each] = its_group
+                    waiting += strangers.pop(each, ())
+                below.update(step)
+            else:
+                strangers.setdefault(parent, []).append((process_id, group))
+        yield step
+
+
+def _candidates(leader: int, others: tuple[int, ...]) -> Iterator[int]:
+    """Yields all processes, the likely ones first, and 0 for a step that has none."""
+    # Most kernels list the children of each thread, but may skip one while another ends.
+    waiting = [leader, *others]
+    for process_id in waiting:
+        yield process_id
+        with suppress(OSError):
+            for thread in os.listdir(f"{PROC}/{process_id}/task"):
+                waiting += map(int, _read(f"{PROC}/{process_id}/task/{thread}/children").split())
+                yield 0
+    older = []  # ids rise until they wrap around
+    for process_id in _all_processes():
+        if process_id < leader:
+            older.append(process_id)
+        yield process_id if process_id > leader else 0
+    yield from older
+
+
+def _all_processes() -> Iterator[int]:
+    if sys.platform == "linux":
+        with os.scandir(PROC) as entries:
+            yield from (int(each.name) for each in entries if each.name.isdecimal())
+    else:
+        yield from psutil.pids()
+
+
+def _parent_and_group(process_id: int) -> tuple[int, int] | None:
+    """Returns None if the process has ended. One whose first thread has ended looks like a zombie, too."""
+    with suppress(psutil.Error, OSError, IndexError):
+        if sys.platform == "linux":  # psutil takes several times as long
+            fields = _read(f"{PROC}/{process_id}/stat").rpartition(b")")[2].split()
+            if fields[0] != b"Z" or int(fields[17]) > 1:
+                return int(fields[1]), int(fields[2])
+        elif (process := psutil.Process(process_id)).status() != psutil.STATUS_ZOMBIE:
+            return process.ppid(), os.getpgid(process_id)
+    return None
+
+
+def _read(path: str) -> bytes:
+    with open(path, "rb", buffering=0) as file:
+        return file.read()
 
 
 def _sees_own_processes() -> bool:
@@ -77,10 +148,10 @@ def has_members(group: int) -> bool:
     return True
 
 
-def outside_group(leader: int) -> list[psutil.Process]:
-    """Returns the descendants that have left the group. Unlike an id, such an object can be kept for long."""
+def outside_group(leader: int, groups: dict[int, int]) -> list[psutil.Process]:
+    """Returns the processes that have left the group. Unlike an id, such an object can be kept for long."""
     found = []
-    for process_id, group in living_below(leader).items():
+    for process_id, group in groups.items():
         if group != leader:
             with suppress(psutil.Error):
                 found.append(psutil.Process(process_id))
@@ -94,6 +165,7 @@ def signal_kept(processes: Iterable[psutil.Process], number: int) -> None:
 
 
 def signal_each(process_ids: Iterable[int], number: int) -> None:
+    """A negative id means a group."""
     for process_id in process_ids:
         with suppress(ProcessLookupError, PermissionError):
             os.kill(process_id, number)

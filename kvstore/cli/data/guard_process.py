@@ -3,6 +3,8 @@
 May know: processes, signals and the lease clock. It is forked from a process with threads, so it takes no
 lock, and uses only its two pipes. The holder of the claim tells it until when that is certainly held. The
 guard reports what becomes of the command. It leads the command's group, and adopts its orphans.
+
+Nothing of unbounded length may stand between a deadline and its signal: each loop here looks at the clock.
 """
 
 from __future__ import annotations
@@ -13,17 +15,18 @@ import select
 import signal
 import struct
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from kvstore.cli.data.descendants import adopt_orphans, living_below, signal_each
+from kvstore.cli.data.descendants import adopt_orphans, has_members, signal_all, signal_each
 from kvstore.client_lease_clock import LOOK_SECONDS, lease_now
 
 GRACE_SECONDS: Final = 0.5  # from SIGTERM to SIGKILL
 SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may hold the claim
 KILL_ROUNDS: Final = 50  # a process may fork just before it is killed
 PAUSE_SECONDS: Final = 0.02  # between two looks for what still lives
+LIKELY_DESCRIPTORS: Final = 4096  # are closed if the system does not list the open ones
 PASSED_ON: Final = (
     signal.SIGHUP,
     signal.SIGINT,
@@ -78,10 +81,18 @@ def run_guard(
 
 def _close_others(*kept: int) -> None:
     """The guard must not keep connections open, nor the pipes whose ends tell other guards of a death."""
-    low, high = sorted(kept)
-    os.closerange(3, low)
-    os.closerange(low + 1, high)
-    os.closerange(high + 1, os.sysconf("SC_OPEN_MAX"))
+    for descriptor in _open_descriptors():
+        if descriptor > 2 and descriptor not in kept:
+            with suppress(OSError):
+                os.close(descriptor)
+
+
+def _open_descriptors() -> list[int]:
+    """The limit of open files may be a billion, and many systems need a call for each number of a range."""
+    for folder in ("/proc/self/fd", "/dev/fd"):
+        with suppress(OSError):
+            return [int(name) for name in os.listdir(folder)]
+    return list(range(LIKELY_DESCRIPTORS))
 
 
 def readable_signals() -> int:
@@ -105,8 +116,9 @@ def _stand_guard(told: int, reports: int, child: int, signals: int) -> None:
     """Returns when the command is over, or was ended. The first time is in the pipe already."""
     until = 0.0
     while True:
-        for changed, status in _changed_children():
-            if changed == child:
+        for changed, status in _changed_children(until - GRACE_SECONDS - SPARE_SECONDS):
+            # A holder that stands still reads nothing, and stops must not fill its pipe.
+            if changed == child and (not os.WIFSTOPPED(status) or select.select([], [reports], [], 0)[1]):
                 _report(reports, CHANGED, status)
         seconds = until - GRACE_SECONDS - SPARE_SECONDS - lease_now()
         readable, _, _ = select.select([told, signals], [], [], min(max(0.0, seconds), LOOK_SECONDS))
@@ -126,36 +138,52 @@ def _stand_guard(told: int, reports: int, child: int, signals: int) -> None:
     _end_all()
 
 
-def _changed_children() -> list[tuple[int, int]]:
-    found = []
+def _changed_children(until: float) -> Iterator[tuple[int, int]]:
     with suppress(ChildProcessError):
-        while (changed := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
-            found.append(changed)
-    return found
+        while lease_now() < until and (changed := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
+            yield changed
 
 
 def _end_all() -> None:
     own, kill_at = os.getpid(), lease_now() + GRACE_SECONDS
     try:
-        outside = [each for each, group in living_below(own).items() if group != own]
-        os.killpg(0, signal.SIGTERM)
-        signal_each(outside, signal.SIGTERM)
-        while lease_now() < kill_at and (_has_children() or living_below(own)):
-            time.sleep(PAUSE_SECONDS)
+        found = signal_all(own, signal.SIGTERM, until=kill_at)
+        _leave_group()
+        # Whole groups, because these also have what their members start from now on.
+        groups = [*{group for group in found.values() if group in found}, own]
+        others = [each for each, group in found.items() if group != own and group not in found]
+        while lease_now() < kill_at and (_has_children(kill_at) or any(map(has_members, groups))):
+            time.sleep(min(PAUSE_SECONDS, max(0.0, kill_at - lease_now())))
+        signal_each([*others, *(-group for group in groups)], signal.SIGKILL)
         for _ in range(KILL_ROUNDS):
-            if not (living := living_below(own)):
+            if not signal_all(own, signal.SIGKILL, head_start_seconds=0):
                 break
-            signal_each(living, signal.SIGKILL)
             time.sleep(PAUSE_SECONDS / 4)
-        _changed_children()
+        _has_children(lease_now() + GRACE_SECONDS)
     finally:
-        os.killpg(0, signal.SIGKILL)
+        signal_each([-own], signal.SIGKILL)
 
 
-def _has_children() -> bool:
-    """This is quicker than a look at all processes."""
+def _leave_group() -> None:
+    """Lets the guard outlive a SIGKILL for the command's group, to look for those who have left that.
+
+    A new group needs a new process id. Without one, the guard dies with the group, and its holder looks.
+    """
+    with suppress(OSError):
+        if not (founder := os.fork()):
+            try:
+                time.sleep(GRACE_SECONDS)
+            finally:
+                os._exit(0)
+        os.setpgid(founder, founder)
+        os.setpgid(0, founder)
+        os.kill(founder, signal.SIGKILL)
+
+
+def _has_children(until: float) -> bool:
+    """Collects those that have ended."""
     try:
-        while os.waitpid(-1, os.WNOHANG)[0]:
+        while lease_now() < until and os.waitpid(-1, os.WNOHANG)[0]:
             pass
     except ChildProcessError:
         return False

@@ -16,7 +16,7 @@ from types import FrameType
 from typing import Final
 
 from kvstore.cli.data.child import CommandUnusable
-from kvstore.cli.data.descendants import collect_orphans, has_members, living_below, signal_each
+from kvstore.cli.data.descendants import collect_orphans, has_members, signal_all, signal_each
 from kvstore.cli.data.guard_process import (
     CHANGED,
     FAILED,
@@ -66,10 +66,10 @@ class Guard:
 
     def _signal(self, number: int) -> None:
         self._passed.add(number)
-        living = living_below(self._group) if number in ENDING else {}
-        with suppress(ProcessLookupError):
-            os.killpg(self._group, number)
-        signal_each((each for each, group in living.items() if group != self._group), number)
+        if number in ENDING:
+            signal_all(self._group, number)
+        else:
+            signal_each([-self._group], number)
 
     def run(
         self, remaining: Remaining, command: tuple[str, ...], environment: Mapping[bytes, bytes]
@@ -148,9 +148,7 @@ class Guard:
 
     def _finish(self, code: int | None) -> int | None:
         if code is None:  # the guard may have been killed, and the command must not run without one
-            signal_each(living_below(self._group, self._child), signal.SIGKILL)
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._group, signal.SIGKILL)
+            signal_all(self._group, signal.SIGKILL, self._child)
             return None
         if self._was_told_to_end(code):
             self._tell(0.0)

@@ -22,7 +22,7 @@ from click.testing import CliRunner
 
 from actors import ManualClock
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.data import guard_process
+from kvstore.cli.data import descendants, guard_process
 from kvstore.client import Client
 from kvstore.client_lease_clock import LOOK_SECONDS
 from tests.harness.waiting import wait_for
@@ -176,10 +176,12 @@ def test_a_command_ends_though_the_cluster_is_away(cluster: FakeCluster) -> None
         ended(process, exit_codes.LOCK_LOST)
 
 
-def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("crowd", [0, 10_000], ids=["alone", "beside many processes"])
+@pytest.mark.parametrize("ended_child", [0, 9], ids=["calm", "orphans end all the time"])
+def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch, crowd, ended_child) -> None:
     """From that moment on, another process may hold the lock. The guard runs here, on a clock of the test."""
     clock, lease_ends_at = ManualClock(100.0), 102.0
-    signals: list[tuple[signal.Signals, float]] = []
+    signals: dict[tuple[int, int], float] = {}
     told, holder = os.pipe()
 
     def wait_for_input(
@@ -192,22 +194,60 @@ def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch: pytest.Monk
             clock.advance(seconds)
         return readable
 
-    def note(_whom: object, number: signal.Signals) -> None:
-        signals.append((number, clock.now()))
+    def note(whom: int, number: int) -> None:
+        signals.setdefault((whom, number), clock.now())
 
+    def slowly(result):
+        clock.advance(0.001)
+        return result
+
+    def parent_and_group(process_id):
+        """The command has left the group, and ignores SIGTERM."""
+        is_command = process_id == command and (-command, signal.SIGKILL) not in signals
+        return slowly((own, command) if is_command else (1, 1))
+
+    own, command = os.getpid(), os.getpid() + 1
     monkeypatch.setattr(guard_process, "select", SimpleNamespace(select=wait_for_input))
     monkeypatch.setattr(guard_process, "time", SimpleNamespace(sleep=clock.advance))
     monkeypatch.setattr(guard_process, "lease_now", clock.now)
-    monkeypatch.setattr(guard_process, "living_below", lambda _: {7: 7})  # it ignores SIGTERM
-    monkeypatch.setattr(guard_process, "signal_each", note)
-    monkeypatch.setattr(os, "waitpid", lambda *_: (0, 0))
+    monkeypatch.setattr(guard_process, "_leave_group", lambda: None)
+    monkeypatch.setattr(descendants, "lease_now", clock.now)
+    monkeypatch.setattr(descendants, "_candidates", lambda *_: range(command, command + 1 + crowd))
+    monkeypatch.setattr(descendants, "_parent_and_group", parent_and_group)
+    monkeypatch.setattr(os, "waitpid", lambda *_: slowly((ended_child, 0)))
+    monkeypatch.setattr(os, "kill", note)
     monkeypatch.setattr(os, "killpg", note)
     os.write(holder, struct.pack("d", lease_ends_at))
-    guard_process._stand_guard(told, -1, 7, holder)
+    guard_process._stand_guard(told, -1, command, holder)
     os.close(told)
     os.close(holder)
-    assert [number for number, _ in signals[:3]] == [signal.SIGTERM, signal.SIGTERM, signal.SIGKILL]
-    assert signals[2][1] < lease_ends_at
+    assert max(signals[-own, signal.SIGTERM], signals[command, signal.SIGTERM]) < lease_ends_at - 0.6
+    assert max(signals[-own, signal.SIGKILL], signals[-command, signal.SIGKILL]) < lease_ends_at - 0.1
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")
+@pytest.mark.parametrize("lists_children", [True, False])
+def test_a_search_finds_descendants_whose_ids_have_wrapped_around(monkeypatch, tmp_path, lists_children):
+    parents = {500: 1, 900: 500, 30: 900, 20: 30} | dict.fromkeys(range(600, 700), 1)
+    for each, parent in parents.items():
+        (task := tmp_path / f"{each}/task/{each}").mkdir(parents=True)
+        (tmp_path / f"{each}/stat").write_text(f"{each} (a) b) S {parent} {each}" + " 1" * 20)
+        if lists_children:
+            (task / "children").write_text(
+                " ".join(str(child) for child in parents if parents[child] == each)
+            )
+    monkeypatch.setattr(descendants, "PROC", str(tmp_path))
+    steps = list(descendants._search(500, ()))
+    assert sorted(each for step in steps[: 8 if lists_children else None] for each in step) == [20, 30, 900]
+
+
+def test_the_guard_closes_only_descriptors_that_are_open(monkeypatch):
+    closed = []
+    with open(os.devnull) as other, open(os.devnull) as kept, monkeypatch.context() as patch:
+        patch.setattr(os, "close", closed.append)
+        patch.setattr(os, "closerange", lambda *_: pytest.fail("that may take minutes"))
+        guard_process._close_others(kept.fileno(), 0)
+        assert other.fileno() in closed and kept.fileno() not in closed and min(closed) > 2
 
 
 # Each says its process id, and ignores requests to end: in a group of its own, in a session of its own, and
