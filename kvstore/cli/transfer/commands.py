@@ -128,7 +128,7 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
     default=256,
     show_default=True,
     metavar="N",
-    help="How many puts run at a time.",
+    help="How many puts run at a time, if FILE is too large for one transaction.",
 )
 @click.option("--from-etcd", metavar="URL", help="Copy all keys and leases from this etcd instead of FILE.")
 @_of_etcd
@@ -166,7 +166,8 @@ def import_file(
 
     A key holds only text. The command names each value that will have another type in an export.
 
-    Without --replace, other keys of the store stay as they are. After a failure, repeat the command.
+    Without --replace, other keys of the store stay as they are. A file that fits into one transaction is
+    stored in one revision. After a failure, repeat the command.
 
     With --from-etcd, keys keep their order of creation, and revisions continue above those of etcd.
     """

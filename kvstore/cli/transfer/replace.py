@@ -1,4 +1,4 @@
-"""Makes all keys below a path equal to those of a file, in as few revisions as the protocol allows.
+"""Stores the keys of a file, or makes all below a path equal to them, in as few revisions as it can.
 
 Knows the blocking client and the limits of transactions. Nested transactions let one revision have more
 operations than a single list may have.
@@ -7,7 +7,7 @@ operations than a single list may have.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS, PUT
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_PUT_BYTES
@@ -52,8 +52,6 @@ def commit_all(
     client: Client, operations: list[Operation], on_put: Callable[[], None], message: str = ""
 ) -> None:
     """Commits the operations in as few revisions as the protocol allows. Calls `on_put` for each put."""
-    from kvstore.client.ops.packing import in_groups
-
     for some in _revisions(operations):
         if _size_of(some[0]) > _MOST_BYTES:  # only a plain put has room for the largest values
             _, key, value, lease, *_ = some[0].item
@@ -61,13 +59,45 @@ def commit_all(
             client.put(key, value, lease=lease, message=message if has_room else "")
             on_put()
             continue
-        nested = some
-        for width in _WIDTHS:
-            nested = in_groups(nested, width)
-        client.txn().then(*nested).commit(message=message)
+        client.txn().then(*_nested(some)).commit(message=message)
         for operation in some:
             if operation.item[0] == PUT:
                 on_put()
+
+
+def fits_one_revision(wanted: dict[bytes, bytes], *, if_absent: bool) -> bool:
+    """With `if_absent`, each put lies in a transaction of its own, whose compare has the key once more."""
+    parts = 3 if if_absent else 1
+    size_bytes = sum(
+        parts * _OPERATION_BYTES + len(key) * (2 if if_absent else 1) + len(value)
+        for key, value in wanted.items()
+    )
+    return parts * len(wanted) <= _MOST_OPERATIONS and size_bytes <= _MOST_BYTES
+
+
+def put_at_once(client: Client, wanted: dict[bytes, bytes], message: str, *, if_absent: bool) -> list[bytes]:
+    """Stores keys that fit into one revision. Returns those that `if_absent` has left out."""
+    from kvstore.client import Compare, Operation
+
+    puts = [Operation.put(key, value) for key, value in wanted.items()]
+    if if_absent:
+        puts = [
+            Operation.nested([Compare.is_absent(key)], [put]) for key, put in zip(wanted, puts, strict=True)
+        ]
+    results: list[Any] = client.txn().then(*_nested(puts)).commit(message=message).results
+    if not if_absent:
+        return []
+    for _ in _WIDTHS:
+        results = [each for group in results for each in group.results]
+    return sorted(key for key, result in zip(wanted, results, strict=True) if not result.succeeded)
+
+
+def _nested(operations: list[Operation]) -> list[Operation]:
+    from kvstore.client.ops.packing import in_groups
+
+    for width in _WIDTHS:
+        operations = in_groups(operations, width)
+    return operations
 
 
 def _size_of(operation: Operation) -> int:

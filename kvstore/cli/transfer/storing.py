@@ -1,7 +1,8 @@
 """Stores the keys of an import, or shows what that would change.
 
-An import sends many puts at a time, and each is acknowledged on its own. So an import is not atomic, but it
-can be repeated: equal puts give equal keys. With --replace it sends transactions instead.
+An import that fits into one transaction is one, so that no reader sees half of it. A larger one sends many
+puts at a time, and each is acknowledged on its own. That is not atomic, but it can be repeated: equal puts
+give equal keys. With --replace it sends transactions instead.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from kvstore.cli import output
 from kvstore.cli.formats.tree import Item
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.replace import replace_tree
+from kvstore.cli.transfer.replace import fits_one_revision, put_at_once, replace_tree
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, KeyValue
@@ -41,6 +42,9 @@ def store(invocation: Invocation, items: list[Item], how: Storing) -> None:
     if how.replace:
         with invocation.client() as client:
             replace_tree(client, how.root, dict(items), progress.add, how.message)
+    elif len(items) > 1 and fits_one_revision(dict(items), if_absent=how.if_absent):
+        with invocation.client() as client:
+            present = put_at_once(client, dict(items), how.message, if_absent=how.if_absent)
     else:
         present = _put_all(invocation, items, how, progress)
     progress.say()

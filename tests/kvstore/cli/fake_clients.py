@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import io
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
+
+import msgpack
 
 from kvstore.client import (
     Child,
@@ -24,8 +27,9 @@ from kvstore.client import (
     WatchBatch,
 )
 from kvstore.client.ops.snapshot import TakenSnapshot
+from kvstore.client.ops.txn import TxnResult
 from kvstore.errors import EmptyKey, Fenced
-from kvstore.protocol import prefix_range
+from kvstore.protocol import TXN, prefix_range
 
 PAGE_KEYS = 3  # of a range; small, so that tests cross pages
 
@@ -213,6 +217,9 @@ class FakeClient:
             yield RangeResult(at, len(found), more, page)
             self._cluster.before_page()
 
+    def txn(self) -> FakeTransaction:
+        return FakeTransaction(self)
+
     def compact(self, revision: int) -> CompactResult:
         self._cluster.compacted.append(revision)
         return CompactResult(self._cluster.revision)
@@ -292,6 +299,26 @@ class FakeClient:
 
     def metrics(self, endpoint: str, *, timeout_seconds: float) -> dict[str, Any]:
         return self._cluster.metrics.get(endpoint, {})
+
+
+class FakeTransaction:
+    """Only puts, nested to any depth."""
+
+    def __init__(self, client: FakeClient) -> None:
+        self._client = client
+        self._items: list[Any] = []
+
+    def then(self, *operations: Any) -> FakeTransaction:
+        self._items += [each.item for each in operations]
+        return self
+
+    def commit(self, *, message: str = "") -> TxnResult:
+        for kind, *arguments in self._items:
+            if kind == TXN:
+                self._items += msgpack.Unpacker(io.BytesIO(arguments[1]))
+            else:
+                self._client.put(*arguments[:2])
+        return TxnResult(0, True, [])
 
 
 class FakeWatch:

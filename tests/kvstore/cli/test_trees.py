@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
+from kvstore.client import Client
 from tests.kvstore.cli.fake_clients import FakeCluster
 from tests.kvstore.cli.invocation import fill, run
 from tests.kvstore.client import fake_server
@@ -199,11 +200,23 @@ def test_an_empty_tree_is_imported(cluster: FakeCluster) -> None:
     assert run(cluster, "import", "-", "--format", "json", data=b"{}").stdout == "imported 0\n"
 
 
+@pytest.mark.parametrize(("words", "count"), [((), 2), ((), 8104), (("--if-absent",), 2701)])
+def test_an_import_that_fits_into_one_transaction_is_one_revision(words, count) -> None:
+    tree = json.dumps({f"k{number}": "new" for number in range(count)})
+    with fake_server.FakeCluster(1) as nodes, Client(nodes.endpoints) as client:
+        before = client.put("/k1", "old").revision
+        typed = ["--endpoints", ",".join(nodes.endpoints), "import", "-", "--format", "json", *words]
+        result = CliRunner().invoke(cli, typed, input=tree)
+        assert result.stdout == f"imported {count - len(words)}\n", result.stderr
+        assert ("left out /k1: it exists" in result.stderr) == bool(words)
+        assert client.get("/k1").value == (b"old" if words else b"new")
+        assert client.put("/next", "").revision == before + 2
+
+
 def test_an_import_that_fails_says_how_far_it_came(cluster: FakeCluster) -> None:
     cluster.failure = errors.NoLeader("no leader is known at the moment")
-    result = run(
-        cluster, "import", "-", "--format", "json", data=b'{"a": 1, "b": 2}', expect=exit_codes.NO_LEADER
-    )
+    data = json.dumps(dict.fromkeys("ab", "x" * 1_000_000)).encode()  # too much for one transaction
+    result = run(cluster, "import", "-", "--format", "json", data=data, expect=exit_codes.NO_LEADER)
     assert "stopped after 0 of 2 keys; import again to go on" in result.stderr
 
 
