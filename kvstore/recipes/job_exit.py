@@ -7,6 +7,7 @@ asyncio.run() cancels all tasks. Either would turn each reload of a web server i
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -26,9 +27,22 @@ def before_exit_handlers(function: Callable[[], None]) -> None:
     no thread any more. This is the hook of concurrent.futures. It is not public, so it may be missing.
     """
 
+    def others() -> list[threading.Thread]:
+        ending = threading.current_thread(), threading.main_thread()
+        return [each for each in threading.enumerate() if not (each.daemon or each in ending)]
+
+    def call_last() -> None:
+        while living := others():
+            living[0].join()
+        function()
+
     def call() -> None:
-        if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
+        multiprocessing = sys.modules.get("multiprocessing")
+        if not others():
             function()
+        elif multiprocessing is not None and multiprocessing.parent_process() is not None:
+            with suppress(RuntimeError):  # a forked child calls no exit handlers. Any other does
+                threading.Thread(target=call_last, name="assent-exit", daemon=False).start()
 
     with suppress(AttributeError, RuntimeError):  # the latter: the main thread has ended already
         threading._register_atexit(call)  # type: ignore[attr-defined]

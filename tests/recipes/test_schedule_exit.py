@@ -54,6 +54,14 @@ asyncio.run(main())
 """
 CLOSED_BY_A_HANDLER = THREADS + "import atexit; atexit.register(client.close)"
 BESIDE_A_THREAD = THREADS + "threading.Thread(target=threading.main_thread().join).start()"
+IN_A_CHILD_WITH_A_POOL = f"""
+import concurrent.futures, multiprocessing
+pool = concurrent.futures.ThreadPoolExecutor()
+def work():
+    pool.submit(int).result()
+    exec({THREADS!r}, {{}})
+multiprocessing.get_context("fork").Process(target=work).start()
+"""
 
 
 def end_of(program, exit_seconds):
@@ -67,8 +75,8 @@ def end_of(program, exit_seconds):
 @pytest.mark.full
 @pytest.mark.parametrize(
     "program",
-    [THREADS, TASKS, CLOSED_BY_A_HANDLER, BESIDE_A_THREAD],
-    ids=["threads", "tasks", "closed by a handler", "beside a thread"],
+    [THREADS, TASKS, CLOSED_BY_A_HANDLER, BESIDE_A_THREAD, IN_A_CHILD_WITH_A_POOL],
+    ids=["threads", "tasks", "closed by a handler", "beside a thread", "in a child with a pool"],
 )
 def test_a_program_finishes_its_run_and_claims_no_other(program):
     job, said = end_of(program, "20")
