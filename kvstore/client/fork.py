@@ -13,7 +13,8 @@ import atexit
 import os
 import sys
 import threading
-from typing import NoReturn, Protocol
+from collections.abc import Callable
+from typing import Any, NoReturn, Protocol
 from weakref import WeakSet
 
 from kvstore.client.logger import client_log
@@ -58,6 +59,32 @@ def register(client: Registered) -> None:
     """Registers the client to be notified of a fork and of the exit, while it is in use."""
     notice_fork()
     _told.add(client)
+
+
+class Resumers:
+    """What goes on in a forked child as soon as that uses the client which owns this object.
+
+    Not at the fork itself, because many children only start another program.
+    """
+
+    def __init__(self) -> None:
+        self._functions: dict[int, Callable[[], None]] = {}
+
+    def add(self, owner: object, resume: Callable[[], None]) -> None:
+        self._functions[id(owner)] = resume
+
+    def discard(self, owner: object) -> None:
+        self._functions.pop(id(owner), None)
+
+    def call(self) -> None:
+        for resume in list(self._functions.values()):
+            resume()
+
+
+def resumers_of(client: Any) -> Resumers:
+    """A client from under() shares them with the whole one."""
+    resumers: Resumers = getattr(client, "_whole", client)._resumers
+    return resumers
 
 
 def leave_to_parent(sockets: object) -> None:

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
 from kvstore.client.faces import Face, both_faces
-from kvstore.client.fork import OfOneProcess
+from kvstore.client.fork import OfOneProcess, resumers_of
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.paging import Pager
@@ -91,6 +91,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._prefix = kv.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
         self._unchecked = b"" if prefix else client.lowlevel.unchecked(path)  # until the first read
         self._on_change = on_change
+        self._is_listened_to = on_change is not None  # so the program may never read it
         self._file = None if file is None else CacheFile(file, client.lowlevel.path, self._prefix)
         self._copy: Items | None = None  # None until start()
         self._revision = 0
@@ -268,9 +269,15 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                     yield from self._replace(kept)
                 self._copy = self._copy or {}
         self._end = None
+        if self._is_listened_to:
+            resumers_of(self._client).add(self, self._resume)
         if not self._is_for_workers:
             self._following.ensure()
         return self
+
+    def _resume(self) -> None:
+        with suppress(RuntimeError):  # no thread starts while the program ends; a later read tries again
+            self._following.ensure()
 
     def close(self) -> None:
         """Stops following the keys. The contents of the cache can still be read."""
@@ -280,6 +287,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         if self._end is None and self._file is not None and self._file.lags(self._fresh_at):
             self._save()
         self._end = self._end or error
+        resumers_of(self._client).discard(self)
         if self._watch is not None:
             self._watch.cancel()
         self._bell.ring()

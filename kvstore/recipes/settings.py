@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, overload
 
 from kvstore.client.arguments import check_function, wrong
@@ -24,10 +25,11 @@ from kvstore.recipes.cache_file import FileName, State
 from kvstore.recipes.recipe_base import is_awaited
 
 try:
-    from pydantic import BaseModel, ValidationError
+    from pydantic import BaseModel
     from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
-    from kvstore.recipes.settings_fields import fields_of, names_of
+    from kvstore.recipes.settings_errors import describe
+    from kvstore.recipes.settings_fields import ModelInput
 except ModuleNotFoundError as missing:
     raise ModuleNotFoundError(f"{missing}: install it with `pip install 'assentd[settings]'`") from None
 
@@ -40,7 +42,12 @@ __all__ = ["CacheSource", "InvalidSettings", "Settings"]
 SEARCHED_REVISIONS: Final = 100  # of the path, for the last valid state
 NAMED_KEYS: Final = 5  # in a line of the log
 
-Model = TypeVar("Model", bound=BaseModel)
+if TYPE_CHECKING:  # Python has defaults from 3.13 on
+    import typing_extensions
+
+    Model = typing_extensions.TypeVar("Model", bound=BaseModel, default=Any)
+else:
+    Model = TypeVar("Model", bound=BaseModel)
 
 
 class InvalidSettings(NotApplied):
@@ -60,11 +67,12 @@ class CacheSource(PydanticBaseSettingsSource):
         return self().get(field_name), field_name, False
 
     def __call__(self) -> dict[str, Any]:
-        """Other programs may have keys of their own below the path, which a BaseSettings would refuse."""
-        fields = fields_of(self.settings_cls, dict(self._cache.items()))
-        is_open = self.config.get("extra") == "allow"
-        known = names_of(self.settings_cls)
-        return {name: value for name, value in fields.items() if is_open or name in known}
+        keys, model = ModelInput(self.settings_cls, dict(self._cache.items())), self.settings_cls
+        with suppress(
+            Exception
+        ):  # only a trial, without the other sources: the class will tell what is wrong
+            keys.fitted(lambda: BaseModel.__init__(model.__new__(model), **keys.fields(self.current_state)))
+        return keys.fields(self.current_state)
 
 
 class Settings(Generic[Face, Model]):
@@ -88,7 +96,7 @@ class Settings(Generic[Face, Model]):
             raise TypeError(wrong("model", model, "a class of pydantic, such as a BaseModel"))
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
-        self._cache: _Validated[Face] = _Validated(client, path, _maker(model), on_change, file)
+        self._cache: _Validated[Face] = _Validated(client, path, model, on_change, file)
 
     @property
     def current(self) -> Model:
@@ -155,24 +163,27 @@ class Settings(Generic[Face, Model]):
         self.close()
 
 
-Maker = Callable[[dict[bytes, bytes]], Any]
-
-
-def _maker(model: type[BaseModel]) -> Maker:
+def _maker(model: type[BaseModel]) -> Callable[[ModelInput], Any]:
     if not issubclass(model, BaseSettings):
-        return lambda values: model.model_validate(fields_of(model, values))
-    own_sources, given = model.settings_customise_sources, dict[bytes, bytes]()
+        return lambda keys: model.model_validate(keys.fields())
+    own_sources, given = model.settings_customise_sources, list[ModelInput]()
 
-    def with_keys(_: type, settings_cls: type[BaseSettings], *sources: Any, **named: Any) -> tuple[Any, ...]:
-        return *own_sources(settings_cls, *sources, **named), CacheSource(settings_cls, given)
+    class KeysSource(CacheSource):
+        def __call__(self) -> dict[str, Any]:
+            return given[0].fields(self.current_state)
 
+    def with_keys(_: type, __: type, *sources: Any, **named: Any) -> tuple[Any, ...]:
+        return *own_sources(model, *sources, **named), KeysSource(model, {})
+
+    # Only a subclass can add a source. It adds nothing else, so its objects can become those of `model`.
     about = {"__module__": model.__module__, "settings_customise_sources": classmethod(with_keys)}
-    extended = type(model.__name__, (model,), about)
+    extended = type(model.__name__, (model,), {**about, "__slots__": ()})
 
-    def make(values: dict[bytes, bytes]) -> Any:
-        given.clear()
-        given.update(values)
-        return extended()
+    def make(keys: ModelInput) -> Any:
+        given[:] = [keys]
+        made = extended()
+        object.__setattr__(made, "__class__", model)
+        return made
 
     return make
 
@@ -188,12 +199,14 @@ class _Validated(Cache[Face]):
         self,
         client: Face,
         path: str | bytes,
-        make: Maker,
+        model: type[BaseModel],
         on_model: Callable[[Any], object] | None,
         file: FileName | None,
     ) -> None:
         super().__init__(client, path, file=file)
-        self._make, self._on_model = make, on_model
+        self._model, self._make, self._on_model = model, _maker(model), on_model
+        self._is_listened_to = on_model is not None
+        self._ignored: dict[str, str] = {}  # the keys without a field that the log has been told of
         self._valid: _Valid | None = None
         self._told: Any = None  # the model that `on_model` has got last
         self.error: str | None = None
@@ -204,18 +217,28 @@ class _Validated(Cache[Face]):
         return self._valid
 
     def _accept(self, items: Items, revision: int) -> None:
-        self.error = self._try(items, revision)
-
-    def _try(self, items: Items, revision: int) -> str | None:
-        """Returns why the keys are invalid. The text has no value, because any may be a secret."""
-        try:
-            model = self._make({name: item.value for name, item in items.items()})
-        except ValidationError as error:
-            return "; ".join(
-                f"{'/'.join(map(str, each['loc'])) or 'all'}: {each['msg']}" for each in error.errors()
+        keys = self._keys(items)
+        self.error = self._try(items, revision, keys)
+        new = [name for name in keys.ignored if name not in self._ignored]
+        for name in new[:NAMED_KEYS]:
+            similar = keys.ignored[name]
+            client_log().warning(
+                "event=settings_key_ignored key=%r reason=%r",
+                self._prefix.decode(errors="replace") + name,
+                "no field has this name" + (similar and f": did you mean {similar}?"),
             )
-        except Exception as error:  # of a validator, or of another source
-            return f"{type(error).__name__}: {error}"
+        self._ignored = keys.ignored
+
+    def _keys(self, items: Items) -> ModelInput:
+        return ModelInput(self._model, {name: item.value for name, item in items.items()})
+
+    def _try(self, items: Items, revision: int, keys: ModelInput | None = None) -> str | None:
+        """Returns why the keys are invalid."""
+        keys = keys or self._keys(items)
+        try:
+            model = keys.fitted(partial(self._make, keys))
+        except Exception as error:  # also of a validator, or of another source
+            return describe(error)
         self._valid = _Valid(model, revision, items.copy())
         return None
 

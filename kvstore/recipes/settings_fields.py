@@ -1,110 +1,257 @@
 """Turns the keys below a path into the input of a pydantic model. Pure; needs the extra `settings`.
 
-Each segment of a key is a field, as `assent import` writes them. A value is text, which pydantic converts.
-Only where pydantic refuses that is it read as JSON, and are the keys 0, 1, 2 read as a list. So the model's
-own types decide, whatever they are.
+Each segment of a key is a field, as `assent import` writes them. The environment's source of
+pydantic-settings reads each value, so a key means what a variable means. Keys can say more than variables: a
+list may have a key for each item, and `null` is None. If the model refuses a value, other readings are tried.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache
-from typing import Any, Final
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from enum import Enum
+from types import NoneType
+from typing import Any, Final, Literal, TypeVar, get_args, get_origin
 
-from pydantic import AliasChoices, AliasPath, BaseModel, PydanticUserError, TypeAdapter, ValidationError
+from pydantic import BaseModel, ValidationError
+from pydantic.fields import FieldInfo
+from pydantic_settings import BaseSettings, EnvSettingsSource
+
+from kvstore.recipes.settings_types import (
+    Place,
+    config_of,
+    field_of,
+    is_a,
+    is_list,
+    is_model,
+    item_types,
+    members_of,
+    places_of,
+)
 
 _ESCAPES: Final = {"~0": "~", "~1": "/", "~2": ""}
 _ESCAPE: Final = re.compile("|".join(_ESCAPES))
 
-
-def fields_of(model: type[BaseModel], values: Mapping[bytes, bytes]) -> dict[str, Any]:
-    """Raises ValueError if a name has a value and names below it."""
-    tree: dict[str, Any] = {}
-    for name, value in sorted(values.items()):  # so a name comes before those below it
-        *parents, last = (
-            _ESCAPE.sub(lambda found: _ESCAPES[found[0]], each) for each in _text(name).split("/")
-        )
-        table = tree
-        for parent in parents:
-            if table.get(parent) in (None, "", "{}", "[]"):
-                table[parent] = {}
-            if not isinstance(table := table[parent], dict):
-                raise ValueError(f"{_text(name)} lies below {parent}, which has a value of its own")
-        if last:
-            table[last] = _leaf(value)
-    for field, adapter in _adapters(model).items():
-        while field in tree and _convert_refused(adapter, tree, field):
-            pass
-    return tree
+Made = TypeVar("Made")
+Path = tuple[tuple[str | int, ...], ...]  # for each level, the names that an error may have for it
 
 
-def _text(name: bytes) -> str:
-    return name.decode(errors="backslashreplace")
+class KeysConflict(ValueError):
+    """A key has keys below it, and a value that cannot take them in."""
 
 
-def _leaf(value: bytes) -> str | bytes | None:
-    try:
-        return None if value == b"null" else value.decode()
-    except UnicodeDecodeError:
+@dataclass
+class _Node:
+    key: str
+    value: bytes | None = None
+    below: dict[str, _Node] = field(default_factory=dict)  # by segment, with its escapes
+
+
+class _Decoder(EnvSettingsSource):
+    """Reads one text as the value of a variable."""
+
+    def _load_env_vars(self) -> Mapping[str, str | None]:
+        return {}
+
+    def decode(self, field: FieldInfo, text: str) -> Any:
+        try:
+            value = self.prepare_field_value("", field, text, False)
+        except (ValueError, RecursionError):
+            return text  # a validator may know what to do with it
+        if isinstance(value, dict) and not self.case_sensitive:
+            return self._replace_field_names_case_insensitively(field, value)
         return value
 
 
-def names_of(model: type[BaseModel]) -> dict[str, Any]:
-    """Returns the type of each field, by each name that it can be given under."""
-    names: dict[str, Any] = {}
-    for name, field in model.model_fields.items():
-        alias = field.validation_alias
-        for each in (name, *(alias.choices if isinstance(alias, AliasChoices) else (alias,))):
-            if isinstance(each, AliasPath):
-                names[str(each.path[0])] = Any
-            elif each is not None:
-                names[each] = field.annotation
-    return names
+class ModelInput:
+    """The keys of one revision, as one model reads them."""
+
+    def __init__(self, model: type[BaseModel], values: Mapping[bytes, bytes]) -> None:
+        self._model: Any = model
+        self._decoder = _Decoder(self._model, case_sensitive=None if is_a(model, BaseSettings) else True)
+        self._root = _Node("")
+        self._readings: dict[Path, int] = {}  # how many there are, of each value that has several
+        self._refusals: dict[Path, int] = {}
+        self._guesses: set[Path] = set()  # values whose first reading is not that of a variable
+        self.ignored: dict[str, str] = {}  # keys that match no field, each with a similar name or ""
+        for name, value in sorted(values.items()):
+            if value or not self._decoder.env_ignore_empty:
+                self._plant(name.decode(errors="backslashreplace"), value)
+
+    def _plant(self, key: str, value: bytes) -> None:
+        first, *rest = key.split("/")
+        node = self._root
+        for segment in [*self._split_variable(first), *rest][: -1 if key.endswith("/") or not key else None]:
+            node = node.below.setdefault(segment, _Node(f"{node.key}/{segment}" if node.key else segment))
+        if key and not key.endswith("/"):  # other stores mark folders so
+            node.value = value
+
+    def _fold(self, name: str) -> str:
+        return name if self._decoder.case_sensitive else name.lower()
+
+    def _split_variable(self, segment: str) -> list[str]:
+        """An imported .env file has the names of variables, with the model's prefix and delimiter."""
+        places, decoder, folded = places_of(self._model), self._decoder, self._fold(segment)
+        if segment in places:
+            return [segment]
+        for name in sorted(places, key=len, reverse=True):
+            for variable in (self._fold(decoder.env_prefix + name), self._fold(name)):
+                if folded == variable:
+                    return [name]
+                if (delimiter := decoder.env_nested_delimiter) and folded.startswith(variable + delimiter):
+                    rest = folded[len(variable + delimiter) :]
+                    return [name, *rest.split(delimiter, getattr(decoder, "maxsplit", -1))]
+        return [segment]
+
+    def fitted(self, make: Callable[[], Made]) -> Made:
+        """Calls `make`, which validates fields(), until no refused value has another reading."""
+        while True:
+            try:
+                return make()
+            except Exception as refusal:
+                paths = self._guesses  # a validator has failed, and nothing tells which
+                if isinstance(refusal, ValidationError):
+                    errors = refusal.errors()
+                    paths = {self._path_of(each["loc"]) for each in errors if each["type"] != "missing"}
+                left = [each for each in paths if self._refusals.get(each, 0) < self._readings.get(each, 0)]
+                if not left:
+                    raise
+                for path in left:
+                    self._refusals[path] = self._refusals.get(path, 0) + 1
+
+    def _path_of(self, location: tuple[str | int, ...]) -> Path:
+        """The location of an error also has the names of a union's members."""
+
+        def leads_there(path: Path) -> bool:
+            steps = iter(location[1:])
+            return location[0] in path[0] and all(any(each in names for each in steps) for names in path[1:])
+
+        return max(filter(leads_there, self._readings if location else ()), key=len, default=())
+
+    def fields(self, above: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """`above` is what the sources with a higher priority have given. Raises KeysConflict."""
+        return self._table(self._root, [self._model], (), above)
+
+    def _read(self, node: _Node, field: FieldInfo, path: Path, above: Any = None) -> Any:
+        members = members_of(field.annotation)
+        own = None if node.value is None else self._leaf(node.value, field, members, path)
+        if not node.below:
+            return {} if node.value is None else own
+        if node.value in (None, b"", b"null", b"{}", b"[]"):
+            if _is_list(node, members):
+                return [
+                    self._read(node.below[name], _item(members, index), (*path, (index,)))
+                    for index, name in enumerate(sorted(node.below, key=lambda each: int(_unescaped(each))))
+                ]
+        elif not isinstance(own, dict):
+            raise KeysConflict(f"{node.key} has keys below it, and a value of its own: delete either")
+        return _merged(own, self._table(node, members, path, above))
+
+    def _table(self, node: _Node, members: list[Any], path: Path, above: Any) -> dict[str, Any]:
+        models = [each for each in members if is_model(each)]
+        places, item = places_of(*models), _item(members, None)
+        above = above if isinstance(above, Mapping) else {}
+        extras = {config_of(each).get("extra") for each in models}
+        is_open = not models or "allow" in extras or any(item_types(members, None))
+        table: dict[str, Any] = {}
+        found: list[tuple[tuple[int, bool], Place, _Node]] = []
+        for segment, child in node.below.items():
+            name = _unescaped(segment)
+            alike = (each for each in places.values() if self._fold(each.name) == self._fold(name))
+            if place := places.get(name) or next(alike, None):
+                found.append(((place.equals.index(place.name), place.name != name), place, child))
+            elif is_open:
+                table[name] = self._read(child, item, (*path, (name,)))
+            else:
+                self.ignored[child.key] = "".join(get_close_matches(name.lower(), places, 1))
+                # A validator may want it. But other programs' keys must not make a BaseSettings invalid.
+                if path or not issubclass(self._model, BaseSettings):
+                    table[name] = None
+                    with suppress(KeysConflict):
+                        table[name] = self._read(child, item, (*path, (name,)))
+        for _, place, child in sorted(found, key=lambda each: each[0], reverse=True):
+            # Sources override each other only where they use the same name for a field.
+            name = next((each for each in place.equals if each in above), place.equals[0])
+            value = self._read(child, place.field, (*path, (name, place.owner)), above.get(name))
+            table[name] = _merged(table.get(name), value)
+        return table
+
+    def _leaf(self, value: bytes, field: FieldInfo, members: list[Any], path: Path) -> Any:
+        try:
+            readings = self._readings_of(value.decode(), field, members, path)
+        except UnicodeDecodeError:
+            return value
+        self._readings[path] = len(readings) if len(readings) > 1 else 0
+        # When all were refused, the error is that of the first.
+        return readings[self._refusals.get(path, 0) % len(readings)]
+
+    def _readings_of(self, text: str, field: FieldInfo, members: list[Any], path: Path) -> list[Any]:
+        """Returns what a text may mean, the best first."""
+        if text == self._decoder.env_parse_none_str:
+            return [None]
+        if text == "null":
+            return [text] if str in members and NoneType not in members else [None, text]
+        decoded = _json(text)
+        if field is _ANY_ITEM:  # as in an export, 1.10 is no number
+            return [text if isinstance(decoded, int | float) and json.dumps(decoded) != text else decoded]
+        literals = [each for member in members if get_origin(member) is Literal for each in get_args(member)]
+        is_tag = all(get_origin(each) is Literal for each in members) and text not in literals
+        if is_tag and any(type(each) is type(decoded) and each == decoded for each in literals):
+            return [decoded]  # the error of a union's tag would not lead here
+        choices = [*literals, *(each.value for member in members if is_a(member, Enum) for each in member)]
+        # pydantic would take true for 1.
+        is_misread = isinstance(decoded, bool) and bool not in (*members, *map(type, choices))
+        of_json = [] if is_misread or isinstance(decoded, str) else [decoded]
+        if isinstance(decoded, dict) and all(map(str.isdecimal, decoded)) and any(map(is_list, members)):
+            of_json.append([decoded[name] for name in sorted(decoded, key=int)])
+        first = self._decoder.decode(field, text)
+        readings = [first, text, *of_json]
+        if isinstance(decoded, list | dict) and isinstance(first, str) and all(map(_is_container, members)):
+            # Under NoDecode, a validator would split the JSON at its commas, also an import's empty list.
+            readings = [*of_json, text]
+            self._guesses.add(path)
+        return list({repr(each): each for each in readings}.values())
 
 
-@lru_cache(maxsize=64)
-def _adapters(model: type[BaseModel]) -> dict[str, TypeAdapter[Any]]:
-    """Another source may give the other fields, so each is tried alone."""
-    adapters: dict[str, TypeAdapter[Any]] = {}
-    for name, annotation in names_of(model).items():
-        with suppress(PydanticUserError):  # a type that only the model's own settings allow
-            adapters[name] = TypeAdapter(annotation)
-    return adapters
+_ANY_ITEM: Final = field_of([Any])  # nothing says what its type is, so its text does
 
 
-def _convert_refused(adapter: TypeAdapter[Any], tree: dict[str, Any], field: str) -> bool:
-    """Converts what pydantic refuses in a field. Returns whether there was something to convert."""
-    try:
-        adapter.validate_python(tree[field])
+def _item(members: list[Any], index: int | None) -> FieldInfo:
+    types = list(item_types(members, index))
+    return _ANY_ITEM if any(Any in members_of(each) for each in types) else field_of(types)
+
+
+def _is_list(node: _Node, members: list[Any]) -> bool:
+    """Where a table would do as well, only the names 0, 1, 2 without a gap make a list."""
+    if not all(_unescaped(each).isdecimal() for each in node.below):
         return False
-    except ValidationError as refusal:
-        errors = refusal.errors()
-    is_changed = False
-    for error in errors:
-        holder: Any = tree
-        place: str | int = field
-        for step in error["loc"]:  # it also has the names of a union's members, which lead nowhere
-            inner = holder[place]
-            if step in (
-                inner if isinstance(inner, dict) else range(len(inner)) if type(inner) is list else ()
-            ):
-                holder, place = inner, step
-        if (
-            holder[place] == error["input"]
-            and (converted := _converted(holder[place], error["type"])) is not None
-        ):
-            holder[place], is_changed = converted, True
-    return is_changed
+    if not any(each is Any or is_model(each) or is_a(each, Mapping) for each in members):
+        return True
+    is_run = all(str(index) in node.below for index in range(len(node.below)))
+    return is_run and any(each is Any or is_list(each) for each in members)
 
 
-def _converted(refused: Any, reason: str) -> Any:
-    """Returns None if there is no other way to read it. Nothing is converted twice."""
-    if isinstance(refused, dict) and reason.endswith("_type") and all(map(str.isdecimal, refused)):
-        return [refused[name] for name in sorted(refused, key=int)]
-    if isinstance(refused, str) and not reason.startswith("string_"):
-        with suppress(ValueError, RecursionError):
-            return None if isinstance(found := json.loads(refused), str) else found
-    return None
+def _is_container(member: Any) -> bool:
+    return member is NoneType or is_list(member) or is_model(member) or is_a(member, Mapping)
+
+
+def _unescaped(segment: str) -> str:
+    return _ESCAPE.sub(lambda escape: _ESCAPES[escape[0]], segment)
+
+
+def _json(text: str) -> Any:
+    """Returns the text itself if it is no JSON."""
+    try:
+        return json.loads(text, parse_constant=str)
+    except (ValueError, RecursionError):
+        return text
+
+
+def _merged(under: Any, over: Any) -> Any:
+    if not (isinstance(under, dict) and isinstance(over, dict)):
+        return over
+    return under | {name: _merged(under.get(name), value) for name, value in over.items()}

@@ -227,9 +227,11 @@ TABLE = {
     },
     **{
         f"kvstore/recipes/{name}.py": Room(
-            ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"pydantic", "pydantic_settings"}
+            ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
+            PURE
+            | {"pydantic", "pydantic_core", "pydantic_settings", "difflib", "traceback", "typing_extensions"},
         )
-        for name in ("settings", "settings_fields")
+        for name in ("settings", "settings_errors", "settings_fields", "settings_types")
     },
     **{
         f"kvstore/recipes/celery_{name}.py": Room(
@@ -294,7 +296,7 @@ TABLE = {
         f"kvstore/cli{folder}": COMMANDS
         for folder in ("", "/data", "/admin", "/serve", "/transfer", "/history")
     },
-    "kvstore/cli/data/descendants.py": Room((), ANYTHING | {"psutil"}),
+    "kvstore/cli/data/descendants.py": Room(("kvstore.client_lease_clock",), ANYTHING | {"psutil"}),
     "kvstore/cli/formats": Room(
         ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats"),
         ANYTHING | {"yaml", "dotenv", "javaproperties", "json5"},

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import json
+import asyncio
 from contextlib import contextmanager
-from typing import Literal
+from functools import partial
 
 import pytest
-from hypothesis import given
-from hypothesis import settings as hypothesis_settings
-from hypothesis import strategies as st
-from pydantic import BaseModel, Field, model_validator
+from pydantic import BaseModel, model_validator
 from pydantic_settings import BaseSettings
 
-from kvstore.cli.formats.tree import flatten
-from kvstore.client import Client, Operation
+from kvstore.client import AsyncClient, Client, Operation
+from kvstore.recipes import Cache
 from kvstore.recipes.settings import InvalidSettings, Settings
-from kvstore.recipes.settings_fields import fields_of
 from tests.harness.waiting import wait_for
+from tests.kvstore.client.forked_child import told_by_child
 from tests.recipes.faces import WAIT_SECONDS
 
 
@@ -125,42 +122,77 @@ def test_the_environment_overrides_the_keys_and_other_keys_do_no_harm(face, writ
         assert settings.current.pool == Pool(least=20, most=50) and isinstance(settings.current, Service)
 
 
-# ---------------------------------------------------------------- from keys to fields
+def test_a_key_without_a_field_is_logged_once(face, writer, caplog):
+    writer.put("/shop/pool/mots", "7")
+    with started(face) as settings:
+        writer.put("/shop/HOST", "db2")
+        face.do(settings.catch_up)
+        assert settings.current == Shop(host="db1")
+    for key, similar in ("pool/mots", "most"), ("HOST", "host"):
+        line = (
+            f"settings_key_ignored key='/shop/{key}' reason='no field has this name: did you mean {similar}?'"
+        )
+        assert caplog.text.count(line) == 1
 
 
-class Inner(BaseModel):
-    text: str
-    number: int | None
-    kind: Literal[1, 2]
-    names: list[str]
+class Noting:
+    def __init__(self, seen):
+        self.seen = seen
+
+    async def __call__(self, change):
+        await asyncio.sleep(0)
+        self.seen.put_nowait(change)
 
 
-class Outer(BaseModel):
-    flag: bool = Field(alias="is-on")
-    inners: list[Inner]
-    by_name: dict[str, list[float]]
+FOLLOWERS = [
+    lambda client, on_change: Settings(client, "/shop", Shop, on_change=on_change),
+    lambda client, on_change: Cache(client, "/shop", on_change=on_change),
+    lambda client, on_change: Cache(client.under("/shop"), "/", on_change=on_change),
+]
 
 
-TEXTS = st.sampled_from(["", "1", "true", "[1]", "{}", '"a"', "a/b", "~1", "ü"])
-INNERS = st.builds(
-    Inner, text=TEXTS, names=st.lists(TEXTS, max_size=12), number=st.none() | st.integers(0, 9)
-)
-FLOATS = st.lists(st.floats(allow_nan=False, allow_infinity=False), max_size=2)
+@pytest.mark.parametrize("follower", FOLLOWERS[:2], ids=["settings", "cache"])
+@pytest.mark.parametrize("wrap", [lambda each: each, partial, lambda each: each.__call__])
+def test_on_change_is_awaited_with_an_async_client(cluster, writer, follower, wrap):
+    async def main():
+        seen = asyncio.Queue()
+        async with AsyncClient(cluster.endpoints) as client, follower(client, wrap(Noting(seen))):
+            await client.put("/shop/host", "db2")
+            async with asyncio.timeout(WAIT_SECONDS):
+                assert "db1" in repr(await seen.get()) and "db2" in repr(await seen.get())
+
+    asyncio.run(main())
 
 
-@hypothesis_settings(derandomize=True, max_examples=60, deadline=None)
-@given(
-    st.booleans(), st.lists(INNERS, max_size=3), st.dictionaries(TEXTS.filter(bool) | st.just("0"), FLOATS)
-)
-def test_a_model_comes_back_from_its_imported_file_and_from_keys_of_json(flag, inners, by_name):
-    model = Outer(inners=inners, by_name=by_name, **{"is-on": flag})
-    tree = model.model_dump(by_alias=True)
-    imported = {key.removeprefix(b"/p/"): value for key, value in flatten(tree, "/p")}
-    as_json = {name.encode(): json.dumps(value).encode() for name, value in tree.items()}
-    for values in (imported, as_json):
-        assert Outer.model_validate(fields_of(Outer, values)) == model
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("follower", FOLLOWERS, ids=["settings", "cache", "under"])
+def test_on_change_goes_on_in_a_forked_child_that_uses_only_its_client(cluster, writer, follower):
+    seen = []
+
+    def in_child():
+        client.put("/shop/host", "db2")
+        wait_for(lambda: "db2" in repr(seen))
+        return True
+
+    with Client(cluster.endpoints) as client, follower(client, seen.append):
+        assert told_by_child(in_child) == "True"
 
 
-def test_a_key_with_a_value_and_keys_below_it_is_invalid():
-    with pytest.raises(ValueError, match="pool/most lies below pool"):
-        fields_of(Shop, {b"pool": b'{"least": 2}', b"pool/most": b"3"})
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_on_change_goes_on_in_the_event_loop_of_a_forked_child(cluster, writer):
+    client, seen = AsyncClient(cluster.endpoints), asyncio.Queue()
+    settings = asyncio.run(Settings(client, "/shop", Shop, on_change=Noting(seen)).start())
+
+    async def in_child():
+        await client.put("/shop/host", "db2")
+        async with asyncio.timeout(WAIT_SECONDS):
+            return [(await seen.get()).host for _ in range(2)]
+
+    async def close():
+        settings.close()
+        await client.close()
+
+    try:
+        assert told_by_child(lambda: asyncio.run(in_child())) == "['db1', 'db2']"
+    finally:
+        asyncio.run(close())

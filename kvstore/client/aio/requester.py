@@ -20,7 +20,7 @@ from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
 from kvstore.client.engine.watches import Watch
-from kvstore.client.fork import leave_to_parent, notice_fork, register
+from kvstore.client.fork import Resumers, leave_to_parent, notice_fork, register
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
@@ -59,6 +59,7 @@ class AsyncRequester:
         self._loop: asyncio.AbstractEventLoop | None = None  # None until the first call
         self._keys = read_keys(keys)
         self._begin_anew(kv.endpoint_list(endpoints, self._keys))
+        self._resumers = Resumers()
         register(self)
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
@@ -104,6 +105,7 @@ class AsyncRequester:
             self._begin_anew(inherited.core.links.configured)
             self._engine.core.succeed(inherited.core)
             self._is_inherited = False
+            loop.call_soon(self._resumers.call)
         if self._timer is not None:
             self._timer.cancel()
         for descriptor in self._descriptors:

@@ -30,7 +30,7 @@ from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.blocking.waiting_threads import Waiter, WaitingThreads
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
-from kvstore.client.fork import leave_to_parent, notice_fork, register
+from kvstore.client.fork import Resumers, leave_to_parent, notice_fork, register
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
@@ -80,6 +80,7 @@ class Requester:
         self._take_lock()
         self._keys = read_keys(keys)
         self._begin_anew(kv.endpoint_list(endpoints, self._keys))
+        self._resumers = Resumers()
         register(self)
 
     def _take_lock(self) -> None:
@@ -144,6 +145,7 @@ class Requester:
                 self._is_inherited = False
                 if self._listeners and not self._is_closed:
                     self._start_housekeeper()
+        self._resumers.call()
 
     def _usable(self) -> Self:
         """Returns the client that carries out a call of this thread: this one, or the auxiliary client."""
