@@ -17,7 +17,7 @@ from enum import Enum
 from types import NoneType
 from typing import Any, Final, Literal, TypeVar, get_args, get_origin
 
-from pydantic import BaseModel, ValidationError
+from pydantic import ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_settings import BaseSettings, EnvSettingsSource
 
@@ -70,8 +70,8 @@ class _Decoder(EnvSettingsSource):
 class ModelInput:
     """The keys of one revision, as one model reads them."""
 
-    def __init__(self, model: type[BaseModel], values: Mapping[bytes, bytes]) -> None:
-        self._model: Any = model
+    def __init__(self, model: Any, values: Mapping[bytes, bytes]) -> None:
+        self._model = model
         self._decoder = _Decoder(self._model, case_sensitive=None if is_a(model, BaseSettings) else True)
         self._root = _Node("")
         self._readings: dict[Path, int] = {}  # how many there are, of each value that has several

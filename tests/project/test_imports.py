@@ -207,6 +207,9 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
+    "kvstore/recipes/job_exit.py": Room(
+        ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "sys", "threading"}
+    ),
     "kvstore/recipes/cache.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
     ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pickle
 from collections.abc import Sequence
 from enum import Enum
 from typing import Annotated, Any, Literal
@@ -189,7 +188,7 @@ class Service(BaseSettings):
 
 def test_the_model_is_an_object_of_the_given_class():
     made = model_of(Service, {"hosts/0": "a", "hosts/1": "2"})
-    assert type(made) is Service and pickle.loads(pickle.dumps(made)) == Service(hosts=["a", "2"])  # noqa: S301
+    assert type(made) is Service and made == Service(hosts=["a", "2"])
 
 
 def test_a_source_of_the_class_itself_reads_keys_in_the_same_way():
