@@ -167,7 +167,8 @@ class ModelInput:
             elif is_open:
                 table[name] = self._read(child, item, (*path, (name,)))
             else:
-                self.ignored[child.key] = "".join(get_close_matches(name.lower(), places, 1))
+                bare = name.lower().removeprefix(self._decoder.env_prefix.lower())
+                self.ignored[child.key] = "".join(get_close_matches(bare, places, 1))
                 # A validator may want it. But other programs' keys must not make a BaseSettings invalid.
                 if path or not issubclass(self._model, BaseSettings):
                     table[name] = None
@@ -209,7 +210,7 @@ class ModelInput:
         if isinstance(decoded, dict) and all(map(str.isdecimal, decoded)) and any(map(is_list, members)):
             of_json.append([decoded[name] for name in sorted(decoded, key=int)])
         first = self._decoder.decode(field, text)
-        readings = [first, text, *of_json]
+        readings = [first, *of_json, text]
         if isinstance(decoded, list | dict) and isinstance(first, str) and all(map(_is_container, members)):
             # Under NoDecode, a validator would split the JSON at its commas, also an import's empty list.
             readings = [*of_json, text]
