@@ -39,8 +39,10 @@ def check_function(name: str, function: Callable[..., object] | None, *, may_be_
         return
     if not callable(function):
         raise TypeError(wrong(name, function, "a function"))
-    if not may_be_awaited:
-        from inspect import iscoroutinefunction  # takes longer to load than a short command
+    from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction  # slow to load
 
-        if iscoroutinefunction(function):
-            raise TypeError(wrong(name, function, "a function that nobody has to await"))
+    bodies = function, type(function).__call__
+    if any(map(isgeneratorfunction, bodies)) or any(map(isasyncgenfunction, bodies)):
+        raise TypeError(wrong(name, function, "a plain function, since nothing would run a generator"))
+    if not may_be_awaited and any(map(iscoroutinefunction, bodies)):
+        raise TypeError(wrong(name, function, "a function that nobody has to await, or an AsyncClient"))

@@ -7,7 +7,7 @@ a coroutine. Type checkers know which.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Generator, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
@@ -15,10 +15,15 @@ from kvstore.client.fork import notice_fork
 from kvstore.client.steps import Steps
 
 if TYPE_CHECKING:
+    import typing_extensions
+
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
-Face = TypeVar("Face", bound="Client | AsyncClient", covariant=True)
+    # The default lets programs annotate with a plain `Queue`, whichever client they have.
+    Face = typing_extensions.TypeVar("Face", bound=Client | AsyncClient, covariant=True, default=Any)
+else:
+    Face = TypeVar("Face", bound="Client | AsyncClient", covariant=True)
 Result = TypeVar("Result")
 Arguments = ParamSpec("Arguments")
 
@@ -56,6 +61,70 @@ class both_faces(Generic[Arguments, Result]):  # noqa: N801 - it is used as a de
     def __get__(
         self, instance: OfFace[AsyncClient], owner: type
     ) -> Callable[Arguments, Coroutine[Any, Any, Result]]: ...
+
+    def __get__(self, instance: OfFace[Any] | None, owner: type) -> Any:
+        return self._method if instance is None else MethodType(self._method, instance)
+
+
+class Entering(Coroutine[Any, Any, Result]):
+    """A coroutine whose result has a block: `await queue.take()`, or `async with queue.take() as job`."""
+
+    __slots__ = ("_coroutine", "_entered")
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, Any, Result]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *raised: Any) -> Any:
+        return self._coroutine.throw(*raised)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            """Returns `cr_frame` and the like, by which asyncio and anyio look into a task."""
+            return getattr(object.__getattribute__(self, "_coroutine"), name)
+
+    async def __aenter__(self) -> Result:
+        entered: Any = await self._coroutine
+        result: Result = await entered.__aenter__()
+        self._entered: Any = entered
+        return result
+
+    async def __aexit__(self, *raised: Any) -> None:
+        await self._entered.__aexit__(*raised)
+
+
+class enterable(Generic[Arguments, Result]):  # noqa: N801 - it is used as a decorator
+    """Is `both_faces` for a method whose result has a `with` block."""
+
+    def __init__(self, steps: Callable[Concatenate[Any, Arguments], Steps[Result]]) -> None:
+        run = both_faces(steps)._method
+
+        @functools.wraps(steps)
+        def method(instance: OfFace[Any], *arguments: Arguments.args, **options: Arguments.kwargs) -> Any:
+            result = run(instance, *arguments, **options)
+            return Entering(result) if isinstance(result, Coroutine) else result
+
+        self._method = method
+
+    @overload
+    def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+
+    @overload
+    def __get__(self, instance: OfFace[Client], owner: type) -> Callable[Arguments, Result]: ...
+
+    @overload
+    def __get__(
+        self, instance: OfFace[AsyncClient], owner: type
+    ) -> Callable[Arguments, Entering[Result]]: ...
 
     def __get__(self, instance: OfFace[Any] | None, owner: type) -> Any:
         return self._method if instance is None else MethodType(self._method, instance)

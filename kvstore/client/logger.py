@@ -11,10 +11,21 @@ if TYPE_CHECKING:
     from logging import Logger
 
 
+# The command line sets this, because it tells of losses in its own words. Its servers have handlers.
+losses_need_handler = False
+
+
 def client_log() -> Logger:
     from logging import getLogger
 
     return getLogger("assent.client")
+
+
+def log_loss(message: str, *arguments: object) -> None:
+    """Warns of a lost lock or lease, or of the loss and the recovery of the cluster."""
+    log = client_log()
+    if not losses_need_handler or log.hasHandlers():
+        log.warning(message, *arguments)
 
 
 def log_callback(name: str) -> None:

@@ -6,7 +6,7 @@ whose code is OK. It checks all of it, and raises MalformedFrame if something is
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from itertools import chain, groupby, repeat
@@ -69,6 +69,9 @@ class RangeResult:
     more: bool
     items: list[KeyValue]
 
+    def __iter__(self) -> Iterator[KeyValue]:
+        return iter(self.items)
+
 
 class Child(NamedTuple):
     """One name directly below a path. It has a value, keys below it, or both."""
@@ -85,6 +88,9 @@ class ChildrenResult:
     revision: int
     more: bool
     items: list[Child]
+
+    def __iter__(self) -> Iterator[Child]:
+        return iter(self.items)
 
 
 class TreeDeleted(NamedTuple):

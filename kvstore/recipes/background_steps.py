@@ -11,6 +11,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from kvstore.client.callbacks import not_awaited
 from kvstore.client.engine.watch import Phase
 from kvstore.client.fork import notice_fork, register
 from kvstore.client.logger import log_callback
@@ -168,7 +169,7 @@ class CallBack(FaceStep):
 
     def block(self) -> object:
         try:
-            return self.function(*self.arguments)
+            return not_awaited(self.function(*self.arguments))
         except (Exception, SystemExit):
             log_callback(self.name)
             return None

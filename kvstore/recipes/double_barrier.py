@@ -12,10 +12,9 @@ last member is killed, nobody deletes the key. So waiting clients check again af
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import NotHeld
@@ -28,10 +27,6 @@ from kvstore.client.steps import FOREVER, Ask, Change, Steps
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Holding
 from kvstore.recipes.sizes import check_size, size_of, size_value
-
-if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
 
 
 class RoundNotBegun(NotApplied):
@@ -52,6 +47,8 @@ class DoubleBarrier(Holding[Face]):
     leaves without waiting for the others. Entering raises SizesDiffer if earlier members name another size.
     """
 
+    _kind = "membership"
+
     def __init__(
         self,
         client: Face,
@@ -60,7 +57,7 @@ class DoubleBarrier(Holding[Face]):
         *,
         ttl_seconds: float = 10.0,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
         if type(size) is not int or size < 1:
@@ -70,21 +67,9 @@ class DoubleBarrier(Holding[Face]):
     def _places(self) -> tuple[bytes, PlaceMaker]:
         return self._name, partial(_Member, size=self._size)
 
-    def __exit__(self: DoubleBarrier[Client], *raised: Any) -> None:
-        caller = threading.current_thread()
-        held = self._entered.get(caller)
-        super().__exit__(*raised)
-        if held is not None and raised[0] is None and caller not in self._entered:
-            self._client.lowlevel.run(self._wait_for_end(held._place.round))
-
-    async def __aexit__(self: DoubleBarrier[AsyncClient], *raised: Any) -> None:
-        from asyncio import current_task
-
-        caller = current_task()
-        held = self._entered.get(caller)
-        await super().__aexit__(*raised)
-        if held is not None and raised[0] is None and caller not in self._entered:
-            await self._client.lowlevel.run(self._wait_for_end(held._place.round))
+    def _after_block(self, held: Any) -> Steps[None] | None:
+        is_own = held._lease is not None  # and not that of the parent process
+        return self._wait_for_end(held._place.round) if is_own else None
 
     def _wait_for_end(self, this_round: int) -> Steps[None]:
         """Waits until all members have left the round, which began at this revision."""

@@ -65,6 +65,9 @@ class Run(Held[Face]):
         self._limit = TimeLimit(client, max_seconds, self._end_late)
         self._limit.start()
 
+    def __repr__(self) -> str:
+        return f"<Run of {self.name!r} due {self.due.isoformat()}, attempt {self.attempt}>"
+
     def remaining(self) -> float:
         """Returns the seconds for which no other run begins in its place, unless somebody ends this one."""
         return max(0.0, min(super().remaining(), self._limit.left() + ENDING_SECONDS))
@@ -74,7 +77,7 @@ class Run(Held[Face]):
             return
         self.why_ended = f"ended at its limit of {self._limit.seconds:g} s"
         client_log().error("event=run_too_long job=%r due=%s", self.name, self.due.isoformat())
-        self._held._lose(self.key)  # first, because the cluster may be out of reach
+        self._held._lose(self.key, self.why_ended)  # first, because the cluster may be out of reach
         now_ms = self._entry.started_ms + self._duration_ms()
         with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
             yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
@@ -204,6 +207,7 @@ def claim(
         client,
         seen.path + STATE,
         partial(_Claim, seen, state, entry),
+        kind="claim",
         is_handed_on=True,
         ttl_seconds=ttl_seconds,
         wait_seconds=float("inf"),

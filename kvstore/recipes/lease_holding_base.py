@@ -1,23 +1,25 @@
 """The base of recipes that hold a place in the store with a lease: locks, slots and memberships.
 
 May know: the client's locks, which acquire, renew, watch and release the place. A recipe only says with
-`_places()` where its key is and what it waits for. Each thread or task that enters a recipe holds a place of
-its own, so several of them can share the recipe.
+`_places()` where its key is and what it waits for. Each block that lies inside no other holds a place of its
+own, so threads and tasks can share the recipe.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, overload
 
 from kvstore.client.arguments import check_function, check_seconds
 from kvstore.client.blocking import locks as blocking
-from kvstore.client.faces import Face
+from kvstore.client.faces import Entering, Face
 from kvstore.client.fork import OfOneProcess
+from kvstore.client.locks.blocks import Blocks, Origin
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.ops.txn import Compare
+from kvstore.client.steps import Steps
 from kvstore.recipes.recipe_base import Recipe, is_awaited
 
 if TYPE_CHECKING:
@@ -35,6 +37,8 @@ class Holding(Recipe[Face]):
     lost. The options are those of Client.lock().
     """
 
+    _kind = "lock"
+
     def __init__(
         self,
         client: Face,
@@ -42,18 +46,18 @@ class Holding(Recipe[Face]):
         *,
         ttl_seconds: float = 10.0,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name)
         check_seconds("ttl_seconds", ttl_seconds)
         check_seconds("wait_seconds", wait_seconds)
-        check_function("on_lost", on_lost, may_be_awaited=False)
+        check_function("on_lost", on_lost, may_be_awaited=is_awaited(client))
         self._options: dict[str, Any] = {
             "ttl_seconds": ttl_seconds,
             "wait_seconds": wait_seconds,
             "on_lost": on_lost,
         }
-        self._entered: dict[Any, Any] = {}  # by thread or task, while it is in a `with` block
+        self._entered: Blocks[Any] = Blocks(self._name)  # each has its holder's lock
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
         """Returns the name below which the holder's key is stored, and the factory for its place."""
@@ -61,62 +65,65 @@ class Holding(Recipe[Face]):
 
     def _new(self) -> Any:
         """Returns a lock for one holder, which is not acquired yet."""
-        return new_lock(self._client, *self._places(), **self._options)
+        return new_lock(self._client, *self._places(), kind=self._kind, **self._options)
 
     @overload
     def acquire(self: Holding[Client]) -> Lock: ...
 
     @overload
-    def acquire(self: Holding[AsyncClient]) -> Coroutine[Any, Any, AsyncLock]: ...
+    def acquire(self: Holding[AsyncClient]) -> Entering[AsyncLock]: ...
 
     def acquire(self) -> Any:
         """Waits for the caller's turn, and returns a lock that is held until its release(). See
         Lock.acquire()."""
         return self._new().acquire()
 
+    def _inside(self, origin: Origin) -> Any:
+        """Returns the lock of the block that lies around this one, or a new lock."""
+        outer = self._entered.around(origin, self._entered.all())
+        return self._new() if outer is None else outer.held
+
+    def _after_block(self, held: Any) -> Steps[None] | None:
+        """Returns what to do after the outermost block of a holder, if it has raised nothing."""
+        return None
+
     def __enter__(self: Holding[Client]) -> Lock:
         self._check_block(is_async=False)
-        caller = threading.current_thread()
-        held: Lock = self._entered.get(caller) or self._new()
+        held: Lock = self._inside(origin := Origin(threading.current_thread(), is_block=True))
         held.__enter__()
-        self._entered[caller] = held
+        self._entered.begin(origin, held)
         return held
 
     def __exit__(self, *raised: Any) -> None:
-        caller = threading.current_thread()
-        held: Lock | None = self._entered.get(caller)
-        if held is not None:  # an inner block has not released it
-            try:
-                held.__exit__(*raised)
-            finally:
-                if not held._blocks:
-                    del self._entered[caller]
+        if (block := self._entered.end(threading.current_thread(), _is_held)) is not None:
+            block.held.__exit__(*raised)
+            if raised[0] is None and not block.held._blocks and (steps := self._after_block(block.held)):
+                self._client.lowlevel.run(steps)
 
     async def __aenter__(self: Holding[AsyncClient]) -> AsyncLock:
         from asyncio import current_task
 
         self._check_block(is_async=True)
-        caller = current_task()
-        held: AsyncLock = self._entered.get(caller) or self._new()
+        held: AsyncLock = self._inside(origin := Origin(current_task(), is_block=True))
         await held.__aenter__()
-        self._entered[caller] = held
+        self._entered.begin(origin, held)
         return held
 
     async def __aexit__(self, *raised: Any) -> None:
         from asyncio import current_task
 
-        caller = current_task()
-        held: AsyncLock | None = self._entered.get(caller)
-        if held is not None:
-            try:
-                await held.__aexit__(*raised)
-            finally:
-                if not held._blocks:
-                    del self._entered[caller]
+        if (block := self._entered.end(current_task(), _is_held)) is not None:
+            await block.held.__aexit__(*raised)
+            if raised[0] is None and not block.held._blocks and (steps := self._after_block(block.held)):
+                await self._client.lowlevel.run(steps)
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function: each call of it holds a place."""
         return around(self, function, is_awaited=is_awaited(self._client))
+
+
+def _is_held(lock: Lock | AsyncLock) -> bool:
+    return lock.remaining() > 0
 
 
 class Held(Recipe[Face], OfOneProcess):
@@ -149,14 +156,17 @@ class Held(Recipe[Face], OfOneProcess):
 
 
 def new_lock(
-    client: Any, name: bytes, make_place: PlaceMaker, *, is_handed_on: bool = False, **options: Any
+    client: Any, name: bytes, make_place: PlaceMaker, *, kind: str, is_handed_on: bool = False, **options: Any
 ) -> Any:
-    """Returns a Lock or an AsyncLock, which is not acquired yet. With `is_handed_on`, the lock belongs to
-    whichever thread or task enters it, not to the one that acquired it."""
+    """Returns a Lock or an AsyncLock, which is not acquired yet. The log calls it `kind`. With
+    `is_handed_on`, the lock belongs to whichever thread or task enters it, not to the one that acquired it.
+    """
     if is_awaited(client):
         from kvstore.client.aio import locks as aio  # loads asyncio
 
         make: Callable[..., Any] = aio.AsyncLeadership if is_handed_on else aio.AsyncLock
     else:
         make = blocking.Leadership if is_handed_on else blocking.Lock
-    return make(client, name, make_place=make_place, **options)
+    lock = make(client, name, make_place=make_place, **options)
+    lock._kind = kind
+    return lock

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import NotHeld
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.locks.contenders import find_all
+from kvstore.client.locks.held_compare import held_compare
 from kvstore.client.locks.queue import KeptLease
 from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.paging import Pager
@@ -27,7 +28,7 @@ from kvstore.client.results import KeyValue, RangeResult
 from kvstore.client.steps import Ask, Change, Steps
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.party import Membership
-from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit
+from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit, is_awaited
 from kvstore.recipes.sizes import check_size, size_value
 
 if TYPE_CHECKING:
@@ -52,17 +53,18 @@ class Partitioner(Recipe[Face]):
         self._count = count
         self._ttl_seconds = ttl_seconds
 
-    @both_faces
-    def join(self, *, on_lost: Callable[[], None] | None = None) -> Steps[Share[Face]]:
+    @enterable
+    def join(self, *, on_lost: Callable[[], object] | None = None) -> Steps[Share[Face]]:
         """Makes this client a member: `with partitioner.join() as share: …`.
 
         Raises SizesDiffer if the members name another count.
         """
-        check_function("on_lost", on_lost, may_be_awaited=False)
+        check_function("on_lost", on_lost, may_be_awaited=is_awaited(self._client))
         held = new_lock(
             self._client,
             self._name,
             partial(_Member, count=self._count),
+            kind="membership",
             is_handed_on=True,
             ttl_seconds=self._ttl_seconds,
             wait_seconds=float("inf"),
@@ -121,7 +123,10 @@ class Share(Held[Face]):
         key = self._key_of(partition)
         if partition not in self._told:
             raise NotHeld(key)
-        return Compare.is_held(key, self._told[partition])
+        token = self._told[partition]
+        return held_compare(
+            Compare.is_held(key, token), lambda: self._told.get(partition) == token and self.remaining() > 0
+        )
 
     @both_faces
     def leave(self) -> Steps[None]:

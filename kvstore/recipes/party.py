@@ -28,6 +28,8 @@ class Membership(Place):
 class Party(Holding[Face]):
     """Members that see each other: `with Party(client, name, value="host-1:80"): …`."""
 
+    _kind = "membership"
+
     def __init__(
         self,
         client: Face,
@@ -35,7 +37,7 @@ class Party(Holding[Face]):
         *,
         value: str | bytes = b"",
         ttl_seconds: float = 10.0,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, on_lost=on_lost)
         self._options["value"] = kv.checked_value(value)

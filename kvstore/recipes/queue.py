@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.locks.queue import KeptLease, Place
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
@@ -38,7 +38,7 @@ from kvstore.recipes.queue_keys import (
     death_of,
     time_text,
 )
-from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit, numbers_of
+from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit, is_awaited, numbers_of
 from kvstore.recipes.time_limit import TimeLimit, checked_limit
 
 if TYPE_CHECKING:
@@ -149,21 +149,22 @@ class Queue(Recipe[Face]):
         """Counts the jobs in each state, as of one revision. It reads the names of all jobs."""
         return (yield from self._places.count())
 
-    @both_faces
+    @enterable
     def take(
-        self, *, wait_seconds: float = float("inf"), on_lost: Callable[[], None] | None = None
+        self, *, wait_seconds: float = float("inf"), on_lost: Callable[[], object] | None = None
     ) -> Steps[Job[Face]]:
         """Waits for a free job, and claims it. Raises QueueEmpty after `wait_seconds`.
 
         `on_lost` is called when another worker may take the job, as for Client.lock().
         """
-        check_function("on_lost", on_lost, may_be_awaited=False)
+        check_function("on_lost", on_lost, may_be_awaited=is_awaited(self._client))
         deadline = Deadline(self._client, wait_seconds)
         while True:
             held = new_lock(
                 self._client,
                 self._name,
                 _Claim,
+                kind="claim",
                 is_handed_on=True,
                 ttl_seconds=self._ttl_seconds,
                 wait_seconds=max(0.0, deadline.left()),
@@ -215,6 +216,9 @@ class Job(Held[Face]):
         self._is_over = False  # done, failed, or given back
         self._limit = TimeLimit(client, self._queue._max_seconds, self._end_late)
 
+    def __repr__(self) -> str:
+        return f"<Job {self.id!r} of {self._queue._name.decode(errors='replace')!r}, attempt {self.attempt}>"
+
     def remaining(self) -> float:
         """Returns the seconds for which no other worker gets the job."""
         return max(0.0, min(super().remaining(), self._limit.left()))
@@ -229,7 +233,7 @@ class Job(Held[Face]):
             with suppress(AssentError):  # the job is free when the claim has expired
                 yield from self._put_aside(error, self.attempt, is_late=True)
         finally:
-            self._held._lose(self._held.key)
+            self._held._lose(self._held.key, error)
 
     @both_faces
     def done(self) -> Steps[None]:

@@ -35,6 +35,9 @@ class Recipe(OfFace[Face]):
             raise EmptyKey(f"{type(self).__name__} needs a name")
         kv.one_key(self._name)
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name.decode(errors='replace')!r}>"
+
     def _run_steps(self, steps: Steps[Any], options: Mapping[str, Any]) -> Any:
         return self._client.lowlevel.run(steps)
 

@@ -27,10 +27,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import check_function, check_seconds, wrong
 from kvstore.client.errors import NotHeld
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.fork import OfOneProcess, notice_fork, register
+from kvstore.client.locks.held_compare import held_compare
 from kvstore.client.locks.queue import Place, checked_name
-from kvstore.client.logger import client_log
+from kvstore.client.logger import client_log, log_loss
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import WatchBatch
@@ -57,7 +58,7 @@ class Registry(Recipe[Face]):
         check_seconds("ttl_seconds", ttl_seconds)
         self._ttl_seconds = ttl_seconds
 
-    @both_faces
+    @enterable
     def register(
         self,
         service: str | bytes,
@@ -189,7 +190,9 @@ class Registration(Recipe[Face], OfOneProcess):
 
     def is_held(self) -> Compare:
         """Returns a compare for a transaction, which fails as soon as others may not find this instance."""
-        return Compare.mod_revision(self._name, "=", self.token)
+        token = self.token
+        compare = Compare.mod_revision(self._name, "=", token)
+        return held_compare(compare, lambda: self.token == token and self.is_registered)
 
     @both_faces
     def deregister(self) -> Steps[None]:
@@ -325,8 +328,13 @@ class Registration(Recipe[Face], OfOneProcess):
         if lease is not None and event.lease == lease.id:
             self.token = event.mod_revision  # somebody has changed the value of this instance
             return
-        self.lost.set()
+        self._report_loss("its key was deleted, or another instance has taken its address")
         self._on_end()
+
+    def _report_loss(self, reason: str) -> None:
+        if reason and not self.lost.is_set():
+            log_loss("event=registration_lost key=%r reason=%r", self._name, reason)
+        self.lost.set()
 
     def _on_end(self, error: AssentError | None = None) -> None:
         """The instance has to look again."""
@@ -336,7 +344,7 @@ class Registration(Recipe[Face], OfOneProcess):
     def _on_loss(self) -> None:
         """A lease was lost. This may be reported late, when the instance has its next one."""
         if not self._has_lease:
-            self.lost.set()
+            self._report_loss("" if self._lease is None else self._lease._why_lost)
             self._on_end()  # another thread may have registered it meanwhile
 
     def _withdraw(self) -> Steps[None]:

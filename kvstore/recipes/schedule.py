@@ -25,7 +25,7 @@ from weakref import WeakSet
 
 from kvstore.client.arguments import check_seconds, wrong
 from kvstore.client.errors import ClusterMismatch, KeyRefused, NotHeld, RevisionWentBack
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.fork import OfOneProcess, register
 from kvstore.client.logger import client_log
 from kvstore.client.steps import Steps
@@ -129,7 +129,7 @@ class Schedule(Recipe[Face], OfOneProcess):
 
     # -- claiming ------------------------------------------------------------------------------------------
 
-    @both_faces
+    @enterable
     def claim(self) -> Steps[Run[Face] | None]:
         """Claims a run if one is due, and never waits. It is for programs that have a loop of their own.
 

@@ -33,6 +33,8 @@ class Semaphore(Holding[Face]):
     All clients must pass the same size: entering raises SizesDiffer while a holder has another one.
     """
 
+    _kind = "slot"
+
     def __init__(
         self,
         client: Face,
@@ -41,7 +43,7 @@ class Semaphore(Holding[Face]):
         *,
         ttl_seconds: float = 10.0,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
         if type(size) is not int or not 0 < size <= MOST_SLOTS:

@@ -119,7 +119,7 @@ def test_a_task_that_is_cancelled_while_it_waits_leaves_nothing_behind(cluster):
                     each.cancel()
                 await asyncio.wait(waiting)
                 assert (await client.leases()).ids == [held._lease.id]
-            assert lock._entered == {}
+            assert not lock._entered
 
     asyncio.run(main())
 

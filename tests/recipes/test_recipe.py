@@ -137,11 +137,6 @@ def test_a_coroutine_function_that_nobody_would_await_is_refused(face):
             Cache(client, "/app", on_change=function)
         with pytest.raises(TypeError, match="on_batch"):
             client.watch("/app", on_batch=function)
-    for ask in (Queue(client, "/queue").take, Partitioner(client, "/shards", 1).join):
-        with pytest.raises(TypeError, match="on_lost"):
-            face.do(ask, on_lost=function)
-    with pytest.raises(TypeError, match="on_lost"):
-        ReadLock(client, "/lock", on_lost=function)
 
 
 def test_a_copy_in_another_process_works_unless_it_belongs_to_this_one(cluster):

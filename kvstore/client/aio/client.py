@@ -21,6 +21,7 @@ from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester, StateListener
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncStampedWatch, AsyncWatch
 from kvstore.client.arguments import check_function
+from kvstore.client.callbacks import await_later
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
@@ -483,12 +484,12 @@ class AsyncClient(AsyncRequester):
         ttl_seconds: float,
         *,
         id: int = 0,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> AsyncLease:
         """Returns a lease, which is granted once it is awaited or entered, and renewed in the background.
 
-        `on_lost` is called in the event loop. See Client.lease().
+        `on_lost` is called in the event loop, and may be a coroutine function. See Client.lease().
         """
         make_call = partial(lease_calls.grant_call, ttl_seconds, id)
         make_call()  # raises at once if an argument is wrong
@@ -553,7 +554,7 @@ class AsyncClient(AsyncRequester):
         *,
         ttl_seconds: float = 10.0,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> AsyncLock:
         """Returns a lock, to be acquired by `async with` or by acquire().
 
@@ -668,7 +669,7 @@ class AsyncClient(AsyncRequester):
         return self._engine.core.counters.copy()
 
     def add_listener(self, listener: StateListener) -> None:
-        """Registers `listener` to be called in the event loop with each new state."""
+        """Registers `listener` to be called in the event loop with each new state. It may be `async def`."""
         check_function("listener", listener)
         self._listeners.append(listener)
 
@@ -732,13 +733,14 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
 
         client = self._client
         endpoints = client._engine.core.links.configured if endpoint is None else (endpoint,)
+        tell = on_progress and (lambda *sizes: await_later("event=callback_failed", on_progress(*sizes)))
         with saving_to(target, overwrite=overwrite) as sink:
             steps = save_steps(
                 endpoints,
                 sink,
                 timeout_seconds=timeout_seconds,
                 now=time.monotonic,
-                on_progress=on_progress,
+                on_progress=tell,
             )
             return await client.lowlevel.run(steps)
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
+from kvstore.client.callbacks import start_callback
 from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
@@ -36,7 +37,7 @@ class AsyncLease(BaseLease):
         keeper: AsyncLeaseKeeper,
         make_call: Callable[[], Call],
         timeout_seconds: float | None,
-        on_lost: Callable[[], None] | None,
+        on_lost: Callable[[], object] | None,
     ) -> None:
         super().__init__(keeper, on_lost)
         self.lost = asyncio.Event()
@@ -73,6 +74,9 @@ class AsyncLease(BaseLease):
     async def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return await self._client.lowlevel.run(self._revoke(), timeout_seconds)
+
+    def _call_on_lost(self) -> None:
+        start_callback(f"event=lease_listener_failed lease={self.id}", self._on_lost)
 
     async def __aenter__(self) -> Self:
         return await self._grant()

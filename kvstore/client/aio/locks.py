@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import _get_running_loop
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvstore.client.arguments import check_seconds
+from kvstore.client.callbacks import start_callback
 from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.faces import Entering
+from kvstore.client.fork import notice_fork
 from kvstore.client.locks import queue
 from kvstore.client.locks.base import BaseLock
+from kvstore.client.locks.blocks import Origin
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.locks.queue import Place
@@ -38,23 +42,24 @@ class AsyncLock(BaseLock):
 
     lost: asyncio.Event
     _event_type = asyncio.Event
+    _is_awaited = True
     _client: AsyncClient
     _guarding: asyncio.Task[None] | None = None
-    _body: Body | None = None
     _loop: asyncio.AbstractEventLoop | None = None  # of the turn
 
-    def acquire(self) -> Coroutine[Any, Any, Self]:
+    def acquire(self) -> Entering[Self]:
         """Waits until all earlier clients have had the lock. See Lock.acquire()."""
         # The task that calls this becomes the owner. asyncio.wait_for() may await it in another one.
-        return self._acquire_for(None if _get_running_loop() is None else asyncio.current_task())
+        return Entering(self._acquire_for(Origin(self._caller(), is_block=False)))
 
-    async def _acquire_for(self, caller: asyncio.Task[Any] | None) -> Self:
+    async def _acquire_for(self, origin: Origin) -> Self:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._wait_seconds
-        caller = caller or asyncio.current_task()
-        self._end_former(caller)
+        if origin.caller is None:
+            origin = Origin(self._caller(), is_block=False)
+        self._end_former(origin)
         await self._take_turn(loop)
-        self._acquiring = caller
+        self._acquiring = origin
         try:
             lease = await self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
             try:
@@ -92,24 +97,24 @@ class AsyncLock(BaseLock):
         return around(self, function, is_awaited=True)
 
     async def __aenter__(self) -> Self:
-        if not self._enter_again():
-            await self.acquire()
-            self._blocks = 1
+        origin = Origin(self._caller(), is_block=True)
+        if (block := self._enter_again(origin)) is None:
+            await self._acquire_for(origin)
+            block = self._blocks.begin(origin, origin)
         elif self._guarding is not None and self._guarding.done():
             self._start_guard(self._place)  # the former one ended with its event loop
-        if self._blocks == 1:
-            self._body = Body()
+        block.body = self._blocks.of(block.held)[0].body or Body()  # nested blocks share it
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Raises NotHeld if the lock was lost, unless the body raised something itself."""
-        is_last = self._is_last_block()
-        if self._blocks > 0:
+        notice_fork()
+        block = self._blocks.end(self._caller(), self._is_owner)
+        if block is None or any(each.body is block.body for each in self._blocks.all()):
             return
-        body, self._body = self._body, None
-        is_own = body is None or body.end(kind)
-        if not is_last:
-            return  # the body released it
+        is_own = block.body.end(kind)
+        if not self._is_last(block):
+            return
         try:
             await self.release()
         except NotHeld:
@@ -119,8 +124,11 @@ class AsyncLock(BaseLock):
     def _make_turn(self) -> asyncio.Lock:
         return asyncio.Lock()
 
+    def _call_on_lost(self) -> None:
+        start_callback(f"event=lease_listener_failed key={self.key!r}", self._on_lost)
+
     def _caller(self) -> asyncio.Task[Any] | None:
-        return asyncio.current_task()
+        return None if _get_running_loop() is None else asyncio.current_task()
 
     def _has_ended(self, owner: asyncio.Task[Any]) -> bool:
         return owner.done()
@@ -139,8 +147,8 @@ class AsyncLock(BaseLock):
             self._start_guard(place)
 
     def _interrupt_body(self) -> None:
-        if self._body is not None:
-            self._body.cancel()
+        if blocks := self._blocks.of(self._owner):
+            blocks[0].body.cancel()
 
 
 class Body:
@@ -162,6 +170,8 @@ class Body:
 
     def end(self, kind: type[BaseException] | None) -> bool:
         """Returns False if the body raised an exception for a reason other than the loss of the lock."""
+        if self._task is not asyncio.current_task():  # the cancellation went to the task that began it
+            return kind is None
         if self._is_cancelled and self._task.uncancel() > self._others:
             return False
         return kind is None or (self._is_cancelled and issubclass(kind, asyncio.CancelledError))
@@ -170,8 +180,8 @@ class Body:
 class AsyncLeadership(AsyncLock):
     """The asyncio version of Leadership."""
 
-    def _has_ended(self, owner: asyncio.Task[Any]) -> bool:
-        return True  # campaign() hands it out to whichever task enters it
+    _is_handed_on = True
+    _kind = "leadership"
 
     async def proclaim(self, value: str | bytes) -> None:
         """Replaces the value. Raises NotHeld, and changes nothing, if another client may lead."""
@@ -191,15 +201,18 @@ class AsyncElection:
         self._name = queue.checked_name(name)
         self._ttl_seconds = ttl_seconds
 
-    async def campaign(
+    def __repr__(self) -> str:
+        return f"<AsyncElection {self._name.decode(errors='replace')!r}>"
+
+    def campaign(
         self,
         value: str | bytes,
         *,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
-    ) -> AsyncLeadership:
-        """Waits until this client leads. Others can read its `value`. The options are those of
-        Client.lock()."""
+        on_lost: Callable[[], object] | None = None,
+    ) -> Entering[AsyncLeadership]:
+        """Waits until this client leads, with `await` or `async with`. Others can read its `value`. The
+        options are those of Client.lock()."""
         leadership = AsyncLeadership(
             self._client,
             self._name,
@@ -208,7 +221,7 @@ class AsyncElection:
             on_lost=on_lost,
             value=value,
         )
-        return await leadership.acquire()
+        return leadership.acquire()
 
     async def leader(self) -> KeyValue | None:
         """Returns the leader's key, with its `value`, and its token as `create_revision`. None: nobody

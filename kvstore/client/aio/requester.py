@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from kvstore import errors
 from kvstore.client.arguments import check_seconds, wrong_seconds
+from kvstore.client.callbacks import start_callback
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
 from kvstore.client.engine.watches import Watch
@@ -28,7 +29,7 @@ from kvstore.client.results import RangeResult, State
 
 HELD_UP_SECONDS: Final = 0.1  # without a look at the sockets: nobody asked, or the loop was held up
 
-StateListener = Callable[[State], None]
+StateListener = Callable[[State], object]
 
 
 class AsyncRequester:
@@ -207,8 +208,9 @@ class AsyncRequester:
             self._timer = loop.call_later(deadline - now, self._on_timer)
         if engine.core.state_changes:
             for state in engine.take_state_changes():
+                failure = f"event=listener_failed state={state.value}"
                 for listener in list(self._listeners):
-                    loop.call_soon(listener, state)
+                    loop.call_soon(start_callback, failure, listener, state)
 
     def _on_timer(self) -> None:
         self._timer = None

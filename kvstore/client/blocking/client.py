@@ -520,7 +520,7 @@ class Client(Requester):
         ttl_seconds: float,
         *,
         id: int = 0,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
         timeout_seconds: float | None = None,
     ) -> Lease:
         """Grants a lease, and renews it in the background until it is revoked, released or lost.
@@ -528,7 +528,7 @@ class Client(Requester):
         Keys that are put with it are deleted when it ends. `on_lost` is called when it is lost, by a thread
         of the client, and must not block. Without an `id`, the cluster chooses a free one.
         """
-        check_function("on_lost", on_lost)
+        check_function("on_lost", on_lost, may_be_awaited=False)
         self._follow_fork()
         with self._lock:
             keeper = self._lease_keeper = self._lease_keeper or LeaseKeeper(self)
@@ -593,7 +593,7 @@ class Client(Requester):
         *,
         ttl_seconds: float = 10.0,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> Lock:
         """Returns a lock, to be acquired by `with` or by acquire(). Clients get it in the order of asking.
 
@@ -722,7 +722,7 @@ class Client(Requester):
 
         It runs on any thread, and must not block for long. It may call the client.
         """
-        check_function("listener", listener)
+        check_function("listener", listener, may_be_awaited=False)
         self._follow_fork()
         with self._lock:
             self._check_usable()

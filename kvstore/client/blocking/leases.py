@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
+from kvstore.client.callbacks import call_back
 from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
@@ -37,7 +38,7 @@ class Lease(BaseLease):
         keeper: LeaseKeeper,
         granted: LeaseGranted,
         asked_at: float,
-        on_lost: Callable[[], None] | None,
+        on_lost: Callable[[], object] | None,
     ) -> None:
         super().__init__(keeper, on_lost)
         self.lost = threading.Event()
@@ -47,6 +48,9 @@ class Lease(BaseLease):
     def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return self._client.lowlevel.run(self._revoke(), timeout_seconds)
+
+    def _call_on_lost(self) -> None:
+        call_back(f"event=lease_listener_failed lease={self.id}", self._on_lost)
 
     def __enter__(self) -> Self:
         return self

@@ -13,9 +13,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
 from kvstore.client.arguments import check_seconds
+from kvstore.client.callbacks import call_back
 from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.fork import notice_fork
 from kvstore.client.locks import queue
 from kvstore.client.locks.base import BaseLock
+from kvstore.client.locks.blocks import Origin
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.locks.queue import Place
@@ -33,12 +36,14 @@ class Lock(BaseLock):
     The holder has its `key` and `token`. `lost` is set as soon as another client may hold the lock: its lease
     may have ended, or somebody deleted its key.
 
-    The same object can be used again and again. Threads that share it exclude each other, and the `with`
-    blocks of one thread can be nested: the outermost one releases the lock.
+    The same object can be used again and again. Threads that share it exclude each other, and so do the jobs
+    of a pool. A `with` block may end in any thread. Blocks can be nested, and the outermost one releases the
+    lock.
     """
 
     lost: threading.Event
     _event_type = threading.Event
+    _is_awaited = False
     _client: Client
 
     def acquire(self) -> Self:
@@ -48,14 +53,16 @@ class Lock(BaseLock):
         Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and the
         request's error if the cluster does not answer. Raises RuntimeError if this thread holds it already.
         """
+        return self._acquire_for(Origin(self._caller(), is_block=False))
+
+    def _acquire_for(self, origin: Origin) -> Self:
         deadline = time.monotonic() + self._wait_seconds
-        caller = threading.current_thread()
-        self._end_former(caller)
-        if self._acquiring is caller:
+        self._end_former(origin)
+        if (acquiring := self._acquiring) is not None and acquiring.caller is origin.caller:
             raise RuntimeError("a signal handler interrupted this thread while it waits for the same lock")
         if not self._turn.acquire(timeout=min(max(0.0, self._wait_seconds), threading.TIMEOUT_MAX)):
             raise HeldByAnother(self._name)
-        self._acquiring = caller
+        self._acquiring = origin
         try:
             lease = self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
             try:
@@ -83,15 +90,18 @@ class Lock(BaseLock):
         return around(self, function, is_awaited=False)
 
     def __enter__(self) -> Self:
-        if not self._enter_again():
-            self.acquire()
-            self._blocks = 1
+        origin = Origin(self._caller(), is_block=True)
+        if self._enter_again(origin) is None:
+            self._acquire_for(origin)
+            self._blocks.begin(origin, origin)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Raises NotHeld if the lock was lost, unless the body raised something itself."""
-        if not self._is_last_block():
-            return
+        notice_fork()
+        with self._ending:
+            if not self._is_last(self._blocks.end(self._caller(), self._is_owner)):
+                return
         try:
             self.release()
         except NotHeld:
@@ -100,6 +110,9 @@ class Lock(BaseLock):
 
     def _make_turn(self) -> threading.Lock:
         return threading.Lock()
+
+    def _call_on_lost(self) -> None:
+        call_back(f"event=lease_listener_failed key={self.key!r}", self._on_lost)
 
     def _caller(self) -> threading.Thread:
         return threading.current_thread()
@@ -119,8 +132,8 @@ class Lock(BaseLock):
 class Leadership(Lock):
     """What the winner of an election holds: a lock with a value that everybody can read."""
 
-    def _has_ended(self, owner: threading.Thread) -> bool:
-        return True  # campaign() hands it out to whichever thread enters it
+    _is_handed_on = True
+    _kind = "leadership"
 
     def proclaim(self, value: str | bytes) -> None:
         """Replaces the value. Raises NotHeld, and changes nothing, if another client may lead."""
@@ -140,12 +153,15 @@ class Election:
         self._name = queue.checked_name(name)
         self._ttl_seconds = ttl_seconds
 
+    def __repr__(self) -> str:
+        return f"<Election {self._name.decode(errors='replace')!r}>"
+
     def campaign(
         self,
         value: str | bytes,
         *,
         wait_seconds: float = float("inf"),
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> Leadership:
         """Waits until this client leads. Others can read its `value`. The options are those of
         Client.lock()."""

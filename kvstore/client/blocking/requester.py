@@ -28,10 +28,10 @@ from typing import Any, Final, Self
 from kvstore import errors
 from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.blocking.waiting_threads import Waiter, WaitingThreads
+from kvstore.client.callbacks import call_back
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
 from kvstore.client.fork import Resumers, leave_to_parent, notice_fork, register
-from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.paging import Pager
@@ -341,10 +341,7 @@ class Requester:
                     return
             for state in changes:
                 for listener in listeners:
-                    try:
-                        listener(state)
-                    except Exception:
-                        client_log().exception("event=listener_failed state=%s", state.value)
+                    call_back(f"event=listener_failed state={state.value}", listener, state)
 
 
 def _always() -> bool:

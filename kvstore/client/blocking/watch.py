@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Generic, Self, TypeAlias, TypeVar
 from kvstore import errors
 from kvstore.client.arguments import check_seconds, wrong_seconds
 from kvstore.client.blocking.waiting_threads import Waiter
+from kvstore.client.callbacks import not_awaited
 from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log, log_callback
@@ -85,7 +86,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         try:
             for item in self:
                 try:
-                    function(item)
+                    not_awaited(function(item))
                 except (Exception, SystemExit):
                     log_callback("watch")
         except errors.ClientClosed:
@@ -94,7 +95,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
             client_log().error("event=watch_ended error=%r", error)
             if on_end is not None:
                 try:
-                    on_end(error)
+                    not_awaited(on_end(error))
                 except (Exception, SystemExit):
                     log_callback("on_end")
 

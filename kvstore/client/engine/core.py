@@ -28,6 +28,7 @@ from kvstore.client.engine.pending import PendingCalls
 from kvstore.client.engine.session import Session
 from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SHUN_SECONDS, SLOW_SECONDS
 from kvstore.client.errors import KeyRefused, RevisionWentBack
+from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import (
     ALONE_IN_FRAME,
     CHANGES,
@@ -70,6 +71,7 @@ class ClientCore:
         self.links = Links(endpoints, wire, rng)
         self.counters = self.links.counters
         self.state = State.SUSPENDED
+        self._has_told_of_loss = False  # in the log, and not yet of the recovery
         self.state_changes: deque[State] = deque(maxlen=64)  # taken by the owner, for its listeners
         self.on_rejected: Callable[[], None] = lambda: None  # called when all nodes reject this client
         # For the channels of the watches: takes a frame, and those that have ended, which their owner takes.
@@ -620,8 +622,19 @@ class ClientCore:
 
     def _set_state(self, state: State) -> None:
         if state is not self.state:
+            self._log_state(state)
             self.state = state
             self.state_changes.append(state)
+
+    def _log_state(self, state: State) -> None:
+        """Neither the first connection nor the end of an idle session is news."""
+        endpoints = ",".join(self.links.configured)
+        if state is State.SUSPENDED:
+            self._has_told_of_loss = True
+            log_loss("event=cluster_lost endpoints=%s reason='no leader is within reach'", endpoints)
+        elif state is State.CONNECTED and self._has_told_of_loss:
+            self._has_told_of_loss = False
+            log_loss("event=cluster_recovered endpoints=%s", endpoints)
 
     # -- time ------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from kvstore import protocol
 from kvstore.client.arguments import check_function
 from kvstore.client.fork import OfOneProcess
-from kvstore.client.logger import client_log
+from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
@@ -28,6 +28,7 @@ from kvstore.errors import ClientClosed, SessionExpired
 RENEWALS_PER_TTL: Final = 3
 RETRIES_PER_TTL: Final = 20  # a renewal without an answer is tried again after this part of the TTL
 SHORTEST_TTL_SECONDS: Final = 2.0  # the cluster grants no shorter one
+_NOT_RENEWED: Final = "the lease was not renewed in time: the cluster did not answer, or the program stalled"
 
 
 class Held:
@@ -39,9 +40,11 @@ class Held:
         "id",
         "is_for_waiting",
         "is_lost",
+        "is_of_lock",
         "is_renewing",
         "on_lost",
         "ttl_seconds",
+        "why_lost",
     )
 
     def __init__(self, lease: int, ttl_seconds: int, asked_at: float, on_lost: Callable[[], None]) -> None:
@@ -50,6 +53,8 @@ class Held:
         self.is_lost = False
         self.is_renewing = False  # a request to renew it is in flight
         self.is_for_waiting = False  # it keeps only a place in the queue for a lock
+        self.is_of_lock = False  # the lock reports the loss, with its name
+        self.why_lost = ""  # stays empty if the program has closed the client
         self.on_lost = on_lost  # called once
         self.renewed(asked_at)
 
@@ -140,7 +145,7 @@ class LeaseRenewal:
                 held.renewed(asked_at)
             else:
                 lost.append(held)
-        return self._lose(lost)
+        return self._lose(lost, "the cluster no longer has the lease: it has expired, or was revoked")
 
     def failed(self, batch: Sequence[Held], now: float) -> None:
         """No answer came: these are tried again soon."""
@@ -150,11 +155,12 @@ class LeaseRenewal:
 
     def overdue(self, now: float) -> list[Held]:
         """Returns the leases that are lost because they were not renewed in time."""
-        return self._lose([held for held in self._held.values() if held.expires_at <= now])
+        why = "" if now == float("inf") else _NOT_RENEWED
+        return self._lose([held for held in self._held.values() if held.expires_at <= now], why)
 
-    def _lose(self, lost: list[Held]) -> list[Held]:
+    def _lose(self, lost: list[Held], why: str) -> list[Held]:
         for held in lost:
-            held.is_lost = True
+            held.is_lost, held.why_lost = True, why
             del self._held[held.id]
         return lost
 
@@ -172,15 +178,6 @@ def last_calls(lost: Sequence[Held]) -> list[Call]:
     """
     report_lost(lost)
     return [revoke_call(held.id) for held in lost if held.is_for_waiting]
-
-
-def call_listener(on_lost: Callable[[], None] | None, lease: int) -> None:
-    """Calls the program's own function. Its exceptions are logged."""
-    if on_lost is not None:
-        try:
-            on_lost()
-        except Exception:
-            client_log().exception("event=lease_listener_failed lease=%d", lease)
 
 
 class Flag(Protocol):
@@ -203,12 +200,12 @@ class Keeper(ABC):
         """Stops renewing the lease."""
 
 
-class BaseLease(OfOneProcess):
+class BaseLease(OfOneProcess, ABC):
     """What Lease and AsyncLease have in common."""
 
     lost: Flag
 
-    def __init__(self, keeper: Keeper, on_lost: Callable[[], None] | None) -> None:
+    def __init__(self, keeper: Keeper, on_lost: Callable[[], object] | None) -> None:
         check_function("on_lost", on_lost)
         self.id = 0  # until it is granted
         self.ttl_seconds = 0
@@ -216,6 +213,13 @@ class BaseLease(OfOneProcess):
         self._on_lost = on_lost
         self._held: Held | None = None  # None until it is granted
         self._process_id = os.getpid()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id}, {self.remaining():.1f} of {self.ttl_seconds} s left>"
+
+    @property
+    def _why_lost(self) -> str:
+        return "" if self._held is None else self._held.why_lost
 
     @property
     def _is_of_parent(self) -> bool:
@@ -254,4 +258,9 @@ class BaseLease(OfOneProcess):
 
     def _lose(self) -> None:
         self.lost.set()
-        call_listener(self._on_lost, self.id)
+        if self._held is not None and self._why_lost and not self._held.is_of_lock:
+            log_loss("event=lease_lost lease=%d reason=%r", self.id, self._why_lost)
+        self._call_on_lost()
+
+    @abstractmethod
+    def _call_on_lost(self) -> None: ...

@@ -46,7 +46,13 @@ if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
 
 _Result = TypeVar("_Result")
-View = TypeVar("View", covariant=True)  # what as_of() returns, whose methods have the same face
+if TYPE_CHECKING:
+    import typing_extensions
+
+    # What as_of() returns, whose methods have the same face.
+    View = typing_extensions.TypeVar("View", covariant=True, default=Any)
+else:
+    View = TypeVar("View", covariant=True)
 
 
 class History(OfFace[Face], Generic[Face, View]):

@@ -5,7 +5,8 @@ loop. A method that has to wait is a generator here. It yields what to ask or to
 outcome. Each of the two clients has the rest in its own `locks.py`.
 
 A lock object can be acquired again and again. Threads or tasks that share one exclude each other: the one
-that acquired it is its owner until it releases it, even if the lock was lost before.
+that acquired it is its owner until it releases it, even if the lock was lost before. `blocks.py` decides
+which `with` blocks are the owner's.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ from collections.abc import Callable
 from typing import Any, ClassVar, Final
 
 from kvstore.client.arguments import check_function, check_seconds
-from kvstore.client.engine.keepalive import BaseLease, Flag, call_listener
+from kvstore.client.engine.keepalive import BaseLease, Flag
 from kvstore.client.errors import NotHeld
 from kvstore.client.fork import OfOneProcess, notice_fork, register
 from kvstore.client.locks import queue
+from kvstore.client.locks.blocks import Block, Blocks, Origin
+from kvstore.client.locks.held_compare import held_compare
 from kvstore.client.locks.queue import Place, PlaceMaker
-from kvstore.client.logger import client_log
+from kvstore.client.logger import client_log, log_loss
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, TxnResult, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
@@ -38,6 +41,9 @@ class BaseLock(OfOneProcess, ABC):
     lost: Flag
     _place: Place  # of the present or the last holder
     _event_type: ClassVar[type[Any]]  # of `lost`
+    _is_awaited: ClassVar[bool]
+    _is_handed_on: ClassVar[bool] = False  # it belongs to whichever thread or task enters it
+    _kind = "lock"  # for the log
 
     def __init__(
         self,
@@ -46,7 +52,7 @@ class BaseLock(OfOneProcess, ABC):
         *,
         ttl_seconds: float,
         wait_seconds: float,
-        on_lost: Callable[[], None] | None,
+        on_lost: Callable[[], object] | None,
         value: str | bytes = b"",
         make_place: PlaceMaker = Place,
     ) -> None:
@@ -55,8 +61,9 @@ class BaseLock(OfOneProcess, ABC):
         self.lost = self._event_type()
         check_seconds("ttl_seconds", ttl_seconds)
         check_seconds("wait_seconds", wait_seconds)
-        check_function("on_lost", on_lost)
+        check_function("on_lost", on_lost, may_be_awaited=self._is_awaited)
         self._client = client
+        self._maker = self._caller()
         self._name = queue.checked_name(name)
         self._value = kv.checked_value(value)
         self._make_place = make_place
@@ -64,6 +71,8 @@ class BaseLock(OfOneProcess, ABC):
         self._wait_seconds = wait_seconds
         self._on_lost = on_lost
         self._why_unheld = "is not held (any more)"
+        # Each has the owner that it began with. One that a fork has copied belongs to no later owner.
+        self._blocks: Blocks[Origin] = Blocks(self._name)
         self._begin_anew()
         register(self)
 
@@ -71,9 +80,8 @@ class BaseLock(OfOneProcess, ABC):
         self._lease: BaseLease | None = None
         self._is_held = False
         self._ending = threading.RLock()  # guards _is_held: the lock is either released or lost, and once
-        self._acquiring: Any = None  # the thread or task that has the turn, and waits for the cluster
-        self._owner: Any = None  # the one that acquired it, and has not released it
-        self._blocks = 0  # `with` blocks that the owner is in
+        self._acquiring: Origin | None = None  # the call that has the turn, and waits for the cluster
+        self._owner: Origin | None = None  # the call that acquired it, until it is released
         self._turn = self._make_turn()  # held while there is an owner, and by the one that acquires
 
     def _on_fork(self) -> None:
@@ -89,6 +97,9 @@ class BaseLock(OfOneProcess, ABC):
         """Returns a lock for the threads or tasks that share this object."""
 
     @abstractmethod
+    def _call_on_lost(self) -> None: ...
+
+    @abstractmethod
     def _caller(self) -> Any:
         """Returns the thread or task that calls."""
 
@@ -100,6 +111,12 @@ class BaseLock(OfOneProcess, ABC):
     def _start_guard(self, place: Place) -> None:
         """Begins to carry out _guard() in the background."""
 
+    def __repr__(self) -> str:
+        state = "lost" if self.lost.is_set() else "not held"
+        if self.remaining():
+            state = f"held with token {self.token}"
+        return f"<{type(self).__name__} {self._name.decode(errors='replace')!r} {state}>"
+
     def remaining(self) -> float:
         """Returns the seconds for which the lock is certainly held, unless somebody deletes its key; 0 once
         it is lost or released."""
@@ -107,50 +124,81 @@ class BaseLock(OfOneProcess, ABC):
         return self._lease.remaining() if self._lease is not None and self._is_held else 0.0
 
     def is_held(self) -> Compare:
-        """Returns a compare for a transaction, which fails as soon as another client may hold the lock."""
-        return Compare.is_held(self.key, self.token)
+        """Returns a compare for a transaction, which fails as soon as another client may hold the lock.
 
-    def _is_owned_by(self, caller: Any) -> bool:
-        """Whether the caller is the owner. Any caller can take over from one that acquired and ended."""
+        In an `if`, it is true while the lock is held, and raises NotHeld otherwise.
+        """
+        if not (key := self.key):
+            raise NotHeld(self._name, "has not been acquired")
+        return held_compare(
+            Compare.is_held(key, self.token), lambda: self.key == key and self.remaining() > 0
+        )
+
+    def _enter_again(self, origin: Origin) -> Block[Origin] | None:
+        """Begins a `with` block of the owner. Returns None if the lock has to be acquired first."""
         notice_fork()
-        owner = self._owner
-        return owner is not None and (owner is caller or (not self._blocks and self._has_ended(owner)))
+        with self._ending:
+            if (owner := self._owner) is None:
+                return None
+            if blocks := self._blocks.of(owner):
+                if self._blocks.around(origin, blocks) is None:
+                    return None
+                if not self._is_held:
+                    raise NotHeld(self.key)  # lost, and the owner is still in an outer block
+            elif (
+                not self._is_held
+                or owner.site is not None
+                or not (owner.is_around(origin) or self._is_left_to(owner, origin))
+            ):
+                return None
+            return self._blocks.begin(origin, owner)
 
-    def _enter_again(self) -> bool:
-        """Begins a `with` block of the owner. Returns False if the lock has to be acquired first."""
-        caller = self._caller()
-        if not self._is_owned_by(caller) or not (self._is_held or self._blocks):
+    def _is_left_to(self, owner: Origin, origin: Origin) -> bool:
+        """Whether a thread or task has called acquire() for this caller, and has ended.
+
+        Only the maker of the object counts. Among requests that share it, the first may have left the release
+        to some work in the background.
+        """
+        is_makers = self._maker is owner.caller or self._maker is origin.caller
+        return self._is_handed_on or (self._has_ended(owner.caller) and (is_makers or not self._is_held))
+
+    def _is_last(self, block: Block[Origin] | None) -> bool:
+        """Whether the lock has to be released at the end of this block. Not if the body has released it, or
+        if this is a forked child."""
+        if block is None or block.held is not self._owner or self._blocks.of(block.held):
             return False
-        if not self._is_held:
-            raise NotHeld(self.key)  # lost, and the owner is still in an outer block
-        self._owner = caller
-        self._blocks += 1
+        block.held.site = block.origin.site  # so nobody takes it over before it is released
         return True
 
-    def _is_last_block(self) -> bool:
-        """Ends a `with` block. Returns True if the lock has to be released now."""
-        notice_fork()
-        if self._owner is not self._caller():
-            return False  # the body released it, or this is a forked child
-        self._blocks -= 1
-        return self._blocks <= 0
+    def _is_owner(self, origin: Origin) -> bool:
+        return origin is self._owner
 
-    def _end_former(self, caller: Any) -> None:
-        """Cleans up a lock that the caller lost and never released. Raises RuntimeError if still held."""
-        if self._is_owned_by(caller):
-            if self._is_held:
+    def _end_former(self, origin: Origin) -> None:
+        """Cleans up a lock that the caller lost and never released. Raises RuntimeError if acquire() would
+        wait for its own caller."""
+        notice_fork()
+        with self._ending:
+            if (owner := self._owner) is None:
+                return
+            if blocks := self._blocks.of(owner):
+                is_own = origin.site is None and self._blocks.around(origin, blocks) is not None
+            else:
+                is_callers = owner.has_caller(origin.caller) or self._is_left_to(owner, origin)
+                is_own = owner.site is None and is_callers
+            if is_own and not self._is_held:
+                self._end_turn()
+            elif is_own and origin.site is None:
                 raise RuntimeError(f"{self.key.decode(errors='replace')} is held already: release it first")
-            self._end_turn()
 
     def _end_turn(self) -> None:
-        self._owner, self._blocks = None, 0
+        self._owner = None
         self._turn.release()
 
     def _acquire(self, lease: BaseLease, seconds_left: Callable[[], float]) -> Steps[None]:
         """The steps of acquire(), once the lease is granted. After an error, the caller revokes the lease."""
         held = lease._held
         assert held is not None, "a lease was granted and is not held"
-        held.is_for_waiting = True
+        held.is_for_waiting = held.is_of_lock = True
         place = self._make_place(self._name, self._value, lease, self._client._timeout_seconds)
         yield from place.wait_for_turn(seconds_left)
         if self.lost.is_set():
@@ -163,8 +211,16 @@ class BaseLock(OfOneProcess, ABC):
             self._start_guard(place)
             self._lease, self.key, self.token = lease, place.key, place.token
             self._is_held = True
-            self._owner = self._acquiring
+            self._take_ownership()
             held.is_for_waiting = False
+
+    def _take_ownership(self) -> None:
+        """A block that has released the lock, and acquires it again, still releases it at its end."""
+        owner = self._owner = self._acquiring
+        if owner is not None and owner.site is None:
+            for block in self._blocks.all():
+                if block.origin.is_around(owner):
+                    block.held = owner
 
     def _release(self) -> Steps[None]:
         """The steps of release()."""
@@ -205,18 +261,19 @@ class BaseLock(OfOneProcess, ABC):
         try:
             yield from place.keep()
         except AssentError as error:
-            client_log().debug("event=lock_unwatched key=%r error=%r", place.key, error)
-        self._lose(place.key)
+            self._lose(place.key, f"its key cannot be watched: {error}")
+        else:
+            self._lose(place.key, "its key was deleted or overwritten, or its lease has ended")
 
     def _on_lease_lost(self) -> None:
         """Before the lock is held, acquire() finds the loss by itself."""
         if self._lease is not None and self._lease.lost.is_set():
-            self._lose(self.key)
+            self._lose(self.key, self._lease._why_lost)
 
     def _interrupt_body(self) -> None:
         """Called when the lock is lost."""
 
-    def _lose(self, key: bytes) -> None:
+    def _lose(self, key: bytes, reason: str) -> None:
         """Marks the lock as lost, because its key is or may be gone. Ignores the key of an earlier hold."""
         with self._ending:
             if not self._is_held or key != self.key:
@@ -226,4 +283,6 @@ class BaseLock(OfOneProcess, ABC):
         self.lost.set()
         assert self._lease is not None, f"{self.key!r} is held without a lease"
         self._lease.release()
-        call_listener(self._on_lost, self._lease.id)
+        if reason and not self._client.lowlevel.is_closed:  # a close is the program's own doing
+            log_loss("event=%s_lost name=%r key=%r reason=%r", self._kind, self._name, key, reason)
+        self._call_on_lost()

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, TypeVar
 
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import check_function, wrong
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import admin_call, raise_revision_call, status_call
 from kvstore.client.results import NodeStatus
@@ -210,6 +210,7 @@ class BlockingCluster(Cluster[Membership]):
         """
         from kvstore.client.ops.snapshot import save_steps, saving_to
 
+        check_function("on_progress", on_progress, may_be_awaited=False)
         endpoints = self._endpoints if endpoint is None else (endpoint,)
         with saving_to(target, overwrite=overwrite) as sink:
             steps = save_steps(

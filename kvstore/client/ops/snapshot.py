@@ -79,7 +79,7 @@ _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
 }
 
 Sink = Callable[[bytes], object]
-Progress = Callable[[int, int], None]
+Progress = Callable[[int, int], object]
 """Called with the bytes so far and the size of the whole, which is 0 while the node still takes the
 snapshot."""
 

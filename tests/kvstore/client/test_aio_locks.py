@@ -277,7 +277,7 @@ def test_a_body_that_is_cancelled_from_outside_stays_cancelled_though_its_lock_i
             task = asyncio.ensure_future(hold())
             lock = await entered
             if is_lost:
-                lock._lose(lock.key)
+                lock._lose(lock.key, "lost")
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task

@@ -140,7 +140,7 @@ def test_a_lock_that_was_lost_can_be_acquired_again(client: Client) -> None:
         former = lock.key
         lock.release()
         lock.acquire()
-        lock._lose(former)
+        lock._lose(former, "late")
         assert lock.remaining() > 0.0
     guards = [thread for thread in threading.enumerate() if thread.name == "assent-client-lock"]
     wait_for(lambda: sum(guard.is_alive() for guard in guards) == 1)

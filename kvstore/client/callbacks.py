@@ -1,0 +1,57 @@
+"""Calls a function of the program at a moment when the client cannot wait for it, such as `on_lost`.
+
+May know: functions and the running event loop. An exception is logged with the words of `failure`, and the
+client goes on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
+
+from kvstore.client.logger import client_log
+
+_tasks: set[Any] = set()  # the event loop keeps only weak references
+
+
+def call_back(failure: str, function: Callable[..., object] | None, *arguments: object) -> None:
+    """Calls the function for a blocking client."""
+    if function is not None:
+        try:
+            not_awaited(function(*arguments))
+        except Exception:
+            client_log().exception(failure)
+
+
+def not_awaited(result: object) -> object:
+    """Returns the result of a callback of a blocking client. Raises TypeError for a coroutine, which a lambda
+    can hide from the check of the function."""
+    if isinstance(result, Coroutine):
+        result.close()
+        raise TypeError("the callback returned a coroutine, which only an AsyncClient awaits")
+    return result
+
+
+def start_callback(failure: str, function: Callable[..., object] | None, *arguments: object) -> None:
+    """Calls the function for an AsyncClient."""
+    if function is not None:
+        try:
+            await_later(failure, function(*arguments))
+        except Exception:
+            client_log().exception(failure)
+
+
+def await_later(failure: str, result: object) -> None:
+    """Awaits the result of a callback in a task of its own, if it is a coroutine."""
+    if isinstance(result, Coroutine):
+        from asyncio import get_running_loop
+
+        _tasks.add(task := get_running_loop().create_task(_awaited(failure, result), name="assent-callback"))
+        task.add_done_callback(_tasks.discard)
+
+
+async def _awaited(failure: str, result: Awaitable[object]) -> None:
+    try:
+        await result
+    except Exception:
+        client_log().exception(failure)
