@@ -63,15 +63,17 @@ class ClusterClients:
         self._keys = keys or ""  # an empty name means none
 
     def client(self, endpoints: tuple[str, ...], timeout_seconds: float) -> AbstractContextManager[Client]:
-        from kvstore.client import Client
+        from kvstore.client import Client, logger
 
+        logger.losses_need_handler = True
         return Client(endpoints, timeout_seconds=timeout_seconds, keys=self._keys, name=client_name())
 
     def async_client(
         self, endpoints: tuple[str, ...], timeout_seconds: float
     ) -> AbstractAsyncContextManager[AsyncClient]:
-        from kvstore.client import AsyncClient
+        from kvstore.client import AsyncClient, logger
 
+        logger.losses_need_handler = True
         return AsyncClient(endpoints, timeout_seconds=timeout_seconds, keys=self._keys, name=client_name())
 
 

@@ -8,7 +8,14 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Callable
-from typing import Final
+from datetime import timedelta
+from typing import Final, TypeAlias
+
+from kvstore.durations import seconds_of
+
+Seconds: TypeAlias = float | str | timedelta
+
+_SECONDS: Final = 'a number of seconds, a timedelta, or a text such as "5m"'
 
 _quoting: Final = reprlib.Repr()
 _quoting.maxstring = _quoting.maxother = 60
@@ -19,18 +26,18 @@ def wrong(name: str, value: object, expected: str) -> str:
     return f"{name}: expected {expected}, got {got}"
 
 
-def wrong_seconds(name: str, value: object) -> TypeError:
-    return TypeError(wrong(name, value, "a number of seconds"))
-
-
-def check_seconds(name: str, seconds: float) -> None:
-    """Accepts any number, including the numeric types of other libraries."""
+def to_seconds(name: str, given: Seconds) -> float:
+    """Accepts a timedelta, a text such as "5m", and any number, including those of other libraries."""
     try:
+        seconds = seconds_of(given)
         is_number = seconds + 0.0 == seconds
     except TypeError:
-        raise wrong_seconds(name, seconds) from None
+        raise TypeError(wrong(name, given, _SECONDS)) from None
+    except ValueError as error:
+        raise ValueError(f"{name}: {_quoting.repr(given)} {error}") from None
     if not is_number:
-        raise ValueError(wrong(name, seconds, "a number of seconds"))
+        raise ValueError(wrong(name, given, _SECONDS))
+    return seconds
 
 
 def check_function(name: str, function: Callable[..., object] | None, *, may_be_awaited: bool = True) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from types import MethodType
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Never, ParamSpec, TypeVar, overload
 
 from kvstore.client.fork import notice_fork
 from kvstore.client.steps import Steps
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.blocking.client import Client
 
-    # The default lets programs annotate with a plain `Queue`, whichever client they have.
+    # The default lets programs annotate with a plain `Queue`, whichever client they have. Only that
+    # fits the overloads for `Never`, whose result may be awaited or not.
     Face = typing_extensions.TypeVar("Face", bound=Client | AsyncClient, covariant=True, default=Any)
 else:
     Face = TypeVar("Face", bound="Client | AsyncClient", covariant=True)
@@ -53,6 +54,9 @@ class both_faces(Generic[Arguments, Result]):  # noqa: N801 - it is used as a de
 
     @overload
     def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+
+    @overload
+    def __get__(self, instance: OfFace[Never], owner: type) -> Callable[Arguments, Any]: ...
 
     @overload
     def __get__(self, instance: OfFace[Client], owner: type) -> Callable[Arguments, Result]: ...
@@ -117,6 +121,9 @@ class enterable(Generic[Arguments, Result]):  # noqa: N801 - it is used as a dec
 
     @overload
     def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+
+    @overload
+    def __get__(self, instance: OfFace[Never], owner: type) -> Callable[Arguments, Any]: ...
 
     @overload
     def __get__(self, instance: OfFace[Client], owner: type) -> Callable[Arguments, Result]: ...

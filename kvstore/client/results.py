@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 from itertools import chain, groupby, repeat
 from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvstore import protocol
+from kvstore.errors import TooLarge
 from kvstore.protocol import MalformedFrame, is_integer
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.channels import node_endpoint
@@ -60,9 +62,22 @@ class CompactResult(NamedTuple):
     revision: int
 
 
+class _Page:
+    """Has what is no field of a result."""
+
+    __slots__ = ("_is_page",)
+
+    def _mark_as_page(self) -> None:
+        """Notes that the caller has asked for no more than this."""
+        self._is_page = True
+
+
 @dataclass(slots=True)
-class RangeResult:
-    """`count` is the number of keys in the range, whatever the limit. `more` is true if `items` was cut."""
+class RangeResult(_Page):
+    """`count` is the number of keys in the range, whatever the limit. `more` is true if `items` was cut.
+
+    A loop over the result yields its items. It raises TooLarge if they are fewer than were asked for.
+    """
 
     revision: int
     count: int
@@ -70,6 +85,8 @@ class RangeResult:
     items: list[KeyValue]
 
     def __iter__(self) -> Iterator[KeyValue]:
+        if self.more and self.items and not hasattr(self, "_is_page"):
+            raise TooLarge(f"one answer holds only {len(self.items)} of these keys: loop over pages()")
         return iter(self.items)
 
 
@@ -88,9 +105,6 @@ class ChildrenResult:
     revision: int
     more: bool
     items: list[Child]
-
-    def __iter__(self) -> Iterator[Child]:
-        return iter(self.items)
 
 
 class TreeDeleted(NamedTuple):
@@ -350,6 +364,18 @@ def decode_range(result: list[Any]) -> RangeResult:
         if type(revision) is type(count) is int and 0 <= revision | count <= MAX_INTEGER:
             return RangeResult(revision, count, bool(more), _key_values(items))
     raise MalformedFrame("a range has revision, count, whether there is more, and the key-values")
+
+
+def range_decoder(limit: int) -> Callable[[list[Any]], RangeResult]:
+    """Returns the decoder for a range that was asked for with this limit."""
+    return partial(_decode_page, limit) if limit else decode_range
+
+
+def _decode_page(limit: int, result: list[Any]) -> RangeResult:
+    found = decode_range(result)
+    if len(found.items) == limit:
+        found._mark_as_page()
+    return found
 
 
 def decode_children(result: list[Any]) -> ChildrenResult:

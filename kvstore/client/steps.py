@@ -14,6 +14,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
+    from kvstore.client.arguments import Seconds
     from kvstore.client.ops.call import Call
     from kvstore.client.results import WatchBatch
 
@@ -25,7 +26,7 @@ class Ask(NamedTuple):
     """Makes a call that has its own timeout. The outcome is the call's result."""
 
     call: Call
-    timeout_seconds: float | None  # None: that of the client
+    timeout_seconds: Seconds | None  # None: that of the client
 
 
 class Begin(NamedTuple):

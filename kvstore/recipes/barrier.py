@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.faces import Face, both_faces
 from kvstore.client.locks.contenders import contends, find_all
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
@@ -22,7 +23,7 @@ class Barrier(Party[Face]):
     """
 
     @both_faces
-    def wait(self, *, wait_seconds: float = float("inf")) -> Steps[bool]:
+    def wait(self, *, wait_seconds: Seconds = float("inf")) -> Steps[bool]:
         """Waits until nobody holds the barrier. Returns False if it is still closed after `wait_seconds`."""
         deadline = Deadline(self._client, wait_seconds)
         latest = Operation.prefix(

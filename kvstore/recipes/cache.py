@@ -20,7 +20,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
-from kvstore.client.arguments import check_function, check_seconds
+from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
 from kvstore.client.faces import Face, both_faces
 from kvstore.client.fork import OfOneProcess, resumers_of
@@ -184,14 +184,14 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
 
     @both_faces
     def wait_for(
-        self, what: str | bytes | Callable[[Cache[Face]], Any], *, timeout_seconds: float = float("inf")
+        self, what: str | bytes | Callable[[Cache[Face]], Any], *, timeout_seconds: Seconds = float("inf")
     ) -> Steps[Any]:
         """Waits until a name exists, and returns its value. Returns None on timeout.
 
         `what` may also be a function. It is called with the cache after each change, until it returns a true
         value. Its last result is returned, even on timeout.
         """
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         look = partial(what, self) if callable(what) else partial(self.get, what)
         found = None
 
@@ -204,9 +204,9 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         return found
 
     @both_faces
-    def catch_up(self, *, timeout_seconds: float = float("inf")) -> Steps[bool]:
+    def catch_up(self, *, timeout_seconds: Seconds = float("inf")) -> Steps[bool]:
         """Waits until all that was written before this call is in the cache. Returns False on timeout."""
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         ends_at = monotonic() + timeout_seconds
         wanted = yield from self._ask_revision(None)
         if self._watch is not None and self._revision < wanted:
@@ -480,7 +480,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         if self._asked is not None and self._revision >= self._asked[1]:
             self._fresh_at, self._asked = self._asked[0], None
 
-    def _ask_revision(self, timeout_seconds: float | None) -> Steps[int]:
+    def _ask_revision(self, timeout_seconds: Seconds | None) -> Steps[int]:
         one = Operation.prefix(self._prefix, limit=1, keys_only=True)
         revision: int = (yield Ask(transaction_call(Tree((), (one,))), timeout_seconds)).revision
         return revision

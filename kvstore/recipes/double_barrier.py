@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.faces import Face
 from kvstore.client.locks.contenders import contends, find_all
@@ -55,8 +55,8 @@ class DoubleBarrier(Holding[Face]):
         name: str | bytes,
         size: int,
         *,
-        ttl_seconds: float = 10.0,
-        wait_seconds: float = float("inf"),
+        ttl_seconds: Seconds = 10.0,
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, Never, overload
 
-from kvstore.client.arguments import check_function, check_seconds
+from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.blocking import locks as blocking
 from kvstore.client.faces import Entering, Face
 from kvstore.client.fork import OfOneProcess
@@ -44,13 +44,13 @@ class Holding(Recipe[Face]):
         client: Face,
         name: str | bytes,
         *,
-        ttl_seconds: float = 10.0,
-        wait_seconds: float = float("inf"),
+        ttl_seconds: Seconds = 10.0,
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name)
-        check_seconds("ttl_seconds", ttl_seconds)
-        check_seconds("wait_seconds", wait_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
+        wait_seconds = to_seconds("wait_seconds", wait_seconds)
         check_function("on_lost", on_lost, may_be_awaited=is_awaited(client))
         self._options: dict[str, Any] = {
             "ttl_seconds": ttl_seconds,
@@ -66,6 +66,9 @@ class Holding(Recipe[Face]):
     def _new(self) -> Any:
         """Returns a lock for one holder, which is not acquired yet."""
         return new_lock(self._client, *self._places(), kind=self._kind, **self._options)
+
+    @overload
+    def acquire(self: Holding[Never]) -> Any: ...
 
     @overload
     def acquire(self: Holding[Client]) -> Lock: ...

@@ -15,7 +15,7 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.arguments import Seconds, check_function, to_seconds, wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.locks.contenders import find_all
@@ -45,9 +45,9 @@ _NUMBER: Final = re.compile(rb"0|[1-9][0-9]{0,3}")
 class Partitioner(Recipe[Face]):
     """Shares the partitions 0 to `count - 1` among its members. All members must pass the same count."""
 
-    def __init__(self, client: Face, name: str | bytes, count: int, *, ttl_seconds: float = 10.0) -> None:
+    def __init__(self, client: Face, name: str | bytes, count: int, *, ttl_seconds: Seconds = 10.0) -> None:
         super().__init__(client, name)
-        check_seconds("ttl_seconds", ttl_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         if type(count) is not int or not 0 < count <= MOST_PARTITIONS:
             raise ValueError(wrong("count", count, f"a whole number from 1 to {MOST_PARTITIONS}"))
         self._count = count
@@ -100,7 +100,7 @@ class Share(Held[Face]):
         self._told: dict[int, int] = {}  # what partitions() last returned
 
     @both_faces
-    def partitions(self, *, wait_seconds: float = 0.0) -> Steps[dict[int, int]]:
+    def partitions(self, *, wait_seconds: Seconds = 0.0) -> Steps[dict[int, int]]:
         """Returns the numbers of this member's partitions, with a fencing token for each.
 
         Call it between two pieces of work: it gives up partitions that are due to other members. It waits for

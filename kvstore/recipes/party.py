@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.faces import Face, both_faces
 from kvstore.client.locks.contenders import find_all
 from kvstore.client.locks.queue import Place, PlaceMaker
@@ -36,7 +37,7 @@ class Party(Holding[Face]):
         name: str | bytes,
         *,
         value: str | bytes = b"",
-        ttl_seconds: float = 10.0,
+        ttl_seconds: Seconds = 10.0,
         on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, on_lost=on_lost)

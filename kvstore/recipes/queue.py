@@ -18,7 +18,7 @@ from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.arguments import Seconds, check_function, to_seconds, wrong
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.locks.queue import KeptLease, Place
@@ -77,16 +77,16 @@ class Queue(Recipe[Face]):
         client: Face,
         name: str | bytes,
         *,
-        ttl_seconds: float = 10.0,
-        retry_seconds: float = 1.0,
-        max_retry_seconds: float = 300.0,
+        ttl_seconds: Seconds = 10.0,
+        retry_seconds: Seconds = 1.0,
+        max_retry_seconds: Seconds = 300.0,
         max_attempts: int | None = None,
-        max_seconds: float | None = None,
+        max_seconds: Seconds | None = None,
     ) -> None:
         super().__init__(client, name)
-        check_seconds("ttl_seconds", ttl_seconds)
-        _check_wait("retry_seconds", retry_seconds)
-        _check_wait("max_retry_seconds", max_retry_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
+        retry_seconds = _to_wait("retry_seconds", retry_seconds)
+        max_retry_seconds = _to_wait("max_retry_seconds", max_retry_seconds)
         if max_attempts is not None and (type(max_attempts) is not int or max_attempts < 1):
             raise ValueError(wrong("max_attempts", max_attempts, "a whole number from 1 on, or None"))
         self._ttl_seconds = ttl_seconds
@@ -102,7 +102,9 @@ class Queue(Recipe[Face]):
         return Queue(self._client, self._places.dead, ttl_seconds=self._ttl_seconds)
 
     @both_faces
-    def put(self, *values: str | bytes, priority: int = 100, delay_seconds: float = 0.0) -> Steps[list[str]]:
+    def put(
+        self, *values: str | bytes, priority: int = 100, delay_seconds: Seconds = 0.0
+    ) -> Steps[list[str]]:
         """Adds a job for each value, all or none, and returns their ids.
 
         Jobs with a lower `priority`, from 0 to 999, come first.
@@ -111,7 +113,7 @@ class Queue(Recipe[Face]):
         """
         if type(priority) is not int or not 0 <= priority <= MOST_PRIORITY:
             raise ValueError(wrong("priority", priority, f"a whole number from 0 to {MOST_PRIORITY}"))
-        _check_wait("delay_seconds", delay_seconds)
+        delay_seconds = _to_wait("delay_seconds", delay_seconds)
         must_move = delay_seconds or self._max_attempts < math.inf  # otherwise the limit is that of 0.2
         for size_bytes in (len(kv.to_bytes(value, "value")) for value in values):
             if must_move and size_bytes > MOST_JOB_BYTES:  # it would block the queue
@@ -151,7 +153,7 @@ class Queue(Recipe[Face]):
 
     @enterable
     def take(
-        self, *, wait_seconds: float = float("inf"), on_lost: Callable[[], object] | None = None
+        self, *, wait_seconds: Seconds = float("inf"), on_lost: Callable[[], object] | None = None
     ) -> Steps[Job[Face]]:
         """Waits for a free job, and claims it. Raises QueueEmpty after `wait_seconds`.
 
@@ -188,10 +190,11 @@ class Queue(Recipe[Face]):
         return min(self._max_retry_seconds, self._retry_seconds * 2.0 ** min(attempt - 1, 64))
 
 
-def _check_wait(name: str, seconds: float) -> None:
-    check_seconds(name, seconds)
+def _to_wait(name: str, given: Seconds) -> float:
+    seconds = to_seconds(name, given)
     if not 0 <= seconds <= FOREVER:
         raise ValueError(wrong(name, seconds, f"a number of seconds from 0 to {FOREVER:.0f}"))
+    return seconds
 
 
 class Job(Held[Face]):

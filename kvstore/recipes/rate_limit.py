@@ -16,7 +16,7 @@ from bisect import bisect, insort
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.faces import Face, both_faces
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
@@ -56,34 +56,34 @@ class RateLimit(Recipe[Face]):
         client: Face,
         name: str | bytes,
         limit: int,
-        seconds: float = 1.0,
+        seconds: Seconds = 1.0,
         *,
-        wait_seconds: float = math.inf,
+        wait_seconds: Seconds = math.inf,
     ) -> None:
         super().__init__(client, name)
-        check_seconds("wait_seconds", wait_seconds)
+        wait_seconds = to_seconds("wait_seconds", wait_seconds)
         self._wait_seconds = wait_seconds
         if type(limit) is not int or not 0 < limit <= MOST_TURNS:
             raise ValueError(wrong("limit", limit, f"a whole number from 1 to {MOST_TURNS}"))
-        check_seconds("seconds", seconds)
+        seconds = to_seconds("seconds", seconds)
         if not 0.001 <= seconds < math.inf:
             raise ValueError(wrong("seconds", seconds, "0.001 or more"))
         self._limit = limit
         self._period_ms = math.ceil(seconds * 1000)
 
     @both_faces
-    def acquire(self, *, wait_seconds: float | None = None) -> Steps[bool]:
+    def acquire(self, *, wait_seconds: Seconds | None = None) -> Steps[bool]:
         """Waits for the caller's turn. Returns False at once if that would take longer than `wait_seconds`,
         by default those of the limit."""
         wait_seconds = self._wait_seconds if wait_seconds is None else wait_seconds
-        check_seconds("wait_seconds", wait_seconds)
+        wait_seconds = to_seconds("wait_seconds", wait_seconds)
         return (yield from self._take_turn(wait_seconds))
 
     def _enter(self) -> Steps[None]:
         if not (yield from self._take_turn(self._wait_seconds)):
             raise RateExceeded(self._name)
 
-    def _take_turn(self, wait_seconds: float = math.inf) -> Steps[bool]:
+    def _take_turn(self, wait_seconds: Seconds = math.inf) -> Steps[bool]:
         seen = yield from read(self._name)
         attempts = 0
         while True:

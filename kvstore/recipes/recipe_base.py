@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.faces import Face, OfFace
 from kvstore.client.ops import kv
 from kvstore.client.ops.atomic import pause_seconds
@@ -130,8 +130,8 @@ class Do(FaceStep):
 class Deadline:
     """How long a method may still wait. An outage of the cluster does not end the wait earlier."""
 
-    def __init__(self, client: Any, wait_seconds: float) -> None:
-        check_seconds("wait_seconds", wait_seconds)
+    def __init__(self, client: Any, wait_seconds: Seconds) -> None:
+        wait_seconds = to_seconds("wait_seconds", wait_seconds)
         self._timeout_seconds: float = client.lowlevel.timeout_seconds
         self._until = time.monotonic() + min(wait_seconds, FOREVER)
 

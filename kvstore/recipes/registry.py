@@ -25,7 +25,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.client.arguments import check_function, check_seconds, wrong
+from kvstore.client.arguments import Seconds, check_function, to_seconds, wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.fork import OfOneProcess, notice_fork, register
@@ -53,9 +53,9 @@ AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to register, after a
 class Registry(Recipe[Face]):
     """Services below the key `name`. An instance whose client dies is gone after `ttl_seconds`."""
 
-    def __init__(self, client: Face, name: str | bytes, *, ttl_seconds: float = 10.0) -> None:
+    def __init__(self, client: Face, name: str | bytes, *, ttl_seconds: Seconds = 10.0) -> None:
         super().__init__(client, name)
-        check_seconds("ttl_seconds", ttl_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         self._ttl_seconds = ttl_seconds
 
     @enterable

@@ -22,8 +22,9 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, Literal, TypeVar
 from weakref import WeakSet
+from zoneinfo import ZoneInfo
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.errors import ClusterMismatch, KeyRefused, NotHeld, RevisionWentBack
 from kvstore.client.faces import Face, both_faces, enterable
 from kvstore.client.fork import OfOneProcess, register
@@ -76,26 +77,28 @@ class Schedule(Recipe[Face], OfOneProcess):
         name: str | bytes,
         when: str | float | timedelta,
         *,
-        zone: str = "UTC",
+        zone: str | ZoneInfo = "UTC",
         missed: Literal["latest", "all", "skip"] = "latest",
         overlap: Literal["wait", "skip", "allow"] = "wait",
         died: Literal["skip", "retry"] = "skip",
-        grace_seconds: float = 60.0,
-        ttl_seconds: float = 10.0,
-        max_seconds: float | None = None,
-        exit_seconds: float = 10.0,
+        grace_seconds: Seconds = 60.0,
+        ttl_seconds: Seconds = 10.0,
+        max_seconds: Seconds | None = None,
+        exit_seconds: Seconds = 10.0,
         worker: str = "",
     ) -> None:
         super().__init__(client, job_path(name))
+        grace_seconds = to_seconds("grace_seconds", grace_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         for option, seconds in ("grace_seconds", grace_seconds), ("ttl_seconds", ttl_seconds):
-            check_seconds(option, seconds)
             if not 0 < seconds <= MOST_SECONDS:
                 raise ValueError(wrong(option, seconds, f"more than 0, up to {MOST_SECONDS}"))
-        check_seconds("exit_seconds", exit_seconds)
+        exit_seconds = to_seconds("exit_seconds", exit_seconds)
         if not 0 <= exit_seconds <= MOST_SECONDS:
             raise ValueError(wrong("exit_seconds", exit_seconds, f"from 0 to {MOST_SECONDS}"))
         if not isinstance(worker, str):
             raise TypeError(wrong("worker", worker, "a str"))
+        zone = zone.key if isinstance(zone, ZoneInfo) else zone
         timetable = Timetable(when, zone)
         for doubt in timetable.doubts:
             client_log().warning("event=schedule_doubtful job=%r reason=%r", self._name, doubt)
@@ -213,7 +216,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         self._begin(call, run)
 
     @both_faces
-    def stop(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
+    def stop(self, *, wait_seconds: Seconds = math.inf) -> Steps[bool]:
         """Claims no further runs, and waits for those that have begun. Returns False if they still run after
         `wait_seconds`."""
         deadline = Deadline(self._client, wait_seconds)
@@ -222,7 +225,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         return (yield from self._bell.wait_until(self._has_ended, deadline.left))
 
     @both_faces
-    def wait(self, *, wait_seconds: float = math.inf) -> Steps[bool]:
+    def wait(self, *, wait_seconds: Seconds = math.inf) -> Steps[bool]:
         """Waits until the schedule is stopped or its client is closed. Returns False after `wait_seconds`.
 
         Raises ClusterMismatch if the cluster was restored from a backup, which needs a new client.

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.errors import NotHeld
 from kvstore.client.faces import Face
 from kvstore.client.locks.queue import KeptLease, Place, PlaceMaker
@@ -41,8 +41,8 @@ class Semaphore(Holding[Face]):
         name: str | bytes,
         size: int,
         *,
-        ttl_seconds: float = 10.0,
-        wait_seconds: float = float("inf"),
+        ttl_seconds: Seconds = 10.0,
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> None:
         super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)

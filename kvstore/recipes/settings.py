@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, overload
 
-from kvstore.client.arguments import check_function, wrong
+from kvstore.client.arguments import Seconds, check_function, wrong
 from kvstore.client.faces import Face
 from kvstore.client.history.log import log_steps
 from kvstore.client.history.spans import Keys
@@ -119,14 +119,14 @@ class Settings(Generic[Face, Model]):
         return self._cache.age_seconds()
 
     @overload
-    def catch_up(self: Settings[Client, Model], *, timeout_seconds: float = ...) -> bool: ...
+    def catch_up(self: Settings[Client, Model], *, timeout_seconds: Seconds = ...) -> bool: ...
 
     @overload
     def catch_up(
-        self: Settings[AsyncClient, Model], *, timeout_seconds: float = ...
+        self: Settings[AsyncClient, Model], *, timeout_seconds: Seconds = ...
     ) -> Coroutine[Any, Any, bool]: ...
 
-    def catch_up(self: Any, *, timeout_seconds: float = float("inf")) -> Any:
+    def catch_up(self: Any, *, timeout_seconds: Seconds = float("inf")) -> Any:
         """Waits until all that was written before this call has been seen. Returns False on timeout."""
         return self._cache.catch_up(timeout_seconds=timeout_seconds)
 

@@ -11,16 +11,16 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.steps import Steps
 from kvstore.recipes.background_steps import Background, Bell
 
 
-def checked_limit(max_seconds: float | None) -> float:
+def checked_limit(max_seconds: Seconds | None) -> float:
     """Returns the option `max_seconds` as a number, which is infinite if there is no limit."""
     if max_seconds is None:
         return math.inf
-    check_seconds("max_seconds", max_seconds)
+    max_seconds = to_seconds("max_seconds", max_seconds)
     if not max_seconds > 0:
         raise ValueError(wrong("max_seconds", max_seconds, "more than 0, or None"))
     return max_seconds

@@ -40,7 +40,7 @@ class Timetable:
             self.text = " ".join(when.split())
             if len(self.text) > _MOST_CHARACTERS:
                 raise ValueError(f"a schedule has at most {_MOST_CHARACTERS} characters")
-            if every := _EVERY.fullmatch(self.text):
+            if every := _EVERY.fullmatch(self.text) or _EVERY.fullmatch(f"@every {self.text}"):
                 parts = re.findall(r"([0-9.]+)([a-z]+)", every[1])
                 seconds = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts)
                 self._set_interval(seconds, is_local=bool(every[2]))

@@ -143,7 +143,7 @@ def test_the_body_of_async_with_is_cancelled_when_the_place_is_lost(cluster):
 
 
 def test_the_options_are_checked_when_the_recipe_is_made(client):
-    for wrong in ({"ttl_seconds": "10"}, {"wait_seconds": None}, {"on_lost": 5}):
+    for wrong in ({"ttl_seconds": [10]}, {"wait_seconds": None}, {"on_lost": 5}):
         with pytest.raises(TypeError):
             WriteLock(client, "/lock", **wrong)
     for size in (0, -1, 1.5, True, 10_001):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from asyncio import create_task
+from datetime import timedelta
 from typing import assert_type
 
-from kvstore.client import AsyncClient, AsyncLock, Client, KeyValue, Limits, Lock, Plan
+from kvstore.client import AsyncClient, AsyncLeadership, AsyncLock, Client, KeyValue, Limits, Lock, Plan
 from kvstore.client.aio.client import AsyncAttempt
 from kvstore.recipes import Cache, Counter, Job, Partitioner, Queue, ReadLock, Registry
 
@@ -55,6 +57,35 @@ async def awaited(client: AsyncClient) -> None:
     assert_type(await client.history.plan_undo(5), Plan)
     assert_type(await (await client.history.as_of(5)).get("/n"), KeyValue | None)
     assert_type(await client.users.limits(), dict[str, Limits])
+
+
+async def entered(client: AsyncClient) -> None:
+    async with Queue(client, "/jobs").take(wait_seconds="5m") as job:
+        assert_type(job, Job[AsyncClient])
+    async with client.election("/chief", ttl_seconds=timedelta(minutes=1)).campaign("me") as leadership:
+        assert_type(leadership, AsyncLeadership)
+    async with Partitioner(client, "/shards", 16).join() as share:
+        assert_type(await share.partitions(), dict[int, int])
+    async with Registry(client, "/services").register("web", "h:80"), ReadLock(client, "/lock").acquire():
+        assert_type([item.key for item in await client.prefix("/")], list[bytes])
+    assert_type(await create_task(Queue(client, "/jobs").take()), Job[AsyncClient])
+
+
+async def plain_awaited(jobs: Queue, lock: ReadLock, cache: Cache) -> int:
+    """A plain annotation serves both clients."""
+    await plain_awaited(Queue(AsyncClient(), "/jobs"), lock, cache)
+    async with lock, cache, jobs.take() as job:
+        await job.done()
+    await (await lock.acquire()).release()
+    return int(await jobs.length())
+
+
+def plain_blocking(jobs: Queue, lock: ReadLock, cache: Cache) -> int:
+    plain_blocking(Queue(Client(), "/jobs"), lock, cache)
+    with lock, cache, jobs.take() as job:
+        job.done()
+    lock.acquire().release()
+    return int(jobs.length())
 
 
 async def replace(store: AsyncAttempt) -> int:

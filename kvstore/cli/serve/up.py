@@ -251,8 +251,9 @@ class _Nodes:
 
     def await_service(self) -> None:
         """Waits until the cluster answers. Raises an error if no majority is left, or after a while."""
-        from kvstore.client import Client
+        from kvstore.client import Client, logger
 
+        logger.losses_need_handler = True
         until = time.monotonic() + SERVE_SECONDS
         keys = self._cluster.root_keys_file if self._cluster.is_encrypted else ""
         with Client(self._cluster.endpoints, keys=keys) as client:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.leases import AsyncLeaseKeeper
+from kvstore.client.arguments import Seconds
 from kvstore.client.ops.call import ABOUT_NODES, Call
 from kvstore.protocol.users import user_tag_of as user_tag_of
 
@@ -26,7 +27,7 @@ class ActingClient(AsyncClient):
         self.__dict__ = client.__dict__
         self._mark = user_tag_of(number)
 
-    def _submit(self, call: Call, timeout_seconds: float | None) -> None:
+    def _submit(self, call: Call, timeout_seconds: Seconds | None) -> None:
         if call.kind not in ABOUT_NODES:
             call.mark = self._mark
         super()._submit(call, timeout_seconds)

@@ -20,7 +20,7 @@ from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
 from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester, StateListener
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncStampedWatch, AsyncWatch
-from kvstore.client.arguments import check_function
+from kvstore.client.arguments import Seconds, check_function
 from kvstore.client.callbacks import await_later
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
@@ -94,7 +94,7 @@ class AsyncClient(AsyncRequester):
         self,
         endpoints: str | Sequence[str] | None = None,
         *,
-        timeout_seconds: float = 5.0,
+        timeout_seconds: Seconds = 5.0,
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
         reads: kv.Reads = "leader",
@@ -141,11 +141,11 @@ class AsyncClient(AsyncRequester):
         *,
         previous: bool = False,
         lease: int | AnyLease = 0,
-        ttl_seconds: float | None = None,
+        ttl_seconds: Seconds | None = None,
         ignore_value: bool = False,
         ignore_lease: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[PutResult]:
         """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
         if ttl_seconds is not None:
@@ -166,7 +166,7 @@ class AsyncClient(AsyncRequester):
             return self._write(call, message, timeout_seconds)
         return self._ask(call, timeout_seconds)
 
-    def _write(self, call: Call, message: str, timeout_seconds: float | None) -> asyncio.Future[Any]:
+    def _write(self, call: Call, message: str, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         if not message:
             return self._ask(call, timeout_seconds)
         begun = self._ask(noted(call, message), timeout_seconds)  # now, so that writes stay in their order
@@ -179,7 +179,7 @@ class AsyncClient(AsyncRequester):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[KeyValue | None]:
         """Returns the key, or None if it does not exist. See Client.get()."""
         return self._ask(kv.get_call(key, consistency, revision), timeout_seconds)
@@ -194,7 +194,7 @@ class AsyncClient(AsyncRequester):
         keys_only: bool = False,
         count_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> asyncio.Future[RangeResult]:
         """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
@@ -222,7 +222,7 @@ class AsyncClient(AsyncRequester):
         keys_only: bool = False,
         count_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> asyncio.Future[RangeResult]:
         """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
@@ -245,7 +245,7 @@ class AsyncClient(AsyncRequester):
         revision: int = 0,
         keys_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> AsyncIterator[RangeResult]:
         """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
@@ -268,7 +268,7 @@ class AsyncClient(AsyncRequester):
         *,
         previous: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[DeleteResult]:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = kv.delete_call(*kv.one_key(key), previous)
@@ -280,20 +280,20 @@ class AsyncClient(AsyncRequester):
         *,
         previous: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[DeleteResult]:
         """Deletes all keys that begin with `prefix`, in one revision. See Client.delete_prefix()."""
         call = kv.delete_call(*kv.key_prefix(prefix), previous)
         return self._write(call, message, timeout_seconds)
 
     def delete_all(
-        self, prefix: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+        self, prefix: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
         return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
 
     def compact(
-        self, revision: int, *, timeout_seconds: float | None = None
+        self, revision: int, *, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[CompactResult]:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
         return self._ask(kv.compact_call(revision), timeout_seconds)
@@ -303,7 +303,7 @@ class AsyncClient(AsyncRequester):
         return Txn(self._ask, write=self._write)
 
     async def atomically(
-        self, function: Function[Result], *, message: str = "", timeout_seconds: float | None = None
+        self, function: Function[Result], *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> Result:
         """Runs a coroutine function, and commits all its writes in one transaction.
 
@@ -338,7 +338,7 @@ class AsyncClient(AsyncRequester):
         start_after: str | bytes = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[ChildrenResult]:
         """Returns the names directly below a path, in order, with or without a value of their own.
 
@@ -356,7 +356,7 @@ class AsyncClient(AsyncRequester):
         *,
         limit: int = 100,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[Usage]:
         """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
         return self._running_loop().create_task(
@@ -371,7 +371,7 @@ class AsyncClient(AsyncRequester):
         revision: int = 0,
         keys_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> AsyncIterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
@@ -381,7 +381,7 @@ class AsyncClient(AsyncRequester):
                 yield item
 
     def delete_tree(
-        self, path: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+        self, path: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> Coroutine[Any, Any, TreeDeleted]:
         """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
         deleting = noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message)
@@ -403,7 +403,7 @@ class AsyncClient(AsyncRequester):
         stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> AsyncWatch:
         """Follows the changes of a key, of a prefix, or of the range from `key` up to but excluding `end`.
 
@@ -435,7 +435,7 @@ class AsyncClient(AsyncRequester):
         stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> AsyncWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
         watch = TreeWatch(
@@ -455,7 +455,7 @@ class AsyncClient(AsyncRequester):
     def _follow(
         self,
         watch: Watch,
-        timeout_seconds: float | None,
+        timeout_seconds: Seconds | None,
         on_batch: Callable[[WatchBatch], object] | None,
         on_end: Callable[[errors.AssentError], object] | None,
     ) -> AsyncWatch:
@@ -470,7 +470,7 @@ class AsyncClient(AsyncRequester):
         self,
         *,
         on_event: Callable[[ClusterEvent], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> AsyncClusterWatch:
         """Follows changes of the leader, the members and their health. See Client.watch_cluster()."""
         check_function("on_event", on_event)
@@ -481,11 +481,11 @@ class AsyncClient(AsyncRequester):
 
     def lease(
         self,
-        ttl_seconds: float,
+        ttl_seconds: Seconds,
         *,
         id: int = 0,
         on_lost: Callable[[], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> AsyncLease:
         """Returns a lease, which is granted once it is awaited or entered, and renewed in the background.
 
@@ -497,19 +497,19 @@ class AsyncClient(AsyncRequester):
         return AsyncLease(self, keeper, make_call, timeout_seconds, on_lost)
 
     def grant_lease(
-        self, ttl_seconds: float, *, id: int = 0, timeout_seconds: float | None = None
+        self, ttl_seconds: Seconds, *, id: int = 0, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[LeaseGranted]:
         """Grants a lease that only keep_alive() renews."""
         return self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
 
     def revoke_lease(
-        self, lease: int | AnyLease, *, timeout_seconds: float | None = None
+        self, lease: int | AnyLease, *, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[LeaseRevoked]:
         """Ends a lease, whoever holds it, and deletes all its keys."""
         return self._ask(lease_calls.revoke_call(lease), timeout_seconds)
 
     def keep_alive(
-        self, *leases: int | AnyLease, timeout_seconds: float | None = None
+        self, *leases: int | AnyLease, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[LeasesRenewed]:
         """Renews leases, once. The result has 0 for a lease that does not exist."""
         call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
@@ -521,14 +521,14 @@ class AsyncClient(AsyncRequester):
         *,
         keys: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[LeaseInfo]:
         """Returns how long a lease still lasts and how many keys it has, or with `keys` which ones."""
         call = lease_calls.lease_info_call(lease, consistency, keys=keys)
         return self._ask(call, timeout_seconds)
 
     def leases(
-        self, *, consistency: Consistency = "linearizable", timeout_seconds: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[LeaseList]:
         """Returns the ids of all leases of the cluster."""
         return self._ask(lease_calls.leases_call(consistency), timeout_seconds)
@@ -538,7 +538,7 @@ class AsyncClient(AsyncRequester):
         leases: Iterable[int] | None = None,
         *,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> asyncio.Future[dict[int, str]]:
         """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
 
@@ -552,8 +552,8 @@ class AsyncClient(AsyncRequester):
         self,
         name: str | bytes,
         *,
-        ttl_seconds: float = 10.0,
-        wait_seconds: float = float("inf"),
+        ttl_seconds: Seconds = 10.0,
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> AsyncLock:
         """Returns a lock, to be acquired by `async with` or by acquire().
@@ -565,7 +565,7 @@ class AsyncClient(AsyncRequester):
 
         return AsyncLock(self, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
 
-    def election(self, name: str | bytes, *, ttl_seconds: float = 10.0) -> AsyncElection:
+    def election(self, name: str | bytes, *, ttl_seconds: Seconds = 10.0) -> AsyncElection:
         """Returns an election: a lock whose holder, the leader, has a value that everybody can read."""
         from kvstore.client.aio.locks import AsyncElection
 
@@ -585,7 +585,7 @@ class AsyncClient(AsyncRequester):
     # -- nodes -----------------------------------------------------------------------------------------
 
     def status(
-        self, endpoint: str | None = None, *, timeout_seconds: float | None = None
+        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[NodeStatus]:
         """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
         call = kv.status_call()
@@ -594,7 +594,7 @@ class AsyncClient(AsyncRequester):
         return self._ask_node(endpoint, call, timeout_seconds)
 
     def metrics(
-        self, endpoint: str | None = None, *, timeout_seconds: float | None = None
+        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[dict[str, Any]]:
         """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
 
@@ -606,7 +606,7 @@ class AsyncClient(AsyncRequester):
         return self._ask_node(endpoint, call, timeout_seconds)
 
     async def status_all(
-        self, *, timeout_seconds: float = STATUS_ALL_SECONDS
+        self, *, timeout_seconds: Seconds = STATUS_ALL_SECONDS
     ) -> dict[str, NodeStatus | None]:
         """Returns the status of the node at each endpoint of this client, or None where no node answers.
 
@@ -618,7 +618,7 @@ class AsyncClient(AsyncRequester):
         return kv.all_statuses(endpoints, answers)
 
     def initialise(
-        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: float | None = None
+        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: Seconds | None = None
     ) -> asyncio.Future[Membership]:
         """Makes the waiting node at `endpoint` the first and only member of a new cluster.
 
@@ -705,17 +705,19 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
     """`AsyncClient.cluster`."""
 
     def __init__(self, client: AsyncClient) -> None:
-        def carry_out(steps: Steps[Membership], timeout_seconds: float | None) -> asyncio.Future[Membership]:
+        def carry_out(
+            steps: Steps[Membership], timeout_seconds: Seconds | None
+        ) -> asyncio.Future[Membership]:
             return asyncio.ensure_future(client.lowlevel.run(steps, timeout_seconds))
 
         super().__init__(client._ask, carry_out)
         self._client = client
 
-    async def clients(self, endpoint: str, *, timeout_seconds: float | None = None) -> NodeClients:
+    async def clients(self, endpoint: str, *, timeout_seconds: Seconds | None = None) -> NodeClients:
         """Returns who uses the node at `endpoint`. See Client.cluster.clients()."""
         return await self._client.lowlevel.run(clients_steps(endpoint), timeout_seconds)
 
-    async def busiest_paths(self, endpoint: str, *, timeout_seconds: float | None = None) -> list[PathLoad]:
+    async def busiest_paths(self, endpoint: str, *, timeout_seconds: Seconds | None = None) -> list[PathLoad]:
         """Returns the busiest paths of the node at `endpoint`. See Client.cluster.busiest_paths()."""
         return await self._client.lowlevel.run(paths_steps(endpoint), timeout_seconds)
 
@@ -726,7 +728,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
         endpoint: str | None = None,
         overwrite: bool = False,
         on_progress: Progress | None = None,
-        timeout_seconds: float = 5.0,
+        timeout_seconds: Seconds = 5.0,
     ) -> SavedSnapshot:
         """Writes all keys to a file. The event loop does the writing. See BlockingCluster.save_snapshot()."""
         from kvstore.client.ops.snapshot import save_steps, saving_to
@@ -745,7 +747,7 @@ class AsyncCluster(Cluster[asyncio.Future[Membership]]):
             return await client.lowlevel.run(steps)
 
     async def take_snapshot(
-        self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
+        self, endpoint: str, *, purge: bool = False, timeout_seconds: Seconds = 5.0
     ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now. See BlockingCluster.take_snapshot()."""
         from kvstore.client.ops.snapshot import take_steps

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import start_callback
 from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
 from kvstore.client.logger import client_log
@@ -36,7 +37,7 @@ class AsyncLease(BaseLease):
         client: AsyncClient,
         keeper: AsyncLeaseKeeper,
         make_call: Callable[[], Call],
-        timeout_seconds: float | None,
+        timeout_seconds: Seconds | None,
         on_lost: Callable[[], object] | None,
     ) -> None:
         super().__init__(keeper, on_lost)
@@ -71,7 +72,7 @@ class AsyncLease(BaseLease):
             revoking = self._client._ask(revoke_call(granting.result().id), None)
             revoking.add_done_callback(asyncio.Future.exception)  # the lease expires anyway
 
-    async def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
+    async def revoke(self, *, timeout_seconds: Seconds | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return await self._client.lowlevel.run(self._revoke(), timeout_seconds)
 

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvstore.client.arguments import check_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.callbacks import start_callback
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.faces import Entering
@@ -195,8 +195,8 @@ class AsyncLeadership(AsyncLock):
 class AsyncElection:
     """The asyncio version of Election."""
 
-    def __init__(self, client: AsyncClient, name: str | bytes, ttl_seconds: float) -> None:
-        check_seconds("ttl_seconds", ttl_seconds)
+    def __init__(self, client: AsyncClient, name: str | bytes, ttl_seconds: Seconds) -> None:
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         self._client = client
         self._name = queue.checked_name(name)
         self._ttl_seconds = ttl_seconds
@@ -208,7 +208,7 @@ class AsyncElection:
         self,
         value: str | bytes,
         *,
-        wait_seconds: float = float("inf"),
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> Entering[AsyncLeadership]:
         """Waits until this client leads, with `await` or `async with`. Others can read its `value`. The

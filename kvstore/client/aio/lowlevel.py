@@ -11,6 +11,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
@@ -55,11 +56,11 @@ class AsyncLowLevel:
 
     # -- for servers -----------------------------------------------------------------------------------
 
-    def ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
+    def ask(self, call: Call, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         """Sends any call soon, and returns a future of its result."""
         return self._client._ask(call, timeout_seconds)
 
-    def submit(self, call: Call, timeout_seconds: float | None) -> None:
+    def submit(self, call: Call, timeout_seconds: Seconds | None) -> None:
         """Like ask(), for a call that has a callback. If this raises, the callback is not called.
 
         It is not for a client of under(): the keys of the call stay as they are.
@@ -113,7 +114,7 @@ class AsyncLowLevel:
 
     # -- steps -----------------------------------------------------------------------------------------
 
-    async def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
+    async def run(self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
         try:
             step = next(steps)
@@ -128,7 +129,7 @@ class AsyncLowLevel:
             result: Result = end.value
             return result
 
-    async def _take(self, step: Step, timeout_seconds: float | None) -> Any:
+    async def _take(self, step: Step, timeout_seconds: Seconds | None) -> Any:
         client = self._client
         match step:
             case Call() if step.endpoint:

@@ -12,6 +12,7 @@ from typing import Any
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.watch import AsyncWatch
+from kvstore.client.arguments import Seconds
 from kvstore.client.engine.watches import Watch
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
@@ -36,7 +37,7 @@ class AsyncClientOfPart(AsyncClient):
         self._part = Part(path)
         self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
         self._checking: asyncio.Task[None] | None = None
-        self._waiting: list[tuple[Call, float | None, asyncio.Future[Any]]] = []  # for `_checking`
+        self._waiting: list[tuple[Call, Seconds | None, asyncio.Future[Any]]] = []  # for `_checking`
 
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A copy has its own connection, just like a copy of the underlying client."""
@@ -54,7 +55,7 @@ class AsyncClientOfPart(AsyncClient):
     async def close(self) -> None:
         await self._whole.close()
 
-    def _ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
+    def _ask(self, call: Call, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         call = self._part.whole(call)
         if not self._unchecked or not has_keys(call):
             return self._whole._ask(call, timeout_seconds)
@@ -62,7 +63,7 @@ class AsyncClientOfPart(AsyncClient):
         self._waiting.append((call, timeout_seconds, future))
         return future
 
-    def _check_path(self, consistency: Consistency, timeout_seconds: float | None) -> asyncio.Task[None]:
+    def _check_path(self, consistency: Consistency, timeout_seconds: Seconds | None) -> asyncio.Task[None]:
         """Begins the check of the path, unless it is under way."""
         loop = self._whole._running_loop()
         if self._checking is None or self._checking.get_loop() is not loop:
@@ -81,7 +82,7 @@ class AsyncClientOfPart(AsyncClient):
             answer = checking if self._unchecked else self._whole._ask(call, timeout_seconds)
             answer.add_done_callback(partial(_pass_on, future))
 
-    def _follow(self, watch: Watch, timeout_seconds: float | None, *functions: Any) -> AsyncWatch:
+    def _follow(self, watch: Watch, timeout_seconds: Seconds | None, *functions: Any) -> AsyncWatch:
         watch.move_to(self._part)
         following = self._whole._follow(watch, timeout_seconds, *functions)
         if self._unchecked:

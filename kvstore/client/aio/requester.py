@@ -13,10 +13,10 @@ import asyncio
 from asyncio import _get_running_loop
 from collections.abc import AsyncIterator, Callable, Sequence
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kvstore import errors
-from kvstore.client.arguments import check_seconds, wrong_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.callbacks import start_callback
 from kvstore.client.engine.credentials import Keys, read_keys
 from kvstore.client.engine.engine import Engine
@@ -41,14 +41,14 @@ class AsyncRequester:
     def __init__(
         self,
         endpoints: str | Sequence[str] | None,
-        timeout_seconds: float,
+        timeout_seconds: Seconds,
         max_outstanding: int,
         keys: Keys | None,
         reads: kv.Reads,
         name: str | None = None,
     ) -> None:
         self._name = name
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
         self._reads = kv.checked_reads(reads)
@@ -62,6 +62,11 @@ class AsyncRequester:
         self._begin_anew(kv.endpoint_list(endpoints, self._keys))
         self._resumers = Resumers()
         register(self)
+
+    def __repr__(self) -> str:
+        core = self._engine.core
+        state = "closed" if self._is_closed else core.state.value
+        return f"<{type(self).__name__} {','.join(core.links.configured)} {state}>"
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
@@ -119,7 +124,7 @@ class AsyncRequester:
             self._engine.watches.remind()
             self._pump_soon()
 
-    def _ask(self, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
+    def _ask(self, call: Call, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         """Sends a call soon, and returns a future of its result."""
         notice_fork()
         loop = self._loop
@@ -134,7 +139,7 @@ class AsyncRequester:
             future.set_exception(error)
         return future
 
-    def _submit(self, call: Call, timeout_seconds: float | None) -> None:
+    def _submit(self, call: Call, timeout_seconds: Seconds | None) -> None:
         """Queues a call, whose callback runs when it ends. If this raises, the call was not accepted."""
         if not self._is_pump_due:
             loop = self._running_loop()
@@ -142,16 +147,16 @@ class AsyncRequester:
             loop.call_soon(self._pump)
         now = monotonic()
         try:
-            call.deadline = now + (self._timeout_seconds if timeout_seconds is None else timeout_seconds)
-        except TypeError:
-            raise wrong_seconds("timeout_seconds", timeout_seconds) from None
+            call.deadline = now + (self._timeout_seconds if timeout_seconds is None else timeout_seconds)  # type: ignore[operator]
+        except TypeError:  # it is no number
+            call.deadline = now + to_seconds("timeout_seconds", cast(Seconds, timeout_seconds))
         self._engine.core.submit(call, now)
         self._unsent += 1
         if self._unsent == self._most_unsent:
             self._unsent = 0
             self._engine.core.flush(now)
 
-    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> asyncio.Future[Any]:
+    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         """Asks the node at this endpoint and no other."""
         self._running_loop()  # first, because a forked child gets other links
         now = monotonic()
@@ -163,7 +168,7 @@ class AsyncRequester:
         self._engine.core.pin(call, endpoint)
         return self._ask(call, timeout_seconds)
 
-    async def _pages_of(self, pager: Pager, timeout_seconds: float | None) -> AsyncIterator[RangeResult]:
+    async def _pages_of(self, pager: Pager, timeout_seconds: Seconds | None) -> AsyncIterator[RangeResult]:
         """Asks for each page when its reader wants it."""
         while (call := pager.next_call()) is not None:
             page: RangeResult = await self._ask(call, timeout_seconds)

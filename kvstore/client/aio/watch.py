@@ -19,7 +19,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kvstore import errors
-from kvstore.client.arguments import check_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log, log_callback
@@ -41,11 +41,11 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         self,
         client: AsyncClient,
         watch: Watch,
-        timeout_seconds: float,
+        timeout_seconds: Seconds,
         on_item: Callable[[Item], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
     ) -> None:
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         if on_item is not None:
             client._running_loop()  # raises without one, as nobody might await the watch later
         self._on_item = on_item
@@ -254,7 +254,7 @@ class AsyncStampedWatch(AsyncWatch):
         self,
         client: AsyncClient,
         watch: Watch,
-        timeout_seconds: float,
+        timeout_seconds: Seconds,
         on_batch: Callable[[WatchBatch], object] | None,
         on_end: Callable[[errors.AssentError], object] | None,
     ) -> None:
@@ -296,7 +296,7 @@ class AsyncClusterWatch(_Following[ClusterEvent]):
     def __init__(
         self,
         client: AsyncClient,
-        timeout_seconds: float,
+        timeout_seconds: Seconds,
         on_event: Callable[[ClusterEvent], object] | None = None,
     ) -> None:
         super().__init__(client, ClusterWatch(), timeout_seconds, on_event)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
 
 from kvstore import errors
-from kvstore.client.arguments import check_function
+from kvstore.client.arguments import Seconds, check_function
 from kvstore.client.blocking.leases import Lease, LeaseKeeper
 from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.blocking.requester import Requester, StateListener
@@ -87,7 +87,7 @@ class Client(Requester):
         self,
         endpoints: str | Sequence[str] | None = None,
         *,
-        timeout_seconds: float = 5.0,
+        timeout_seconds: Seconds = 5.0,
         max_outstanding: int = DEFAULT_MAX_OUTSTANDING,
         keys: Keys | None = None,
         reads: kv.Reads = "leader",
@@ -132,11 +132,11 @@ class Client(Requester):
         *,
         previous: bool = False,
         lease: int | AnyLease = 0,
-        ttl_seconds: float | None = None,
+        ttl_seconds: Seconds | None = None,
         ignore_value: bool = False,
         ignore_lease: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> PutResult:
         """Stores a value. With `previous`, the result includes the previous KeyValue.
 
@@ -165,7 +165,7 @@ class Client(Requester):
         )
         return result
 
-    def _write(self, call: Call, message: str, timeout_seconds: float | None) -> Any:
+    def _write(self, call: Call, message: str, timeout_seconds: Seconds | None) -> Any:
         if not message:
             return self._ask(call, timeout_seconds)
         return self.lowlevel.run(noted_steps(call, message), timeout_seconds)
@@ -176,7 +176,7 @@ class Client(Requester):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> KeyValue | None:
         """Returns the key, or None if it does not exist.
 
@@ -196,7 +196,7 @@ class Client(Requester):
         keys_only: bool = False,
         count_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> RangeResult:
         """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
@@ -228,7 +228,7 @@ class Client(Requester):
         keys_only: bool = False,
         count_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> RangeResult:
         """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
@@ -252,7 +252,7 @@ class Client(Requester):
         revision: int = 0,
         keys_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> Iterator[RangeResult]:
         """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
@@ -277,7 +277,7 @@ class Client(Requester):
         *,
         previous: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> DeleteResult:
         """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
         call = kv.delete_call(*kv.one_key(key), previous)
@@ -290,7 +290,7 @@ class Client(Requester):
         *,
         previous: bool = False,
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> DeleteResult:
         """Deletes all keys that begin with `prefix`, in one revision.
 
@@ -301,12 +301,12 @@ class Client(Requester):
         return result
 
     def delete_all(
-        self, prefix: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+        self, prefix: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> TreeDeleted:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
         return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
 
-    def compact(self, revision: int, *, timeout_seconds: float | None = None) -> CompactResult:
+    def compact(self, revision: int, *, timeout_seconds: Seconds | None = None) -> CompactResult:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
         result: CompactResult = self._ask(kv.compact_call(revision), timeout_seconds)
         return result
@@ -318,7 +318,7 @@ class Client(Requester):
         return Txn(self._ask, write=self._write)
 
     def atomically(
-        self, function: Function[Result], *, message: str = "", timeout_seconds: float | None = None
+        self, function: Function[Result], *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> Result:
         """Runs a function, and commits all its writes in one transaction. Returns its result.
 
@@ -359,7 +359,7 @@ class Client(Requester):
         start_after: str | bytes = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> ChildrenResult:
         """Returns the names directly below a path, in order, with or without a value of their own.
 
@@ -377,7 +377,7 @@ class Client(Requester):
         *,
         limit: int = 100,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Usage:
         """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
         return self.lowlevel.run(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
@@ -390,7 +390,7 @@ class Client(Requester):
         revision: int = 0,
         keys_only: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Iterator[KeyValue]:
         """Yields the key of the path, if it exists, and all keys below it, as of one revision."""
         pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
@@ -398,7 +398,7 @@ class Client(Requester):
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
 
     def delete_tree(
-        self, path: str | bytes, *, message: str = "", timeout_seconds: float | None = None
+        self, path: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> TreeDeleted:
         """Deletes the key of the path and all keys below it, in one revision.
 
@@ -426,7 +426,7 @@ class Client(Requester):
         stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> BlockingWatch:
         """Follows the changes of a key, of a prefix, or of the range from `key` up to but excluding `end`.
 
@@ -464,7 +464,7 @@ class Client(Requester):
         stamps: bool = False,
         on_batch: Callable[[WatchBatch], object] | None = None,
         on_end: Callable[[errors.AssentError], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> BlockingWatch:
         """Follows the key of the path and all keys below it. The options are those of watch()."""
         watch = TreeWatch(
@@ -482,7 +482,7 @@ class Client(Requester):
     def _follow(
         self,
         watch: Watch,
-        timeout_seconds: float | None,
+        timeout_seconds: Seconds | None,
         on_batch: Callable[[WatchBatch], object] | None,
         on_end: Callable[[errors.AssentError], object] | None,
     ) -> BlockingWatch:
@@ -498,7 +498,7 @@ class Client(Requester):
         self,
         *,
         on_event: Callable[[ClusterEvent], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> BlockingClusterWatch:
         """Follows changes of the leader, the members and their health.
 
@@ -517,11 +517,11 @@ class Client(Requester):
 
     def lease(
         self,
-        ttl_seconds: float,
+        ttl_seconds: Seconds,
         *,
         id: int = 0,
         on_lost: Callable[[], object] | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Lease:
         """Grants a lease, and renews it in the background until it is revoked, released or lost.
 
@@ -537,18 +537,18 @@ class Client(Requester):
         return Lease(self, keeper, granted, asked_at, on_lost)
 
     def grant_lease(
-        self, ttl_seconds: float, *, id: int = 0, timeout_seconds: float | None = None
+        self, ttl_seconds: Seconds, *, id: int = 0, timeout_seconds: Seconds | None = None
     ) -> LeaseGranted:
         """Grants a lease that only keep_alive() renews."""
         result: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
         return result
 
-    def revoke_lease(self, lease: int | AnyLease, *, timeout_seconds: float | None = None) -> LeaseRevoked:
+    def revoke_lease(self, lease: int | AnyLease, *, timeout_seconds: Seconds | None = None) -> LeaseRevoked:
         """Ends a lease, whoever holds it, and deletes all its keys."""
         result: LeaseRevoked = self._ask(lease_calls.revoke_call(lease), timeout_seconds)
         return result
 
-    def keep_alive(self, *leases: int | AnyLease, timeout_seconds: float | None = None) -> LeasesRenewed:
+    def keep_alive(self, *leases: int | AnyLease, timeout_seconds: Seconds | None = None) -> LeasesRenewed:
         """Renews leases, once. The result has 0 for a lease that does not exist."""
         call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
         result: LeasesRenewed = self._ask(call, timeout_seconds)
@@ -560,7 +560,7 @@ class Client(Requester):
         *,
         keys: bool = False,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> LeaseInfo:
         """Returns how long a lease still lasts and how many keys it has, or with `keys` which ones."""
         call = lease_calls.lease_info_call(lease, consistency, keys=keys)
@@ -568,7 +568,7 @@ class Client(Requester):
         return result
 
     def leases(
-        self, *, consistency: Consistency = "linearizable", timeout_seconds: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout_seconds: Seconds | None = None
     ) -> LeaseList:
         """Returns the ids of all leases of the cluster."""
         result: LeaseList = self._ask(lease_calls.leases_call(consistency), timeout_seconds)
@@ -579,7 +579,7 @@ class Client(Requester):
         leases: Iterable[int] | None = None,
         *,
         consistency: Consistency = "linearizable",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> dict[int, str]:
         """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
 
@@ -591,8 +591,8 @@ class Client(Requester):
         self,
         name: str | bytes,
         *,
-        ttl_seconds: float = 10.0,
-        wait_seconds: float = float("inf"),
+        ttl_seconds: Seconds = 10.0,
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> Lock:
         """Returns a lock, to be acquired by `with` or by acquire(). Clients get it in the order of asking.
@@ -605,7 +605,7 @@ class Client(Requester):
 
         return Lock(self, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
 
-    def election(self, name: str | bytes, *, ttl_seconds: float = 10.0) -> Election:
+    def election(self, name: str | bytes, *, ttl_seconds: Seconds = 10.0) -> Election:
         """Returns an election: a lock whose holder, the leader, has a value that everybody can read."""
         from kvstore.client.blocking.locks import Election
 
@@ -626,7 +626,7 @@ class Client(Requester):
 
     # -- nodes -----------------------------------------------------------------------------------------
 
-    def status(self, endpoint: str | None = None, *, timeout_seconds: float | None = None) -> NodeStatus:
+    def status(self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None) -> NodeStatus:
         """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
         call = kv.status_call()
         result: NodeStatus = (
@@ -636,7 +636,9 @@ class Client(Requester):
         )
         return result
 
-    def metrics(self, endpoint: str | None = None, *, timeout_seconds: float | None = None) -> dict[str, Any]:
+    def metrics(
+        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
+    ) -> dict[str, Any]:
         """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
 
         docs/protocol.md has the names, and the form of each value. A node of version 0.1.0 raises BadFrame.
@@ -649,7 +651,7 @@ class Client(Requester):
         )
         return result
 
-    def status_all(self, *, timeout_seconds: float = STATUS_ALL_SECONDS) -> dict[str, NodeStatus | None]:
+    def status_all(self, *, timeout_seconds: Seconds = STATUS_ALL_SECONDS) -> dict[str, NodeStatus | None]:
         """Returns the status of the node at each endpoint of this client, or None where no node answers.
 
         Raises KeyRefused if no node answers and some refused this client's keys.
@@ -664,7 +666,7 @@ class Client(Requester):
         return kv.all_statuses(endpoints, [call.error or call.value for call, _ in asked])
 
     def initialise(
-        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: float | None = None
+        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: Seconds | None = None
     ) -> Membership:
         """Makes the waiting node at `endpoint` the first and only member of a new cluster.
 

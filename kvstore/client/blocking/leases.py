@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import call_back
 from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
 from kvstore.client.logger import client_log
@@ -45,7 +46,7 @@ class Lease(BaseLease):
         self._client = client
         self._hold(granted, asked_at)
 
-    def revoke(self, *, timeout_seconds: float | None = None) -> LeaseRevoked:
+    def revoke(self, *, timeout_seconds: Seconds | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
         return self._client.lowlevel.run(self._revoke(), timeout_seconds)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
-from kvstore.client.arguments import check_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.callbacks import call_back
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.fork import notice_fork
@@ -147,8 +147,8 @@ class Leadership(Lock):
 class Election:
     """An election: of all clients that campaign under its name, the one that has waited longest leads."""
 
-    def __init__(self, client: Client, name: str | bytes, ttl_seconds: float) -> None:
-        check_seconds("ttl_seconds", ttl_seconds)
+    def __init__(self, client: Client, name: str | bytes, ttl_seconds: Seconds) -> None:
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         self._client = client
         self._name = queue.checked_name(name)
         self._ttl_seconds = ttl_seconds
@@ -160,7 +160,7 @@ class Election:
         self,
         value: str | bytes,
         *,
-        wait_seconds: float = float("inf"),
+        wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
     ) -> Leadership:
         """Waits until this client leads. Others can read its `value`. The options are those of

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
@@ -44,7 +45,7 @@ class LowLevel:
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
         return self._client._bare(path)
 
-    def run(self, steps: Steps[Result], timeout_seconds: float | None = None) -> Result:
+    def run(self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
         try:
             step = next(steps)
@@ -59,7 +60,7 @@ class LowLevel:
             result: Result = end.value
             return result
 
-    def _take(self, step: Step, timeout_seconds: float | None) -> Any:
+    def _take(self, step: Step, timeout_seconds: Seconds | None) -> Any:
         client = self._client
         match step:
             case Call() if step.endpoint:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.watch import BlockingWatch
 from kvstore.client.engine.watches import Watch
@@ -41,26 +42,26 @@ class ClientOfPart(Client):
     def _bare(self, path: str | bytes) -> bytes:
         return b""  # all keys of a part begin with a slash
 
-    def _ask(self, call: Call, timeout_seconds: float | None) -> Any:
+    def _ask(self, call: Call, timeout_seconds: Seconds | None) -> Any:
         call = self._part.whole(call)
         if self._unchecked and has_keys(call):
             self._check_path(consistency_of(call), timeout_seconds)
         return self._whole._ask(call, timeout_seconds)
 
-    def _check_path(self, consistency: Consistency, timeout_seconds: float | None) -> None:
+    def _check_path(self, consistency: Consistency, timeout_seconds: Seconds | None) -> None:
         self._whole.lowlevel.run(check(self._unchecked, consistency), timeout_seconds)
         self._unchecked = b""
 
-    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Any:
+    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> Any:
         return self._whole._ask_node(endpoint, self._part.whole(call), timeout_seconds)
 
-    def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Callable[[], Any]:
+    def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> Callable[[], Any]:
         return self._whole._begin_at_node(endpoint, self._part.whole(call), timeout_seconds)
 
     def _usable(self) -> Any:
         return self._whole._usable()
 
-    def _follow(self, watch: Watch, timeout_seconds: float | None, *functions: Any) -> BlockingWatch:
+    def _follow(self, watch: Watch, timeout_seconds: Seconds | None, *functions: Any) -> BlockingWatch:
         watch.move_to(self._part)
         self._check_path("linearizable", timeout_seconds)
         return self._whole._follow(watch, timeout_seconds, *functions)

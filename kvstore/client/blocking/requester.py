@@ -23,10 +23,10 @@ from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 
 from kvstore import errors
-from kvstore.client.arguments import check_seconds, wrong_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.blocking.waiting_threads import Waiter, WaitingThreads
 from kvstore.client.callbacks import call_back
 from kvstore.client.engine.credentials import Keys, read_keys
@@ -61,14 +61,14 @@ class Requester:
     def __init__(
         self,
         endpoints: str | Sequence[str] | None,
-        timeout_seconds: float,
+        timeout_seconds: Seconds,
         max_outstanding: int,
         keys: Keys | None,
         reads: kv.Reads,
         name: str | None = None,
     ) -> None:
         self._name = name
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         self._timeout_seconds = timeout_seconds
         self._max_outstanding = max_outstanding
         self._reads = kv.checked_reads(reads)
@@ -88,6 +88,11 @@ class Requester:
         # Whether this thread cannot enter the engine: it is there already, or the engine is the parent's.
         self._is_barred: Callable[[], bool] = self._lock._is_owned  # type: ignore[attr-defined]
         self._is_inherited = False  # by a forked child, which has not used it yet
+
+    def __repr__(self) -> str:
+        core = self._engine.core
+        state = "closed" if self._is_closed else core.state.value
+        return f"<{type(self).__name__} {','.join(core.links.configured)} {state}>"
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
@@ -166,7 +171,7 @@ class Requester:
         if self._is_closed:
             raise errors.ClientClosed(self._why_closed)
 
-    def _ask(self, call: Call, timeout_seconds: float | None) -> Any:
+    def _ask(self, call: Call, timeout_seconds: Seconds | None) -> Any:
         """Sends a call, waits, and returns its result or raises its error."""
         notice_fork()
         if self._is_barred():
@@ -183,12 +188,12 @@ class Requester:
         finally:
             call.error = None  # a raised error holds its callers' frames, and they hold the call
 
-    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Any:
+    def _ask_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> Any:
         """Asks the node at this endpoint and no other."""
         client = self._usable()
         return client._ask(client._pinned(endpoint, call), timeout_seconds)
 
-    def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: float | None) -> Callable[[], Any]:
+    def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> Callable[[], Any]:
         """Asks the node at this endpoint. Returns a function that waits for the answer."""
         client = self._usable()
         return partial(client._finish, *client._begin(client._pinned(endpoint, call), timeout_seconds))
@@ -198,14 +203,14 @@ class Requester:
             self._engine.core.pin(call, endpoint)
         return call
 
-    def _pages_of(self, pager: Pager, timeout_seconds: float | None) -> Iterator[RangeResult]:
+    def _pages_of(self, pager: Pager, timeout_seconds: Seconds | None) -> Iterator[RangeResult]:
         """Asks for each page when its reader wants it."""
         while (call := pager.next_call()) is not None:
             page: RangeResult = self._ask(call, timeout_seconds)
             pager.took(page)
             yield page
 
-    def _begin(self, call: Call, timeout_seconds: float | None) -> tuple[Call, Waiter]:
+    def _begin(self, call: Call, timeout_seconds: Seconds | None) -> tuple[Call, Waiter]:
         """Sends a call, and returns it with a waiter for its answer."""
         waiter = Waiter()
         call.callback = waiter.ready
@@ -214,9 +219,9 @@ class Requester:
                 self._check_usable()
             now = time.monotonic()
             try:
-                call.deadline = now + (self._timeout_seconds if timeout_seconds is None else timeout_seconds)
-            except TypeError:
-                raise wrong_seconds("timeout_seconds", timeout_seconds) from None
+                call.deadline = now + (self._timeout_seconds if timeout_seconds is None else timeout_seconds)  # type: ignore[operator]
+            except TypeError:  # it is no number
+                call.deadline = now + to_seconds("timeout_seconds", cast(Seconds, timeout_seconds))
             self._catch_up(now)
             self._engine.core.submit(call, now)
             self._send(now)

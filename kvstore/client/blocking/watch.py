@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Generic, Self, TypeAlias, TypeVar
 
 from kvstore import errors
-from kvstore.client.arguments import check_seconds, wrong_seconds
+from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.blocking.waiting_threads import Waiter
 from kvstore.client.callbacks import not_awaited
 from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
@@ -51,9 +51,9 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
     def _has_item(self) -> bool:
         """Whether _take() would return an item. Under the client's lock."""
 
-    def _establish(self, timeout_seconds: float) -> None:
+    def _establish(self, timeout_seconds: Seconds) -> None:
         client, watch = self._client, self._watch
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         deadline = time.monotonic() + timeout_seconds
         with client._lock:
             client._check_usable()
@@ -154,14 +154,14 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
                 return
             yield item
 
-    def next(self, timeout_seconds: float = float("inf")) -> Item | None:
+    def next(self, timeout_seconds: Seconds = float("inf")) -> Item | None:
         """Waits for the next item. Returns None if none came in time, or if the watch was cancelled."""
         client, watch = self._client, self._watch
         now = time.monotonic()
         try:
-            deadline = now + timeout_seconds
-        except TypeError:
-            raise wrong_seconds("timeout_seconds", timeout_seconds) from None
+            deadline = now + timeout_seconds  # type: ignore[operator]
+        except TypeError:  # it is no number
+            deadline = now + to_seconds("timeout_seconds", timeout_seconds)
         self._check_process()
         self._check_thread()
         with client._lock:
@@ -247,9 +247,9 @@ class StampedWatch(BlockingWatch):
     def _take(self) -> WatchBatch | None:
         return self._watch.queue[0] if self._watch.queue else None
 
-    def next(self, timeout_seconds: float = float("inf")) -> WatchBatch | None:
+    def next(self, timeout_seconds: Seconds = float("inf")) -> WatchBatch | None:
         client, watch = self._client, self._watch
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         deadline = time.monotonic() + timeout_seconds
         has_asked = False
         while super().next(max(0.0, deadline - time.monotonic())) is not None:

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from math import ceil
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.faces import Face, OfFace, both_faces
 from kvstore.client.history import undo
 from kvstore.client.history.log import log_steps
@@ -64,7 +64,7 @@ class History(OfFace[Face], Generic[Face, View]):
     """
 
     def __init__(
-        self, carry_out: Callable[[Steps[Any], float | None], Any], bare: Callable[[str | bytes], bytes]
+        self, carry_out: Callable[[Steps[Any], Seconds | None], Any], bare: Callable[[str | bytes], bytes]
     ) -> None:
         self._carry_out = carry_out
         self._bare = bare
@@ -90,7 +90,7 @@ class History(OfFace[Face], Generic[Face, View]):
         user: str | None = None,
         limit: int = 100,
         values: bool = True,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Log]:
         """Returns the last `limit` revisions that changed a path, the newest first. A `limit` of 0 is none.
 
@@ -113,7 +113,7 @@ class History(OfFace[Face], Generic[Face, View]):
         path: str | bytes = "/",
         *,
         match: Match = "tree",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[int]:
         """Returns a revision at which the path was as at that time. Raises Compacted if that is not known."""
         if not isinstance(time, datetime):
@@ -128,7 +128,7 @@ class History(OfFace[Face], Generic[Face, View]):
         path: str | bytes = "/",
         *,
         match: Match = "tree",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[View]:
         """Returns a view of the path as it was, with get(), children(), walk() and prefix()."""
         check_when("when", when)
@@ -146,7 +146,7 @@ class History(OfFace[Face], Generic[Face, View]):
         end: When | None = None,
         *,
         match: Match = "tree",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[list[KeyChange]]:
         """Returns the keys that were created, deleted or got another value from `start` to `end`, or now."""
         check_when("start", start)
@@ -156,7 +156,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     @both_faces
     def stamps(
-        self, records: Iterable[KeyValue | Event], *, timeout_seconds: float | None = None
+        self, records: Iterable[KeyValue | Event], *, timeout_seconds: Seconds | None = None
     ) -> Steps[list[Stamp | None]]:
         """Returns the stamp of each record or event, in their order, or None where none is known."""
         versions = []
@@ -170,7 +170,12 @@ class History(OfFace[Face], Generic[Face, View]):
 
     @both_faces
     def plan_undo(
-        self, revision: int, *, force: bool = False, jobs: bool = False, timeout_seconds: float | None = None
+        self,
+        revision: int,
+        *,
+        force: bool = False,
+        jobs: bool = False,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Plan]:
         """Returns the writes that take one revision back. Keys that were changed since need `force`.
 
@@ -187,7 +192,7 @@ class History(OfFace[Face], Generic[Face, View]):
         *,
         match: Match = "tree",
         jobs: bool = False,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Plan]:
         """Returns the writes that make a path as it was, whoever has changed it since."""
         check_when("when", when)
@@ -202,7 +207,7 @@ class History(OfFace[Face], Generic[Face, View]):
         *,
         match: Match = "tree",
         jobs: bool = False,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Plan]:
         """Returns the writes that leave exactly these records in a path. Records outside it do not count."""
         steps = undo.restore_plan_steps(keys_of(path, match), records, jobs=jobs)
@@ -210,7 +215,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     @both_faces
     def plan_rest(
-        self, plan: Plan, *, force: bool = False, timeout_seconds: float | None = None
+        self, plan: Plan, *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Steps[Plan]:
         """Returns what is left to do of a plan, and needs no history for that.
 
@@ -219,7 +224,7 @@ class History(OfFace[Face], Generic[Face, View]):
         return undo.rest_plan_steps(_checked(plan), force=force)
 
     @both_faces
-    def check(self, plan: Plan, *, timeout_seconds: float | None = None) -> Steps[Plan]:
+    def check(self, plan: Plan, *, timeout_seconds: Seconds | None = None) -> Steps[Plan]:
         """Returns the plan, or raises PermissionDenied or QuotaExceeded as apply() would. Changes nothing.
 
         It knows only the quotas that quotas.list() shows to this client.
@@ -228,7 +233,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     @both_faces
     def apply(
-        self, plan: Plan, *, message: str | None = None, timeout_seconds: float | None = None
+        self, plan: Plan, *, message: str | None = None, timeout_seconds: Seconds | None = None
     ) -> Steps[Applied]:
         """Carries out a plan, and skips each key that has changed after the plan was made.
 
@@ -247,7 +252,7 @@ class History(OfFace[Face], Generic[Face, View]):
         force: bool = False,
         jobs: bool = False,
         message: str | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Applied]:
         """Takes one revision back: plan_undo(), and then apply()."""
         check_message(message or "")
@@ -262,7 +267,7 @@ class History(OfFace[Face], Generic[Face, View]):
         match: Match = "tree",
         jobs: bool = False,
         message: str | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[Applied]:
         """Makes a path as it was: plan_revert(), and then apply()."""
         check_when("when", when)
@@ -276,18 +281,18 @@ class History(OfFace[Face], Generic[Face, View]):
     def keep(
         self,
         path: str | bytes,
-        seconds: float,
+        seconds: Seconds,
         *,
         max_bytes: int | None = None,
-        after_seconds: int = 0,
-        timeout_seconds: float | None = None,
+        after_seconds: Seconds = 0,
+        timeout_seconds: Seconds | None = None,
     ) -> Steps[bool]:
         """Keeps each change of a path from now on for so long, whatever is compacted. It needs `operate`.
 
         At `max_bytes`, which is 64 MiB unless it was set, the oldest changes go. Lower bounds take effect
         `after_seconds`, unless another call replaces them. Returns whether the path was kept before.
         """
-        check_seconds("seconds", seconds)
+        seconds = to_seconds("seconds", seconds)
         if not 0 < seconds <= MAX_TTL_SECONDS:
             expected = f"more than 0 and at most {MAX_TTL_SECONDS}. release() ends the keeping"
             raise ValueError(wrong("seconds", seconds, expected))
@@ -298,19 +303,19 @@ class History(OfFace[Face], Generic[Face, View]):
 
     @both_faces
     def release(
-        self, path: str | bytes, *, after_seconds: int = 0, timeout_seconds: float | None = None
+        self, path: str | bytes, *, after_seconds: Seconds = 0, timeout_seconds: Seconds | None = None
     ) -> Steps[bool]:
         """Ends the keeping of a path and drops its record, `after_seconds`. Returns whether it was kept."""
         return _keep_steps(tree_path(path), 0, 0, after_seconds)
 
     @both_faces
-    def kept(self, *, timeout_seconds: float | None = None) -> Steps[list[KeptPath]]:
+    def kept(self, *, timeout_seconds: Seconds | None = None) -> Steps[list[KeptPath]]:
         """Returns the paths that keep their history."""
         return read_steps(history.kept_paths_body(), _decode_kept)
 
     @both_faces
     def purge(
-        self, key: str | bytes, *, recursive: bool = False, timeout_seconds: float | None = None
+        self, key: str | bytes, *, recursive: bool = False, timeout_seconds: Seconds | None = None
     ) -> Steps[Purged]:
         """Drops all values of a key but its current one, for good. It needs `operate`.
 
@@ -321,7 +326,7 @@ class History(OfFace[Face], Generic[Face, View]):
         return purge_steps(kv.one_key(key)[0], recursive=recursive)
 
     @both_faces
-    def set_time(self, *, timeout_seconds: float | None = None) -> Steps[timedelta]:
+    def set_time(self, *, timeout_seconds: Seconds | None = None) -> Steps[timedelta]:
         """Sets the history's time back to the cluster's clock, after a clock was ahead. It needs `operate`.
 
         No stamp is rewritten. Returns how far the time went back.
@@ -350,7 +355,8 @@ def _set_time_steps() -> Steps[timedelta]:
     return timedelta(milliseconds=max(0, before_ms - after_ms))
 
 
-def _keep_steps(path: bytes, seconds: int, max_bytes: int, after_seconds: int) -> Steps[bool]:
+def _keep_steps(path: bytes, seconds: int, max_bytes: int, after: Seconds) -> Steps[bool]:
+    after_seconds: Any = after if isinstance(after, int | float) else ceil(to_seconds("after_seconds", after))
     if not (is_integer(after_seconds) and after_seconds <= MAX_TTL_SECONDS):
         raise ValueError(wrong("after_seconds", after_seconds, f"a whole number from 0 to {MAX_TTL_SECONDS}"))
     if after_seconds:

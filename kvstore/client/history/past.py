@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from kvstore.client.arguments import Seconds
 from kvstore.client.history.spans import Keys, When, keys_of, milliseconds
 from kvstore.client.history.stamps import read_call, read_steps
 from kvstore.client.history_results import KeyChange, change_of, fields, time_of
@@ -105,13 +106,13 @@ class Past(Generic[Found, Named, Listed]):
     """The keys as of one `revision`, to be read only. A read raises Compacted if they are no longer known."""
 
     def __init__(
-        self, carry_out: Callable[[Steps[Any], float | None], Any], revision: int, path: bytes = b""
+        self, carry_out: Callable[[Steps[Any], Seconds | None], Any], revision: int, path: bytes = b""
     ) -> None:
         self.revision = revision
         self._carry_out = carry_out
         self._path = path  # the revision stands for the time that was asked for only in this tree
 
-    def get(self, key: str | bytes, *, timeout_seconds: float | None = None) -> Found:
+    def get(self, key: str | bytes, *, timeout_seconds: Seconds | None = None) -> Found:
         """Returns the key, or None if it did not exist."""
         call = kv.get_call(self._inside(key, "key").name, "linearizable", self.revision)
         found: Found = self._carry_out(read_past(call), timeout_seconds)
@@ -123,7 +124,7 @@ class Past(Generic[Found, Named, Listed]):
         *,
         limit: int = 0,
         start_after: str | bytes = b"",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Named:
         """Returns the names directly below a path, as client.children()."""
         name = self._inside(path, "tree").name
@@ -137,7 +138,7 @@ class Past(Generic[Found, Named, Listed]):
         *,
         limit: int = 0,
         keys_only: bool = False,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Listed:
         """Returns a list of the key of the path, if it existed, and all keys below it."""
         steps = records_steps(self._inside(path, "tree"), self.revision, limit=limit, keys_only=keys_only)
@@ -150,7 +151,7 @@ class Past(Generic[Found, Named, Listed]):
         *,
         limit: int = 0,
         keys_only: bool = False,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Listed:
         """Returns a list of all keys that began with `prefix`."""
         steps = records_steps(self._inside(prefix, "prefix"), self.revision, limit=limit, keys_only=keys_only)

@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, ClassVar, Final
 
-from kvstore.client.arguments import check_function, check_seconds
+from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.engine.keepalive import BaseLease, Flag
 from kvstore.client.errors import NotHeld
 from kvstore.client.fork import OfOneProcess, notice_fork, register
@@ -50,8 +50,8 @@ class BaseLock(OfOneProcess, ABC):
         client: Any,  # blocking or asyncio, like the lock
         name: str | bytes,
         *,
-        ttl_seconds: float,
-        wait_seconds: float,
+        ttl_seconds: Seconds,
+        wait_seconds: Seconds,
         on_lost: Callable[[], object] | None,
         value: str | bytes = b"",
         make_place: PlaceMaker = Place,
@@ -59,8 +59,8 @@ class BaseLock(OfOneProcess, ABC):
         self.key = b""  # until it is acquired
         self.token = 0  # create_revision of the key: each later holder has a higher one
         self.lost = self._event_type()
-        check_seconds("ttl_seconds", ttl_seconds)
-        check_seconds("wait_seconds", wait_seconds)
+        ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
+        wait_seconds = to_seconds("wait_seconds", wait_seconds)
         check_function("on_lost", on_lost, may_be_awaited=self._is_awaited)
         self._client = client
         self._maker = self._caller()

@@ -15,7 +15,7 @@ from time import monotonic
 from typing import Any, Final, Generic, TypeVar
 
 from kvstore import protocol
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.errors import Contended
 from kvstore.client.ops import kv
 from kvstore.client.ops.kv import AnyLease
@@ -44,8 +44,8 @@ class Attempt(Generic[Found, Listed, Written]):
 
     def __init__(
         self,
-        carry_out: Callable[[Steps[Any], float | None], Any],
-        timeout_seconds: float | None,
+        carry_out: Callable[[Steps[Any], Seconds | None], Any],
+        timeout_seconds: Seconds | None,
         written: Written,
     ) -> None:
         self.revision = 0  # of the first read, and after a commit that of the store
@@ -166,10 +166,10 @@ class Attempt(Generic[Found, Listed, Written]):
 class Attempts:
     """How often a function is run. Owned by one call of `atomically()`."""
 
-    def __init__(self, function: Callable[..., object], timeout_seconds: float) -> None:
+    def __init__(self, function: Callable[..., object], timeout_seconds: Seconds) -> None:
         if not callable(function):
             raise TypeError(wrong("function", function, "a function"))
-        check_seconds("timeout_seconds", timeout_seconds)
+        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         self._ends_at = monotonic() + timeout_seconds
         self._count = 0
 

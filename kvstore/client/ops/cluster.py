@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, TypeVar
 
-from kvstore.client.arguments import check_function, wrong
+from kvstore.client.arguments import Seconds, check_function, wrong
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import admin_call, raise_revision_call, status_call
 from kvstore.client.results import NodeStatus
@@ -50,13 +50,13 @@ class Cluster(Generic[Answer]):
 
     def __init__(
         self,
-        ask: Callable[[Call, float | None], Answer],
-        carry_out: Callable[[Steps[Membership], float | None], Answer],
+        ask: Callable[[Call, Seconds | None], Answer],
+        carry_out: Callable[[Steps[Membership], Seconds | None], Answer],
     ) -> None:
         self._ask_call = ask
         self._carry_out = carry_out
 
-    def members(self, *, timeout_seconds: float | None = None) -> Answer:
+    def members(self, *, timeout_seconds: Seconds | None = None) -> Answer:
         """Returns the members."""
         return self._ask(admin.ListMembers(), timeout_seconds)
 
@@ -67,7 +67,7 @@ class Cluster(Generic[Answer]):
         *,
         learner: bool = False,
         spare: bool = False,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Answer:
         """Adds the waiting node at the peer endpoint `address`. It becomes a voter once it has caught up,
         unless it is to stay a `learner`.
@@ -80,12 +80,12 @@ class Cluster(Generic[Answer]):
             return self._carry_out(_add_spare_steps(request), timeout_seconds)
         return self._ask(admin.AddMember(_name(name), _address(address), learner), timeout_seconds)
 
-    def promote_member(self, name: str, *, timeout_seconds: float | None = None) -> Answer:
+    def promote_member(self, name: str, *, timeout_seconds: Seconds | None = None) -> Answer:
         """Makes a learner a voter, once it has caught up."""
         return self._ask(admin.PromoteMember(_name(name)), timeout_seconds)
 
     def demote_member(
-        self, name: str, *, force: bool = False, timeout_seconds: float | None = None
+        self, name: str, *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Answer:
         """Makes a voter a learner.
 
@@ -95,13 +95,13 @@ class Cluster(Generic[Answer]):
         return self._ask(admin.DemoteMember(_name(name), force), timeout_seconds)
 
     def remove_member(
-        self, name: str, *, force: bool = False, timeout_seconds: float | None = None
+        self, name: str, *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Answer:
         """Removes a member for good: its name can never be used again. `force` is as for demote_member()."""
         return self._ask(admin.RemoveMember(_name(name), force), timeout_seconds)
 
     def replace_member(
-        self, old: str, new: str = "", address: str = "", *, timeout_seconds: float | None = None
+        self, old: str, new: str = "", address: str = "", *, timeout_seconds: Seconds | None = None
     ) -> Answer:
         """Puts `new` in the place of `old`, in one step, once it has caught up. Its peer endpoint `address`
         is needed if it is not a member yet.
@@ -113,7 +113,7 @@ class Cluster(Generic[Answer]):
         return self._ask(request, timeout_seconds)
 
     def update_member(
-        self, name: str, address: str, *, force: bool = False, timeout_seconds: float | None = None
+        self, name: str, address: str, *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Answer:
         """Tells the cluster that a member's peer endpoint is `address` from now on. The member may be down.
 
@@ -123,7 +123,7 @@ class Cluster(Generic[Answer]):
         return self._ask(admin.UpdateMember(_name(name), _address(address), force), timeout_seconds)
 
     def set_members(
-        self, members: Mapping[str, str], *, force: bool = False, timeout_seconds: float | None = None
+        self, members: Mapping[str, str], *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Answer:
         """Makes these nodes the voters, and no others. `members` has their peer endpoints by name. The
         endpoint of a node that is already a member may be empty."""
@@ -132,7 +132,7 @@ class Cluster(Generic[Answer]):
         pairs = tuple((_name(name), address and _address(address)) for name, address in members.items())
         return self._ask(admin.SetMembers(pairs, force), timeout_seconds)
 
-    def want_voters(self, voters: int, *, timeout_seconds: float | None = None) -> Answer:
+    def want_voters(self, voters: int, *, timeout_seconds: Seconds | None = None) -> Answer:
         """Sets the number of voters that a cluster with seeds keeps. Returns once it has no more than that.
 
         If it has fewer, learners get the missing votes as soon as they have caught up.
@@ -143,11 +143,11 @@ class Cluster(Generic[Answer]):
             raise ValueError(wrong("voters", voters, f"1 to {admin.MAX_WANTED_VOTERS}"))
         return self._ask(admin.WantVoters(voters), timeout_seconds)
 
-    def move_leader(self, target: str = "", *, timeout_seconds: float | None = None) -> Answer:
+    def move_leader(self, target: str = "", *, timeout_seconds: Seconds | None = None) -> Answer:
         """Transfers the leadership to `target`, or to the most suitable voter."""
         return self._ask(admin.MoveLeader(target and _name(target)), timeout_seconds)
 
-    def raise_revision(self, revision: int, *, timeout_seconds: float | None = None) -> Any:
+    def raise_revision(self, revision: int, *, timeout_seconds: Seconds | None = None) -> Any:
         """Continues the store above `revision`, so that clients of another store can switch to it without
         seeing the revision fall. Discards the history. Does nothing if the store is already there.
 
@@ -156,7 +156,7 @@ class Cluster(Generic[Answer]):
         """
         return self._ask_call(raise_revision_call(revision), timeout_seconds)
 
-    def _ask(self, request: admin.AdminRequest, timeout_seconds: float | None) -> Answer:
+    def _ask(self, request: admin.AdminRequest, timeout_seconds: Seconds | None) -> Answer:
         return self._ask_call(admin_call(request), timeout_seconds)
 
 
@@ -165,15 +165,15 @@ class BlockingCluster(Cluster[Membership]):
 
     def __init__(
         self,
-        ask: Callable[[Call, float | None], Membership],
-        carry_out: Callable[[Steps[Any], float | None], Any],
+        ask: Callable[[Call, Seconds | None], Membership],
+        carry_out: Callable[[Steps[Any], Seconds | None], Any],
         endpoints: tuple[str, ...],
     ) -> None:
         super().__init__(ask, carry_out)
         self._run = carry_out  # also for steps whose result is no membership
         self._endpoints = endpoints
 
-    def clients(self, endpoint: str, *, timeout_seconds: float | None = None) -> NodeClients:
+    def clients(self, endpoint: str, *, timeout_seconds: Seconds | None = None) -> NodeClients:
         """Returns who uses the node at `endpoint`, by program and by user. Needs the right to operate.
 
         Raises UpgradeNeeded if the node has a version before 0.3.
@@ -181,7 +181,7 @@ class BlockingCluster(Cluster[Membership]):
         found: NodeClients = self._run(clients_steps(endpoint), timeout_seconds)
         return found
 
-    def busiest_paths(self, endpoint: str, *, timeout_seconds: float | None = None) -> list[PathLoad]:
+    def busiest_paths(self, endpoint: str, *, timeout_seconds: Seconds | None = None) -> list[PathLoad]:
         """Returns the paths that the node at `endpoint` gets most requests for, estimated from a sample.
 
         Needs the right to read all keys. Raises UpgradeNeeded if the node has a version before 0.3.
@@ -196,7 +196,7 @@ class BlockingCluster(Cluster[Membership]):
         endpoint: str | None = None,
         overwrite: bool = False,
         on_progress: Progress | None = None,
-        timeout_seconds: float = 5.0,
+        timeout_seconds: Seconds = 5.0,
     ) -> SavedSnapshot:
         """Writes all keys to a file, as of one moment after this call: see docs/operations.md.
 
@@ -224,7 +224,7 @@ class BlockingCluster(Cluster[Membership]):
         return saved
 
     def take_snapshot(
-        self, endpoint: str, *, purge: bool = False, timeout_seconds: float = 5.0
+        self, endpoint: str, *, purge: bool = False, timeout_seconds: Seconds = 5.0
     ) -> TakenSnapshot:
         """Makes the node at `endpoint` take a snapshot now, unless it has one that is no older than this
         call.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.ops import kv, leases
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.messages import noting
@@ -20,7 +20,7 @@ from kvstore.errors import AssentError, NotApplied, RequestFailed
 def expiring_put(
     key: str | bytes,
     value: str | bytes,
-    ttl_seconds: float,
+    ttl_seconds: Seconds,
     *,
     previous: bool,
     ignore_value: bool,
@@ -28,7 +28,7 @@ def expiring_put(
     message: str,
 ) -> Steps[PutResult]:
     """Checks the arguments at once, and returns the steps."""
-    check_seconds("ttl_seconds", ttl_seconds)
+    ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
     if ttl_seconds <= 0:
         raise ValueError(wrong("ttl_seconds", ttl_seconds, "more than 0, or None for a key that stays"))
     if names_lease:

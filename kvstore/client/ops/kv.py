@@ -239,7 +239,7 @@ def range_item(
 
 def range_call(span: tuple[bytes, bytes], consistency: Consistency, **options: Unpack[RangeOptions]) -> Call:
     body = protocol.read_body(range_item(span, **options))
-    call = Call(read_kind(consistency), results.decode_range, len(body))
+    call = Call(read_kind(consistency), results.range_decoder(options.get("limit", 0)), len(body))
     call.body = body
     return call
 

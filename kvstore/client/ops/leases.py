@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvstore import protocol
-from kvstore.client.arguments import check_seconds, wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import AnyLease, Consistency, lease_id, read_kind
 from kvstore.client.results import (
@@ -26,14 +26,14 @@ MAX_TTL_SECONDS: Final = 1e12
 _OVERHEAD_BYTES: Final = 64
 
 
-def _whole_seconds(ttl_seconds: float) -> int:
-    check_seconds("ttl_seconds", ttl_seconds)
+def _whole_seconds(ttl_seconds: Seconds) -> int:
+    ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
     if not 0 <= ttl_seconds <= MAX_TTL_SECONDS:
         raise ValueError(f"ttl_seconds: {ttl_seconds!r} is no time to live")
     return int(-(-ttl_seconds // 1))
 
 
-def grant_call(ttl_seconds: float, lease: int = 0) -> Call:
+def grant_call(ttl_seconds: Seconds, lease: int = 0) -> Call:
     """The TTL is rounded up to whole seconds. With `lease` 0 the cluster chooses the id."""
     if not protocol.is_integer(lease):
         raise ValueError(wrong("id", lease, "a whole number from 0 on"))

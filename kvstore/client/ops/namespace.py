@@ -11,7 +11,6 @@ So no command leaves the part because somebody forgot it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -126,7 +125,8 @@ class Part:
         if isinstance(value, KeyValue):
             return value._replace(key=self._short(value.key))
         if isinstance(value, RangeResult):
-            return replace(value, items=list(map(self._shortened, value.items)))
+            value.items = list(map(self._shortened, value.items))
+            return value
         if isinstance(value, PutResult | DeleteResult):
             return value._replace(previous=self._shortened(value.previous))
         if isinstance(value, TxnResult):

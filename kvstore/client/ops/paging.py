@@ -62,6 +62,8 @@ class Pager:
         """Takes the answer to next_call()."""
         assert self._spans, "a page after the last one"
         self._is_first = False
+        if self._selection.get("sort_by", "key") == "key":
+            page._mark_as_page()
         self._revision = self._revision or page.revision
         key, end = self._spans.popleft()
         if self._left:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import AnyLease, Consistency, check_limit, lease_id, read_kind
 from kvstore.client.ops.paths import bare_name, check, checked
@@ -60,11 +60,11 @@ class Usage(NamedTuple):
 class Quotas(Generic[Changed, Listed]):
     """The commands for quotas. Changes need `operate`, and raise UpgradeNeeded while a member is too old."""
 
-    def __init__(self, carry_out: Callable[[Steps[Any], float | None], Any]) -> None:
+    def __init__(self, carry_out: Callable[[Steps[Any], Seconds | None], Any]) -> None:
         self._carry_out = carry_out
 
     def set(
-        self, path: str | bytes, *, size_bytes: int = 0, keys: int = 0, timeout_seconds: float | None = None
+        self, path: str | bytes, *, size_bytes: int = 0, keys: int = 0, timeout_seconds: Seconds | None = None
     ) -> Changed:
         """Bounds a path and all keys below it, in place of its former bounds. Returns whether they differ."""
         check_bound("size_bytes", size_bytes)
@@ -75,13 +75,13 @@ class Quotas(Generic[Changed, Listed]):
         changed: Changed = self._carry_out(checked(check(bare_name(path)), steps), timeout_seconds)
         return changed
 
-    def remove(self, path: str | bytes, *, timeout_seconds: float | None = None) -> Changed:
+    def remove(self, path: str | bytes, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Removes the quota of a path. Returns whether there was one."""
         steps = once_upgraded(partial(_set_call, tree_path(path), 0, 0))
         changed: Changed = self._carry_out(steps, timeout_seconds)
         return changed
 
-    def list(self, *, timeout_seconds: float | None = None) -> Listed:
+    def list(self, *, timeout_seconds: Seconds | None = None) -> Listed:
         """Returns the quotas of all paths that the user may read; for an operator, all quotas."""
         steps = _read_steps(limits.quotas_body(), "linearizable", decode_quotas)
         listed: Listed = self._carry_out(steps, timeout_seconds)

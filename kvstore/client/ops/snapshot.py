@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from kvstore.backup.backup_file import BackupFile
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.errors import SnapshotBroken, SnapshotDamaged, SnapshotOfLaterVersion
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import Begin, Finish, Sleep, Steps
@@ -121,7 +121,7 @@ def save_steps(
     endpoints: tuple[str, ...],
     sink: Sink,
     *,
-    timeout_seconds: float,
+    timeout_seconds: Seconds,
     now: Callable[[], float],
     on_progress: Progress | None,
 ) -> Steps[SavedSnapshot]:
@@ -130,6 +130,7 @@ def save_steps(
     Within `timeout_seconds` a node must open a snapshot, make progress while it takes it, and give each later
     answer.
     """
+    timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
     tell = on_progress if on_progress is not None else _tell_nobody
     nonce = _new_nonce()
     try:
@@ -173,12 +174,13 @@ def save_steps(
 
 
 def take_steps(
-    endpoint: str, *, timeout_seconds: float, now: Callable[[], float], purge: bool = False
+    endpoint: str, *, timeout_seconds: Seconds, now: Callable[[], float], purge: bool = False
 ) -> Steps[TakenSnapshot]:
     """The steps of take_snapshot(). The node takes a snapshot, unless it has one that is no older than the
     request."""
     nonce = _new_nonce()
     request = Purge(nonce) if purge else Open(nonce)
+    timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
     _, opened = yield from _open((endpoint,), request, timeout_seconds, now, _tell_nobody)
     yield from _close(endpoint, nonce)
     return TakenSnapshot(opened.cluster_id, opened.node, opened.log_index, opened.term, opened.size_bytes)

@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar,
 
 from kvstore import protocol
 from kvstore.client import results
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
@@ -235,7 +235,7 @@ def _range(
     item = kv.range_item(
         span, limit=limit, revision=revision, keys_only=keys_only, count_only=count_only, **selection
     )
-    return Operation(item, results.decode_range, is_write=False)
+    return Operation(item, results.range_decoder(limit), is_write=False)
 
 
 # ---------------------------------------------------------------- the whole
@@ -272,9 +272,9 @@ class Txn(Generic[Answer]):
 
     def __init__(
         self,
-        ask: Callable[[Call, float | None], Answer],
+        ask: Callable[[Call, Seconds | None], Answer],
         tree: Tree = EMPTY,
-        write: Callable[[Call, str, float | None], Answer] | None = None,
+        write: Callable[[Call, str, Seconds | None], Answer] | None = None,
     ) -> None:
         self._ask = ask
         self._write = write  # as `ask`, with a message
@@ -302,7 +302,7 @@ class Txn(Generic[Answer]):
         *,
         consistency: Consistency = "linearizable",
         message: str = "",
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Answer:
         """Carries out the transaction once, and returns its result.
 

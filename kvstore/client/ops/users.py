@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack, overload
 
 from kvstore import protocol_codes
-from kvstore.client.arguments import wrong
+from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.errors import UsersUnsupported
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, admin_call, key_prefix, read_kind, status_call, to_bytes
@@ -116,20 +116,20 @@ class Users(Generic[Changed, Found, Listed]):
     UsersUnsupported if one does not.
     """
 
-    def __init__(self, carry_out: Callable[[Steps[Any], float | None], Any]) -> None:
+    def __init__(self, carry_out: Callable[[Steps[Any], Seconds | None], Any]) -> None:
         self._carry_out = carry_out
 
-    def list(self, *, timeout_seconds: float | None = None) -> Listed:
+    def list(self, *, timeout_seconds: Seconds | None = None) -> Listed:
         """Returns all users, with their rights and public keys."""
         listed: Listed = self._carry_out(_list_steps(), timeout_seconds)
         return listed
 
-    def show(self, name: str, *, timeout_seconds: float | None = None) -> Found:
+    def show(self, name: str, *, timeout_seconds: Seconds | None = None) -> Found:
         """Returns one user. Raises UserNotFound."""
         found: Found = self._carry_out(_show_steps(_name(name)), timeout_seconds)
         return found
 
-    def add(self, name: str, *, timeout_seconds: float | None = None, **rights: Unpack[Rights]) -> Changed:
+    def add(self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]) -> Changed:
         """Adds a user with these rights. Raises UserExists, and changes nothing, if there is one already.
 
         After another error the user may have only some of the rights, and grant() gives it the others.
@@ -139,28 +139,32 @@ class Users(Generic[Changed, Found, Listed]):
         grants = [(protocol_codes.GRANT, name, *right) for right in rights_of(rights)]
         return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
-    def remove(self, name: str, *, timeout_seconds: float | None = None) -> Changed:
+    def remove(self, name: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Removes a user, and with it all its keys. Its leases and locks end a moment later."""
         return self._change([(protocol_codes.REMOVE_USER, _name(name))], timeout_seconds)
 
-    def grant(self, name: str, *, timeout_seconds: float | None = None, **rights: Unpack[Rights]) -> Changed:
+    def grant(
+        self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
+    ) -> Changed:
         """Gives a user more rights."""
         return self._change_rights(protocol_codes.GRANT, name, rights, timeout_seconds)
 
-    def revoke(self, name: str, *, timeout_seconds: float | None = None, **rights: Unpack[Rights]) -> Changed:
+    def revoke(
+        self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
+    ) -> Changed:
         """Takes rights away from a user. They are named as they were granted."""
         return self._change_rights(protocol_codes.REVOKE, name, rights, timeout_seconds)
 
-    def include(self, name: str, other: str, *, timeout_seconds: float | None = None) -> Changed:
+    def include(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Lets a user do what another one may do, now and later."""
         return self._change([(protocol_codes.INCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
-    def exclude(self, name: str, other: str, *, timeout_seconds: float | None = None) -> Changed:
+    def exclude(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Undoes include()."""
         return self._change([(protocol_codes.EXCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
     def add_key(
-        self, name: str, label: str, public_key: bytes, *, timeout_seconds: float | None = None
+        self, name: str, label: str, public_key: bytes, *, timeout_seconds: Seconds | None = None
     ) -> Changed:
         """Lets the owner of a key connect as this user. The label tells the user's keys apart.
 
@@ -171,14 +175,14 @@ class Users(Generic[Changed, Found, Listed]):
         change = (protocol_codes.ADD_KEY, _name(name), _name(label, "label").encode(), public_key)
         return self._change([change], timeout_seconds)
 
-    def remove_key(self, name: str, label: str, *, timeout_seconds: float | None = None) -> Changed:
+    def remove_key(self, name: str, label: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Removes the user's key with this label. Whoever is connected with it is disconnected."""
         return self._change(
             [(protocol_codes.REMOVE_KEY, _name(name), _name(label, "label").encode())], timeout_seconds
         )
 
     def set_password(
-        self, name: str, password_hash: str | bytes, *, timeout_seconds: float | None = None
+        self, name: str, password_hash: str | bytes, *, timeout_seconds: Seconds | None = None
     ) -> Changed:
         """Stores the salted hash of a password, for clients of etcd. An empty hash removes the password.
 
@@ -200,7 +204,7 @@ class Users(Generic[Changed, Found, Listed]):
         bytes_per_second: int | None = None,
         leases: int | None = None,
         watches: int | None = None,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Changed:
         """Sets limits of a user. None keeps a limit as it is, and 0 removes it. Raises UpgradeNeeded."""
         values = enumerate((requests_per_second, bytes_per_second, leases, watches))
@@ -214,7 +218,7 @@ class Users(Generic[Changed, Found, Listed]):
 
     @overload
     def limits(
-        self: Users[UserChange, User, UserList], name: str = "", *, timeout_seconds: float | None = None
+        self: Users[UserChange, User, UserList], name: str = "", *, timeout_seconds: Seconds | None = None
     ) -> dict[str, Limits]: ...
 
     @overload
@@ -222,18 +226,20 @@ class Users(Generic[Changed, Found, Listed]):
         self: Users[Coroutine[Any, Any, UserChange], Any, Any],
         name: str = "",
         *,
-        timeout_seconds: float | None = None,
+        timeout_seconds: Seconds | None = None,
     ) -> Coroutine[Any, Any, dict[str, Limits]]: ...
 
-    def limits(self, name: str = "", *, timeout_seconds: float | None = None) -> Any:
+    def limits(self, name: str = "", *, timeout_seconds: Seconds | None = None) -> Any:
         """Returns a dict from names to Limits: of this user or of all, as far as they have any limit."""
         return self._carry_out(_limits_steps(name and _name(name)), timeout_seconds)
 
-    def require_login(self, *, required: bool = True, timeout_seconds: float | None = None) -> Changed:
+    def require_login(self, *, required: bool = True, timeout_seconds: Seconds | None = None) -> Changed:
         """Sets whether clients of etcd must log in."""
         return self._change([(protocol_codes.SET_LOGIN, "", int(required))], timeout_seconds)
 
-    def _change_rights(self, action: int, name: str, given: Rights, timeout_seconds: float | None) -> Changed:
+    def _change_rights(
+        self, action: int, name: str, given: Rights, timeout_seconds: Seconds | None
+    ) -> Changed:
         bare = _bare_paths(given) if action == protocol_codes.GRANT else []
         name, rights = _name(name), rights_of(given)
         if not rights:
@@ -243,7 +249,7 @@ class Users(Generic[Changed, Found, Listed]):
     def _change(
         self,
         changes: Iterable[tuple[Any, ...]],
-        timeout_seconds: float | None,
+        timeout_seconds: Seconds | None,
         bare_paths: Sequence[bytes] = (),
     ) -> Changed:
         changed: Changed = self._carry_out(_change_steps(changes, bare_paths), timeout_seconds)
