@@ -262,6 +262,11 @@ campaign-celery: $(VENV)/.test $(VENV)/redis/.made
 campaign-servers: $(VENV)/.test $(BIN)/uwsgi
 	$(BIN)/python -m tests.web_servers
 
+## [KILLS=20] The example for FastAPI as two replicas under uvicorn, while leaders are killed;
+## a minute
+campaign-fastapi: $(VENV)/.test
+	$(BIN)/python -m tests.web_servers.replicas --kills $(or $(KILLS),20)
+
 ## Test with the lowest versions of libraries that setup.cfg allows; needs Python 3.11
 # One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
 campaign-lowest: $(VENV)/lowest/.made

@@ -61,6 +61,8 @@ nav:
   - docs/evidence.md
   - Learn:
       - docs/tutorial.md
+      - docs/fastapi.md
+      - docs/from-redis.md
       - docs/from-kazoo.md
       - docs/from-etcd3-and-consul.md
   - Programs:
