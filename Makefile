@@ -263,7 +263,7 @@ campaign-servers: $(VENV)/.test $(BIN)/uwsgi
 	$(BIN)/python -m tests.web_servers
 
 ## [KILLS=20] The example for FastAPI as two replicas under uvicorn, while leaders are killed;
-## a minute
+## four minutes
 campaign-fastapi: $(VENV)/.test
 	$(BIN)/python -m tests.web_servers.replicas --kills $(or $(KILLS),20)
 
