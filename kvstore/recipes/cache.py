@@ -13,16 +13,16 @@ copy has values that exist no more, and the client will never follow that store.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Never, TypeVar, overload
 
 from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.faces import Entering, Face, both_faces
 from kvstore.client.fork import OfOneProcess, resumers_of
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
@@ -107,6 +107,9 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._is_for_workers = False  # it was started in uWSGI's master, which does not follow changes
         self._bell = Bell(client)
         self._following = Background(client, self._follow, "assent-cache")
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._prefix.decode(errors='replace')!r}>"
 
     # -- reading, which never blocks -----------------------------------------------------------------------
 
@@ -237,10 +240,13 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     # -- following -----------------------------------------------------------------------------------------
 
     @overload
+    def start(self: Cache[Never], *, may_be_empty: bool = False) -> Any: ...
+
+    @overload
     def start(self: Blocking, *, may_be_empty: bool = False) -> Blocking: ...
 
     @overload
-    def start(self: Awaited, *, may_be_empty: bool = False) -> Coroutine[Any, Any, Awaited]: ...
+    def start(self: Awaited, *, may_be_empty: bool = False) -> Entering[Awaited]: ...
 
     def start(self, *, may_be_empty: bool = False) -> Any:
         """Reads all keys, and follows them from then on, until close(). Returns the cache itself.
@@ -249,7 +255,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         as soon as it can. A cache with a `file` begins with the state in it instead. If that is damaged, and
         the cache may not be empty, CacheFileUnusable is raised.
         """
-        return self._client.lowlevel.run(self._start(may_be_empty))
+        started = self._client.lowlevel.run(self._start(may_be_empty))
+        return Entering(started) if is_awaited(self._client) else started
 
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
         self._is_for_workers = is_uwsgi_master()  # first, since on_change may read the cache

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Never, TypeVar, overload
 
 from kvstore.client.arguments import Seconds, check_function, wrong
-from kvstore.client.faces import Face
+from kvstore.client.faces import Entering, Face
 from kvstore.client.history.log import log_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history.stamps import stamps_call
@@ -98,6 +98,13 @@ class Settings(Generic[Face, Model]):
         self._client: Any = client
         self._cache: _Validated[Face] = _Validated(client, path, model, on_change, file)
 
+    def __repr__(self) -> str:
+        """It has no value, because any may be a secret."""
+        cache, valid = self._cache, self._cache._valid
+        state = "not started" if valid is None else f"revision {valid.revision}"
+        state += ", newer keys are invalid" if valid and cache.error else ""
+        return f"<Settings {cache._model.__name__} of {cache._prefix.decode(errors='replace')!r}, {state}>"
+
     @property
     def current(self) -> Model:
         """The newest valid model. It never blocks. Keep the object to read several fields of one revision."""
@@ -119,6 +126,9 @@ class Settings(Generic[Face, Model]):
         return self._cache.age_seconds()
 
     @overload
+    def catch_up(self: Settings[Never, Model], *, timeout_seconds: Seconds = ...) -> Any: ...
+
+    @overload
     def catch_up(self: Settings[Client, Model], *, timeout_seconds: Seconds = ...) -> bool: ...
 
     @overload
@@ -131,14 +141,18 @@ class Settings(Generic[Face, Model]):
         return self._cache.catch_up(timeout_seconds=timeout_seconds)
 
     @overload
+    def start(self: Settings[Never, Model]) -> Any: ...
+
+    @overload
     def start(self: Settings[Client, Model]) -> Settings[Client, Model]: ...
 
     @overload
-    def start(self: Settings[AsyncClient, Model]) -> Coroutine[Any, Any, Settings[AsyncClient, Model]]: ...
+    def start(self: Settings[AsyncClient, Model]) -> Entering[Settings[AsyncClient, Model]]: ...
 
     def start(self) -> Any:
         """Reads the keys, and follows them until close(). Returns this object. Raises InvalidSettings."""
-        return self._client.lowlevel.run(self._start())
+        started = self._client.lowlevel.run(self._start())
+        return Entering(started) if is_awaited(self._client) else started
 
     def _start(self) -> Steps[Any]:
         yield from self._cache._start(may_be_empty=False)

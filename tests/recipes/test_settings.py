@@ -11,6 +11,7 @@ from pydantic import BaseModel, model_validator
 from pydantic_settings import BaseSettings
 
 from kvstore.client import AsyncClient, Client, Operation
+from kvstore.errors import ClientClosed
 from kvstore.recipes import Cache
 from kvstore.recipes.settings import InvalidSettings, Settings
 from tests.harness.waiting import wait_for
@@ -196,3 +197,17 @@ def test_on_change_goes_on_in_the_event_loop_of_a_forked_child(cluster, writer):
         assert told_by_child(lambda: asyncio.run(in_child())) == "['db1', 'db2']"
     finally:
         asyncio.run(close())
+
+
+@pytest.mark.parametrize("follower", FOLLOWERS[:2], ids=["settings", "cache"])
+def test_start_has_a_block_with_an_async_client(cluster, writer, follower):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            async with follower(client, None).start() as following:
+                assert await following.catch_up()
+                assert "'/shop/'" in repr(following) and "db1" not in repr(following)
+            await client.put("/shop/host", "db2")
+            with pytest.raises(ClientClosed):
+                await following.catch_up()
+
+    asyncio.run(main())

@@ -6,9 +6,12 @@ from asyncio import create_task
 from datetime import timedelta
 from typing import assert_type
 
+from pydantic import BaseModel
+
 from kvstore.client import AsyncClient, AsyncLeadership, AsyncLock, Client, KeyValue, Limits, Lock, Plan
 from kvstore.client.aio.client import AsyncAttempt
 from kvstore.recipes import Cache, Counter, Job, Partitioner, Queue, ReadLock, Registry
+from kvstore.recipes.settings import Settings
 
 
 def blocking(client: Client) -> None:
@@ -86,6 +89,24 @@ def plain_blocking(jobs: Queue, lock: ReadLock, cache: Cache) -> int:
         job.done()
     lock.acquire().release()
     return int(jobs.length())
+
+
+async def plain_followers(settings: Settings, cache: Cache) -> None:
+    settings.start().catch_up()
+    cache.start().catch_up()
+    async with settings, settings.start(), cache.start():
+        await settings.catch_up()
+
+
+class Shop(BaseModel):
+    port: int
+
+
+async def started_followers(client: AsyncClient) -> None:
+    async with Settings(client, "/shop", Shop).start() as settings, Cache(client, "/app").start() as cache:
+        assert_type(settings.current, Shop)
+        assert_type(cache, Cache[AsyncClient])
+        await plain_followers(settings, cache)
 
 
 async def replace(store: AsyncAttempt) -> int:
