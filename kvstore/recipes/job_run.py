@@ -151,6 +151,8 @@ class Run(Held[Face]):
 
     def _record_block(self, error: BaseException | None) -> Steps[None]:
         """An interruption, such as Ctrl-C or a cancellation, records nothing: the run counts as dead."""
+        if self._is_of_parent:
+            return
         if error is None:
             yield from self._record("")
         elif isinstance(error, Exception):

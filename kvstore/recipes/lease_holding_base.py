@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Never, overload
 from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.blocking import locks as blocking
 from kvstore.client.faces import Entering, Face
-from kvstore.client.fork import OfOneProcess
+from kvstore.client.fork import OfOneProcess, notice_fork
 from kvstore.client.locks.blocks import Blocks, Origin
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.locks.queue import Place, PlaceMaker
@@ -146,6 +146,12 @@ class Held(Recipe[Face], OfOneProcess):
     def lost(self) -> Any:
         """An event, set as soon as another client may have taken over."""
         return self._held.lost
+
+    @property
+    def _is_of_parent(self) -> bool:
+        """Whether this is a forked child, in which the end of the block changes nothing."""
+        notice_fork()
+        return self._held._lease is None
 
     def remaining(self) -> float:
         """Returns the seconds for which this object is certainly still held."""

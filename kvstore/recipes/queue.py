@@ -220,7 +220,7 @@ class Job(Held[Face]):
         self._limit = TimeLimit(client, self._queue._max_seconds, self._end_late)
 
     def __repr__(self) -> str:
-        return f"<Job {self.id!r} of {self._queue._name.decode(errors='replace')!r}, attempt {self.attempt}>"
+        return f"<Job {self.id!r} of {self._queue!r}, attempt {self.attempt}>"
 
     def remaining(self) -> float:
         """Returns the seconds for which no other worker gets the job."""
@@ -336,7 +336,7 @@ class Job(Held[Face]):
     def __exit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         """Raises NotHeld if the claim was lost before the job was deleted."""
         self._limit.cancel()
-        if (kind is None and not self._is_over) or self._has_failed(kind):
+        if (kind is None and not (self._is_over or self._is_of_parent)) or self._has_failed(kind):
             try:
                 self._client.lowlevel.run(self._fail_quietly(raised[0]) if kind else self._delete())
             except BaseException as error:
@@ -355,7 +355,7 @@ class Job(Held[Face]):
 
     async def __aexit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         self._limit.cancel()
-        if (kind is None and not self._is_over) or self._has_failed(kind):
+        if (kind is None and not (self._is_over or self._is_of_parent)) or self._has_failed(kind):
             try:
                 await self._client.lowlevel.run(self._fail_quietly(raised[0]) if kind else self._delete())
             except BaseException as error:

@@ -176,7 +176,9 @@ TABLE = {
         (*SERVICE, *MACHINE, "kvstore.client"), PURE | {"msgpack", "os", "pathlib", "random", "time"}
     ),
     "kvstore/client/engine": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING | {"zmq", "msgpack"}),
-    "kvstore/client/history": Room((*SERVICE, "kvstore.client"), PURE | {"datetime"}),
+    # Only type checkers import typing_extensions.
+    "kvstore/client/faces.py": Room(("kvstore.client",), PURE | {"typing_extensions"}),
+    "kvstore/client/history": Room((*SERVICE, "kvstore.client"), PURE | {"datetime", "typing_extensions"}),
     "kvstore/client/locks": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     # It checks what it has received, and so knows the two formats.
     "kvstore/client/ops/snapshot.py": Room(

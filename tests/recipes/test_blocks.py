@@ -14,6 +14,7 @@ from random import Random
 import pytest
 
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
+from kvstore.client.locks import blocks
 from kvstore.recipes import Barrier, DoubleBarrier, Partitioner, Party, Queue, ReadLock, Semaphore, WriteLock
 from tests.recipes.faces import WAIT_SECONDS
 
@@ -231,6 +232,24 @@ def test_the_next_job_of_a_pool_without_contexts_is_another_holder(client, kind,
     assert client.prefix("/it/").count == 0
 
 
+def test_jobs_of_one_function_are_holders_of_their_own_at_whatever_statement(client, monkeypatch):
+    lock = client.lock("/it", wait_seconds=0)
+
+    def job(stack):
+        if stack is not None:
+            stack.enter_context(lock)
+        else:
+            with lock:
+                pass
+
+    # The allocator may put the frames of a job where those of the last one were. Here it always seems to.
+    monkeypatch.setattr(blocks, "id", lambda frame: id(getattr(frame, "f_code", frame)), raising=False)
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        pool.submit(job, stack).result()
+        with pytest.raises(HeldByAnother):
+            pool.submit(job, None).result()
+
+
 def test_the_next_job_does_not_take_over_what_a_pool_has_acquired(client):
     lock = client.lock("/it", wait_seconds=0)
     with ThreadPoolExecutor(1) as pool:
@@ -304,7 +323,8 @@ def test_a_generator_that_is_dropped_releases(client):
     assert peek() and client.prefix("/it/").count == 0
 
 
-def test_what_is_handed_out_ends_in_any_thread(client):
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_what_is_handed_out_ends_in_any_thread_and_not_in_a_child(client):
     jobs = Queue(client, "/it")
     jobs.put("mail")
     for make in (
@@ -315,7 +335,9 @@ def test_what_is_handed_out_ends_in_any_thread(client):
     ):
         with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
             pool.submit(stack.enter_context, make()).result(WAIT_SECONDS)
-            assert client.prefix("/it/").count
+            keys = keys_of(client.prefix("/it/"))
+            end_in_child([stack.close])
+            assert keys and keys_of(client.prefix("/it/")) == keys
         assert client.prefix("/it/").count == 0
 
 

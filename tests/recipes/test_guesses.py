@@ -113,7 +113,7 @@ def test_results_can_be_iterated_and_objects_say_what_they_are(cluster):
         [job_id] = (jobs := Queue(client, "/jobs")).put("mail")
         assert repr(jobs) == "<Queue '/jobs'>"
         with jobs.take() as job:
-            assert repr(job) == f"<Job '{job_id}' of '/jobs', attempt 1>"
+            assert repr(job) == f"<Job '{job_id}' of <Queue '/jobs'>, attempt 1>"
 
 
 def test_a_loop_gets_all_keys_that_were_asked_for_or_an_error(cluster):
