@@ -71,7 +71,8 @@ def signal_all(
 
 def _search(leader: int, others: tuple[int, ...]) -> Iterator[dict[int, int]]:
     """Yields, for each short step, the living processes that it has found, with their groups."""
-    below, seen = {leader, *others}, {leader}
+    # Every process of the machine descends from 0 and 1, and 0 is also the id of a command that never began.
+    below, seen = {each for each in (leader, *others) if each > 1}, {leader}
     strangers: dict[int, list[tuple[int, int]]] = {}  # by their parent, which may yet turn out to be below
     for process_id in _candidates(leader, others) if _sees_own_processes() else ():
         step: dict[int, int] = {}
@@ -165,7 +166,8 @@ def signal_kept(processes: Iterable[psutil.Process], number: int) -> None:
 
 
 def signal_each(process_ids: Iterable[int], number: int) -> None:
-    """A negative id means a group."""
+    """A negative id means a group. To the kernel, 0 would mean the caller's group, and -1 all processes."""
     for process_id in process_ids:
-        with suppress(ProcessLookupError, PermissionError):
-            os.kill(process_id, number)
+        if abs(process_id) > 1:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(process_id, number)

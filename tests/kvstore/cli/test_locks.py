@@ -241,6 +241,16 @@ def test_a_search_finds_descendants_whose_ids_have_wrapped_around(monkeypatch, t
     assert sorted(each for step in steps[: 8 if lists_children else None] for each in step) == [20, 30, 900]
 
 
+@pytest.mark.parametrize("ids", [(500, 0), (500, 1), (0, 0), (1, 0)])
+def test_the_id_of_a_command_that_never_began_leads_to_no_stranger(monkeypatch, ids):
+    places, signalled = {1: (0, 1), 2: (0, 2), 600: (1, 600), 601: (600, 600)}, []
+    monkeypatch.setattr(descendants, "_candidates", lambda *_: places)
+    monkeypatch.setattr(descendants, "_parent_and_group", places.get)
+    monkeypatch.setattr(os, "kill", lambda whom, _: signalled.append(whom))
+    descendants.signal_all(ids[0], signal.SIGKILL, ids[1])
+    assert set(signalled) <= {-500}
+
+
 def test_the_guard_closes_only_descriptors_that_are_open(monkeypatch):
     closed = []
     with open(os.devnull) as other, open(os.devnull) as kept, monkeypatch.context() as patch:
