@@ -77,6 +77,7 @@ class Entering(Coroutine[Any, Any, Result]):
 
     def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
         self._coroutine = coroutine
+        self._entered: Any = None
 
     def __await__(self) -> Generator[Any, Any, Result]:
         return self._coroutine.__await__()
@@ -97,9 +98,9 @@ class Entering(Coroutine[Any, Any, Result]):
             return getattr(object.__getattribute__(self, "_coroutine"), name)
 
     async def __aenter__(self) -> Result:
-        entered: Any = await self._coroutine
-        result: Result = await entered.__aenter__()
-        self._entered: Any = entered
+        if self._entered is None:
+            self._entered = await self._coroutine
+        result: Result = await self._entered.__aenter__()
         return result
 
     async def __aexit__(self, *raised: Any) -> None:

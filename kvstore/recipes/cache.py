@@ -13,7 +13,7 @@ copy has values that exist no more, and the client will never follow that store.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +21,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, Never, TypeVar, overload
 
 from kvstore.client.arguments import Seconds, check_function, to_seconds
+from kvstore.client.callbacks import not_awaited
 from kvstore.client.errors import ClusterMismatch, KeyRefused, RevisionWentBack
 from kvstore.client.faces import Entering, Face, both_faces
 from kvstore.client.fork import OfOneProcess, resumers_of
@@ -194,16 +195,22 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         `what` may also be a function. It is called with the cache after each change, until it returns a true
         value. Its last result is returned, even on timeout.
         """
-        timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
+        ends_at = monotonic() + to_seconds("timeout_seconds", timeout_seconds)
         look = partial(what, self) if callable(what) else partial(self.get, what)
-        found = None
+        found: Any = None
+        awaited_at = -1  # the revision for which a coroutine function has answered
 
         def is_met() -> bool:
             nonlocal found
-            found = look()
+            if self.revision == awaited_at:
+                return False
+            found = look() if is_awaited(self._client) else not_awaited(look())
             return bool(found) if callable(what) else found is not None
 
-        yield from self._wait_until(is_met, timeout_seconds)
+        while (yield from self._wait_until(is_met, ends_at - monotonic())) and isinstance(found, Coroutine):
+            awaited_at = self.revision
+            if found := (yield Do(lambda: found)):
+                break
         return found
 
     @both_faces

@@ -173,7 +173,8 @@ TABLE = {
     ),
     "kvstore/client": Room((*SERVICE, *MACHINE, "kvstore.backup", "kvstore.client"), ANYTHING | {"msgpack"}),
     "kvstore/client/ops": Room(
-        (*SERVICE, *MACHINE, "kvstore.client"), PURE | {"msgpack", "os", "pathlib", "random", "time"}
+        (*SERVICE, *MACHINE, "kvstore.client"),
+        PURE | {"msgpack", "os", "pathlib", "random", "time", "warnings"},
     ),
     "kvstore/client/engine": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING | {"zmq", "msgpack"}),
     # Only type checkers import typing_extensions.

@@ -298,6 +298,43 @@ def test_blocks_nest_however_the_outer_one_was_begun(client, kind):
         pool.submit(story).result(WAIT_SECONDS)
 
 
+def test_a_function_that_is_called_after_acquire_leaves_the_lock_held(client):
+    lock = client.lock("/it")
+
+    @lock
+    def helper():
+        with lock:
+            pass
+
+    lock.acquire()
+    helper()
+    assert lock.remaining() > 0
+    with lock:  # the function that has acquired it hands it to a block of its own
+        helper()
+    assert client.prefix("/it/").count == 0
+    with ExitStack() as stack:
+        stack.enter_context(lock.acquire())
+    assert client.prefix("/it/").count == 0
+
+
+def test_a_generator_that_another_thread_runs_is_another_holder(client):
+    lock, running, stop = client.lock("/it", wait_seconds=0), threading.Event(), threading.Event()
+
+    def work():
+        with lock:
+            yield
+            running.set()
+            stop.wait(WAIT_SECONDS)
+
+    next(generator := work())
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(list, generator)
+        assert running.wait(WAIT_SECONDS)
+        with pytest.raises(HeldByAnother), lock:
+            pass
+        stop.set()
+
+
 def test_a_block_that_acquires_again_releases_at_its_end(client):
     with client.lock("/it") as lock:
         lock.release()

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from kvstore.client import AsyncClient, Client, Compare, NotHeld, Operation, State
-from kvstore.recipes import Partitioner, Party, Queue, Registry, Semaphore
+from kvstore.recipes import Cache, Partitioner, Party, Queue, Registry, Semaphore
 from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS
 
@@ -115,7 +115,9 @@ def test_is_held_is_never_true_for_what_is_lost_and_never_false(client, kind):
 
     held = HOLDERS.get(kind, register)(client, None)
     guard = held.is_held()
-    assert guard and client.txn().when(*filter(None, [guard])).commit().succeeded
+    with pytest.warns(RuntimeWarning, match="only the cluster decides"):
+        assert client.txn().when(*filter(None, [guard])).tree.compares == (guard,)
+    assert client.txn().when(guard).commit().succeeded
     client.revoke_lease(*client.leases().ids)
     wait_for(lambda: held.lost.is_set() or held.token > guard.operand)
     with pytest.raises(NotHeld, match="compare for when"):
@@ -123,6 +125,27 @@ def test_is_held_is_never_true_for_what_is_lost_and_never_false(client, kind):
     assert not client.txn().when(guard).then(Operation.put("/a", "1")).commit().succeeded
     copied = copy.deepcopy(guard)
     assert type(copied) is Compare and copied == guard
+
+
+def test_a_compare_in_an_and_warns_at_the_line_of_the_program():
+    with pytest.warns(RuntimeWarning, match="Pass each one to when") as warned:
+        Compare.exists("/a") and Compare.exists("/b")
+    assert warned[0].filename == __file__
+
+
+def test_a_condition_of_a_cache_is_awaited_or_refused(cluster, client):
+    async def has_a(cache):
+        return cache.get("a")
+
+    async def main():
+        async with AsyncClient(cluster.endpoints) as own, Cache(own, "/app") as cache:
+            assert await cache.wait_for(has_a, timeout_seconds=0.01) is None
+            found, _ = await asyncio.gather(cache.wait_for(has_a), own.put("/app/a", "1"))
+            return found
+
+    assert asyncio.run(asyncio.wait_for(main(), WAIT_SECONDS)) == b"1"
+    with Cache(client, "/app") as cache, pytest.raises(TypeError, match="only an AsyncClient awaits"):
+        cache.wait_for(has_a)
 
 
 def test_a_lock_that_was_never_acquired_has_no_compare(client):

@@ -126,13 +126,12 @@ class BaseLock(OfOneProcess, ABC):
     def is_held(self) -> Compare:
         """Returns a compare for a transaction, which fails as soon as another client may hold the lock.
 
-        In an `if`, it is true while the lock is held, and raises NotHeld otherwise.
+        It is no answer: in an `if`, it warns while the lock is held, and raises NotHeld otherwise.
         """
         if not (key := self.key):
             raise NotHeld(self._name, "has not been acquired")
-        return held_compare(
-            Compare.is_held(key, self.token), lambda: self.key == key and self.remaining() > 0
-        )
+        compare = Compare.is_held(key, self.token)
+        return held_compare(compare, lambda: self.key == key and self.remaining() > 0)
 
     def _enter_again(self, origin: Origin) -> Block[Origin] | None:
         """Begins a `with` block of the owner. Returns None if the lock has to be acquired first."""
@@ -151,7 +150,10 @@ class BaseLock(OfOneProcess, ABC):
                 or not (owner.is_around(origin) or self._is_left_to(owner, origin))
             ):
                 return None
-            return self._blocks.begin(origin, owner)
+            block = self._blocks.begin(origin, owner)
+            is_called = not blocks and not self._is_handed_on and owner.has_called(origin)
+            block.is_borrowed = is_called or any(each.is_borrowed for each in blocks)
+            return block
 
     def _is_left_to(self, owner: Origin, origin: Origin) -> bool:
         """Whether a thread or task has called acquire() for this caller, and has ended.
@@ -165,7 +167,7 @@ class BaseLock(OfOneProcess, ABC):
     def _is_last(self, block: Block[Origin] | None) -> bool:
         """Whether the lock has to be released at the end of this block. Not if the body has released it, or
         if this is a forked child."""
-        if block is None or block.held is not self._owner or self._blocks.of(block.held):
+        if block is None or block.is_borrowed or block.held is not self._owner or self._blocks.of(block.held):
             return False
         block.held.site = block.origin.site  # so nobody takes it over before it is released
         return True

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import ContextVar
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, Final, Generic, TypeVar
 from weakref import ref
 
@@ -45,7 +45,7 @@ class Origin:
         self.site = _site_of(frame) if is_block else None
         self._job: ref[Any] | None = None  # of a ThreadPoolExecutor
         self._generators: set[int] = set()  # the frames of those that run
-        self._calls: list[tuple[int, object, int]] = []  # frame, code and instruction, from the outermost on
+        self._calls: list[tuple[int, CodeType, int]] = []  # frame, code and instruction; outermost first
         while frame is not None:
             code = frame.f_code
             self._calls.append((id(frame), code, frame.f_lasti))
@@ -67,11 +67,19 @@ class Origin:
             return True  # a generator goes on inside its block, whoever has resumed it
         if not self.has_caller(inner.caller):
             return False
+        if id(self.site) in self._generators and getattr(self.site, "f_back", None) is not None:
+            return False  # another thread runs that generator now
         if not isinstance(self.caller, threading.Thread):
             return True  # nobody reuses a task
         if self.site is not None and self.site is inner.site and not isinstance(self.site, FrameType):
             return True  # one exit stack ends both
         return self._job is inner._job and self._has_moved_on(inner)
+
+    def has_called(self, inner: Origin) -> bool:
+        """Whether the function that called acquire() here still runs, and has called that of the block."""
+        acquiring = [call[:2] for call in self._calls[-2:-1]]  # the last call is that of acquire()
+        calls = [call for call in inner._calls if call[1].co_name not in _PASSING_ON]
+        return any(call[:2] in acquiring for call in calls[:-1])
 
     def _has_moved_on(self, inner: Origin) -> bool:
         """Whether a function that ran then has gone on to a later statement. Otherwise the same statement has
@@ -96,11 +104,12 @@ def _site_of(frame: FrameType | None) -> object:
 class Block(Generic[Held]):
     """One open block, and what its beginning took."""
 
-    __slots__ = ("body", "held", "origin")
+    __slots__ = ("body", "held", "is_borrowed", "origin")
 
     def __init__(self, origin: Origin, held: Held) -> None:
         self.origin = origin
         self.held = held
+        self.is_borrowed = False  # a function further out has acquired the lock, and will release it
         self.body: Any = None  # what an AsyncLock cancels
 
 

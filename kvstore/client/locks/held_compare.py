@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kvstore.client.errors import NotHeld
-from kvstore.client.ops.txn import Compare
+from kvstore.client.ops.txn import Compare, is_true_with_warning
 
 
 class _NoTruth(NotHeld, TypeError):
@@ -20,7 +20,7 @@ class _NoTruth(NotHeld, TypeError):
 
 
 class HeldCompare(Compare):
-    """In an `if`, it is true while its holder has the lock, and raises NotHeld afterwards."""
+    """In an `if`, it warns and is true while its holder has the lock, and raises NotHeld afterwards."""
 
     _holds: Callable[[], bool]
 
@@ -30,7 +30,7 @@ class HeldCompare(Compare):
                 self.key,
                 "is not held (any more). is_held() is a compare for when(): to ask, use `remaining() > 0`",
             )
-        return True
+        return is_true_with_warning()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Compare, tuple(self)  # another process knows nothing of the holder

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar, Unpack
+from warnings import warn
 
 from kvstore import protocol
 from kvstore.client import results
@@ -72,6 +73,9 @@ class Compare(NamedTuple):
     range_end: bytes
     operand: int | bytes
 
+    def __bool__(self) -> bool:
+        return is_true_with_warning()
+
     @staticmethod
     def version(key: str | bytes, sign: Sign, number: int, *, prefix: bool = False) -> Compare:
         """Compares the number of changes since the key was created, from 1."""
@@ -117,6 +121,16 @@ class Compare(NamedTuple):
     def is_held(key: str | bytes, token: int) -> Compare:
         """Holds if the key still has `token` as its create_revision. It guards what a lock protects."""
         return _number(protocol.COMPARE_CREATE, key, "=", token, False)
+
+
+def is_true_with_warning() -> bool:
+    """A compare stays true, as any tuple with items is: programs test optional ones with `if`."""
+    warn(
+        "only the cluster decides a Compare, so `if` and `and` cannot. Pass each one to when()",
+        RuntimeWarning,
+        stacklevel=3,
+    )
+    return True
 
 
 def _number(target: int, key: str | bytes, sign: Sign, number: int, prefix: bool) -> Compare:
