@@ -84,9 +84,11 @@ def own_pool():
         return future.result(WAIT_SECONDS)
 
     (thread := threading.Thread(target=work)).start()
-    yield run
-    jobs.put(None)
-    thread.join(WAIT_SECONDS)
+    try:
+        yield run
+    finally:
+        jobs.put(None)
+        thread.join(WAIT_SECONDS)
 
 
 def end_in_child(ends):
