@@ -15,7 +15,7 @@ BLOCKS = list(blocks(ROOT / "docs" / "fastapi.md"))
 
 
 def test_its_code_is_that_of_the_example():
-    example = (ROOT / "examples" / "fastapi_service.py").read_text(encoding="utf-8")
+    example = "".join(path.read_text(encoding="utf-8") for path in ROOT.glob("examples/fastapi_*.py"))
     shown = [block.text for block in BLOCKS if block.info == "python example"]
     assert shown and [text for text in shown if text not in example] == []
 

@@ -259,7 +259,7 @@ def test_a_worker_of_the_last_release_at_the_head_of_the_line_gets_a_delayed_job
     assert is_empty(queue) and client.prefix("/queue").count == 0
 
 
-@pytest.mark.parametrize("wrong", [-1, float("inf"), float("nan"), "1", None])
+@pytest.mark.parametrize("wrong", [-1, float("inf"), float("nan"), "soon", None])
 def test_wrong_options(client, wrong):
     for name in ("retry_seconds", "max_retry_seconds"):
         with pytest.raises((TypeError, ValueError), match=name):

@@ -133,6 +133,10 @@ class AsyncLock(BaseLock):
     def _has_ended(self, owner: asyncio.Task[Any]) -> bool:
         return owner.done()
 
+    def _is_left_to(self, owner: Origin, origin: Origin) -> bool:
+        """No work of an earlier event loop goes on."""
+        return owner.caller.get_loop() is not _get_running_loop() or super()._is_left_to(owner, origin)
+
     def _start_guard(self, place: Place) -> None:
         loop = asyncio.get_running_loop()
         self._guarding = loop.create_task(self._client.lowlevel.run(self._guard(place)))

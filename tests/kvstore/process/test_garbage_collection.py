@@ -99,6 +99,7 @@ def test_a_look_is_short_while_a_snapshot_is_restored(looked_at: list[int]) -> N
     replaced = [(1, number, b"") for number in range(200_000)]
     machine = StoreMachine(WatchPlane(1))
     world = Surroundings(StoreApplier(machine))
+    gc.freeze()  # in a node, what is replaced is old. Here it would depend on when Python has last looked
     looked_at.clear()
     world.tell(RestoreSnapshot(log.machine.applied_index, len(content), 1))
     while wanted := world.take(InstalledSliceWanted):
