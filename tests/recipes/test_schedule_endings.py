@@ -153,7 +153,7 @@ def test_the_run_of_a_worker_of_release_0_3_is_ended(cluster, jobs, tmp_path, mo
             old.kill()
 
 
-@pytest.mark.parametrize("limit", [0, -1, float("nan"), "5"])
+@pytest.mark.parametrize("limit", [0, -1, float("nan"), "soon"])
 def test_a_wrong_limit(limit):
     with pytest.raises((TypeError, ValueError), match="max_seconds"):
         Schedule(NoClient(), "job", 1, max_seconds=limit)

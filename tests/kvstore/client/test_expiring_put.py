@@ -49,7 +49,7 @@ def test_a_put_that_fails_leaves_no_lease(face):
         (ValueError, "/a", {"ignore_lease": True}),
         (TooLarge, "/a", {"message": "x" * 999}),
         *((ValueError, "/a", {"ttl_seconds": each}) for each in (0, -1, float("inf"), float("nan"))),
-        (TypeError, "/a", {"ttl_seconds": "5"}),
+        (TypeError, "/a", {"ttl_seconds": [5]}),
     ]:
         with pytest.raises(error):
             face.do(client.put, key, "", **{"ttl_seconds": 60} | options)
