@@ -17,6 +17,7 @@ from tests.harness.waiting import wait_for
 
 PREFIX = "/packages/"
 KILL_AFTER_KEYS = 20
+FILE_BYTES = 2_000_000  # a smaller import is one transaction, and has no half-way
 COMMAND_SECONDS = 60
 
 
@@ -63,6 +64,8 @@ def finish(process: subprocess.Popen[bytes]) -> bytes:
 def test_an_import_survives_the_loss_of_its_leader_and_a_watch_sees_each_key_once(tmp_path: Path) -> None:
     packages = installed_packages()
     assert len(packages) > KILL_AFTER_KEYS
+    padding = "-" * (FILE_BYTES // len(packages))
+    packages = {name: version + padding for name, version in packages.items()}
     tree = package_tree(packages)
     file = tmp_path / "packages.json"
     file.write_text(json.dumps(tree))
@@ -78,7 +81,6 @@ def test_an_import_survives_the_loss_of_its_leader_and_a_watch_sees_each_key_onc
             finish(importing)
             assert cluster.wait_for_leader() != leader
             exported = finish(assent(cluster, "export", PREFIX, "--format", "json"))
-            # A version such as 6.4 comes out as a number.
             assert sorted(flatten(json.loads(exported))) == sorted(flatten(tree))
             witness.wait_for(len(packages))
             cluster.restart(leader)
