@@ -7,7 +7,8 @@ is done by the state machine, once they are committed. It hears what other nodes
 `node_gateway.py` adds what a node tells them.
 
 If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
-puts that number as a mark before each body, and the state machine judges by it. Only root's bodies have none.
+puts that number as a mark before each body, and the state machine judges by it. Only root's bodies have none,
+and an operator's grant of a lease for no user.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
 from typing import Any
@@ -59,6 +60,7 @@ from kvstore.gateway.space_alarm import SpaceAlarm, SpaceNotice
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET, error_result
+from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
 from kvstore.protocol.users import user_tag_and_body, user_tag_of_body
 from kvstore.protocol_codes import CLIENTS, MARK
@@ -257,14 +259,17 @@ class GatewayActor(Actor):
                 continue
             kind, first, timeout_ms, bodies, confirmed_below = request
             caller = caller_of(connection) or self._callers.meet(connection)
-            if caller.mark:
-                bodies = marked(bodies, caller.mark)
             if confirmed_below:
                 self._unread_replies.confirm(connection, confirmed_below, now)
             count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
             frame = PendingFrame(
                 connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
             )
+            if caller.mark:
+                if kind == protocol.WRITE and count == 1 and bodies[0].startswith(OWNERLESS_GRANT):
+                    self._take_ownerless_grant(frame, bodies[0], now)
+                    continue
+                bodies = marked(bodies, caller.mark)
             if kind not in _OF_STORE:
                 self._take_other(frame, bodies, status_frames, now)
             elif self._users_revision:
@@ -408,6 +413,20 @@ class GatewayActor(Actor):
 
             frame.is_write = False  # nothing is changed before the user is known to have the right
             self._permissions.ask(ticket, mark, OPERATION, begin)
+
+    def _take_ownerless_grant(self, frame: PendingFrame, body: bytes, now: float) -> None:
+        """Lets an operator's grant go on without a mark. Nodes of any release then apply it as root's."""
+        bodies = [user_tag_and_body(body)[1]]
+        if self._admit(frame, now, bodies):
+            ticket = self._pending.add(replace(frame, kind=protocol.ADMIN, is_write=False))
+
+            def begin() -> None:
+                self._pending.remove(ticket)
+                self._take(frame, bodies, self.now())
+                self._pass_on(self.now())
+                self._schedule(self.now())
+
+            self._permissions.ask(ticket, frame.caller.mark, OPERATION, begin)
 
     def _take_snapshot_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
         mark, body = user_tag_and_body(body)

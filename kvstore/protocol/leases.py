@@ -21,12 +21,17 @@ from kvstore.protocol_codes import (
     LEASE_REVOKE,
     LEASE_TICK,
     LEASE_TIME_TO_LIVE,
+    MARK,
+    MARK_BYTES,
     RAISE_RESTORED,
 )
 
 _SIGN: Final = 1 << 63  # a client of etcd may choose a negative id, which is stored without this bit
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+# How ownerless_grant_body() begins: the tag of user 0, an array of six items, and no session.
+OWNERLESS_GRANT: Final = MARK.ljust(MARK_BYTES, b"\0") + bytes((0x96, 0, 0, 0, LEASE_GRANT))
 
 
 def queue_of(key: bytes, lease: int) -> bytes | None:
@@ -46,6 +51,11 @@ def grant_body(
 ) -> bytes:
     """`lease` 0: the cluster chooses a free id."""
     return _pack((session_id, sequence, acknowledged_below, LEASE_GRANT, ttl_seconds, lease))
+
+
+def ownerless_grant_body(ttl_seconds: int, lease: int) -> bytes:
+    """A grant that an operator sends in root's name, alone in its frame, so that no user owns the lease."""
+    return OWNERLESS_GRANT + _pack(ttl_seconds) + _pack(lease)
 
 
 def revoke_body(session_id: int, sequence: int, acknowledged_below: int, lease: int) -> bytes:

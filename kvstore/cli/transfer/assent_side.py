@@ -7,13 +7,19 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Final
 
+from kvstore.cli import output
 from kvstore.cli.transfer.comparison import Row
 from kvstore.cli.transfer.mirror import KeyLost, Put
 from kvstore.client import AsyncClient, Client, KeyValue, Operation
-from kvstore.errors import Compacted, KeyNotFound, LeaseNotFound
+from kvstore.client.ops.leases import ownerless_grant_steps
+from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
 PAGE_KEYS: Final = 4000
+_OWNED: Final = (
+    "the leader is older than 0.5, so the leases belong to your user, and other users cannot renew them. "
+    "If they have to, revoke the leases, and import again with root.key"
+)
 
 
 class AssentSide:
@@ -26,7 +32,11 @@ class AssentSide:
         client: Client,
         connect: Callable[[], AbstractAsyncContextManager[AsyncClient]],
         hidden: tuple[bytes, ...] = (),
+        *,
+        is_user: bool = False,
     ) -> None:
+        """`is_user`: the client has a key, and not root's."""
+        self._is_user = is_user
         self.client = client
         self._connect = connect
         self._hidden = hidden
@@ -94,6 +104,15 @@ class AssentSide:
         self.client.txn().then(*map(Operation.delete, keys)).commit()
 
     def grant(self, lease: int, ttl_seconds: int) -> None:
+        """The lease belongs to no user, as in etcd, so that etcd's users can go on with it."""
+        if self._is_user:
+            try:
+                with suppress(LeaseExists):  # by an earlier attempt of this call
+                    self.client.lowlevel.run(ownerless_grant_steps(ttl_seconds, lease))
+                return
+            except BadRequest:
+                self._is_user = False
+                output.say(_OWNED)
         self.client.grant_lease(ttl_seconds, id=lease)
 
     def renew(self, lease: int) -> bool:

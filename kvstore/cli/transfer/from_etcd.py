@@ -19,6 +19,7 @@ from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown
 from kvstore.errors import AssentError, ChangeRefused, TooLarge
+from kvstore.key_files import ROOT
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
 
 if TYPE_CHECKING:
@@ -46,9 +47,10 @@ class TakenOver:
 def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool) -> None:
     """Carries out `assent import --from-etcd`."""
     etcd = EtcdSide(gateway)
+    is_user = invocation.keys is not None and invocation.keys.name != ROOT
     with (
         invocation.client() as client,
-        closing(AssentSide(client, invocation.async_client)) as ours,
+        closing(AssentSide(client, invocation.async_client, is_user=is_user)) as ours,
         Progress("reading etcd") as progress,
     ):
         done = take_over(etcd, ours, progress.tell, replace=replace, prepare=prepare)

@@ -20,6 +20,7 @@ from kvstore.client.results import (
     decode_lease_revoked,
     decode_leases_renewed,
 )
+from kvstore.client.steps import Steps
 from kvstore.protocol import leases as protocol_lease
 
 MAX_TTL_SECONDS: Final = 1e12
@@ -45,6 +46,15 @@ def grant_call(ttl_seconds: Seconds, lease: int = 0) -> Call:
     call = Call(protocol.WRITE, decode_lease_granted, _OVERHEAD_BYTES)
     call.encode = encode
     return call
+
+
+def ownerless_grant_steps(ttl_seconds: int, lease: int) -> Steps[None]:
+    """For an operator other than root, and with no other write under way. A leader of release 0.4 answers
+    BadRequest. The call has no session, so a second attempt may find the lease of the first."""
+    body = protocol_lease.ownerless_grant_body(ttl_seconds, lease)
+    call = Call(protocol.WRITE, decode_lease_granted, len(body))
+    call.body = body
+    yield call
 
 
 def revoke_call(lease: int | AnyLease) -> Call:

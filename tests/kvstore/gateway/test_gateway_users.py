@@ -14,7 +14,7 @@ from kvstore.gateway.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.protocol import put_body, remembered_body
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
-from kvstore.protocol.leases import keepalive_body
+from kvstore.protocol.leases import grant_body, keepalive_body, ownerless_grant_body
 from kvstore.protocol.snapshot_requests import Close, Open, encode_snapshot_request
 from kvstore.protocol.users import may_body, user_tag_of
 from raft.actor_messages import (
@@ -58,6 +58,24 @@ def test_root_acts_for_a_user_and_a_user_for_nobody_else() -> None:
     for forged in (user_tag_of(0) + PUT, user_tag_of(99) + PUT, user_tag_of(WEB) + PUT):
         node.ask(WEB, protocol.WRITE, forged, PUT)
         assert node.sent(Propose).bodies == [user_tag_of(WEB), user_tag_of(WEB) + PUT]  # without a command
+
+
+def test_only_an_operator_is_granted_a_lease_for_no_user() -> None:
+    node, grant = Node(), ownerless_grant_body(60, 7)
+    node.ask(WEB, protocol.WRITE, grant)
+    question = node.sent(Read)
+    assert question.bodies == [user_tag_of(WEB) + may_body(OPERATION)]
+    node.around.tell(Applied([(question.tickets[0], 0, 1, DENIED)]), actor="applier")
+    assert node.answers() == [msgpack.unpackb(DENIED)] and node.around.take(Propose) == []
+    node.ask(WEB, protocol.WRITE, grant)
+    node.around.tell(Applied([(node.sent(Read).tickets[0], 0, 1, OK)]), actor="applier")
+    proposed = node.sent(Propose)
+    assert proposed.bodies == [grant_body(0, 0, 0, 60, 7)]
+    node.around.tell(Applied([(proposed.tickets[0], 0, 1, OK)]), actor="applier")
+    assert node.answers() == [msgpack.unpackb(OK)]
+    for bodies in ([grant, PUT], [user_tag_of(0) + grant_body(1, 1, 1, 60, 7)], [user_tag_of(0) + PUT]):
+        node.ask(WEB, protocol.WRITE, *bodies)
+        assert node.sent(Propose).bodies[0] == user_tag_of(WEB)  # without a command
 
 
 def test_without_a_user_no_marked_write_comes_into_the_log() -> None:
