@@ -14,7 +14,8 @@ from typing import Final
 
 from kvstore.etcd.errors import CANCELLED, UNAUTHENTICATED
 
-RECEIVED_BYTES, SENT_BYTES, WATCHES = range(3)  # the first cells of a row
+# The first cells of a row. WRITTEN_REVISION is no sum: see `own_writes.py`.
+WRITTEN_REVISION, RECEIVED_BYTES, SENT_BYTES, WATCHES = range(4)
 _MOST_PATHS: Final = 128
 _STARTED: Final = UNAUTHENTICATED + 1  # the last cell of a path, after one for each gRPC status code
 _ROW_CELLS: Final = WATCHES + 1 + _MOST_PATHS * (_STARTED + 1)
@@ -74,6 +75,9 @@ class CallCounters:
 
     def total(self, cell: int) -> int:
         return sum(self._cells[cell::_ROW_CELLS])
+
+    def highest(self, cell: int) -> int:
+        return max(self._cells[cell::_ROW_CELLS])
 
     @property
     def started(self) -> Counter[str]:

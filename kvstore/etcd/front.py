@@ -20,6 +20,7 @@ from kvstore.etcd.feeds import Readers, Taps
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.own_writes import OwnWrites
 from kvstore.etcd.password_checks import PasswordChecks
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
@@ -107,6 +108,7 @@ class Front:
         self.statuses: dict[str, assent.NodeStatus] = {}  # the last one of each member
         self.alarms = Alarms(client)
         self.traffic = traffic or CallCounters()
+        self.own_writes = OwnWrites(self.traffic, client.lowlevel.timeout_seconds)
         self.event_writer = EventWriter()
         self._header_writer = HeaderWriter(0, 0, 0)
         self._following: list[asyncio.Task[None]] = []
@@ -213,6 +215,7 @@ class Front:
         for following in self._following:
             following.cancel()
         await asyncio.gather(*self._following, return_exceptions=True)
+        await self.own_writes.close()
         await self.taps.close()
         await self.logins.close()
         await self.password_checks.close()
@@ -320,7 +323,7 @@ class Front:
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Sends any Call for the caller's user, when the caller has its turn."""
-        return self.turns.of(caller).ask(call, caller.wait_seconds)
+        return self.own_writes.ask(self.turns.of(caller), call, caller.wait_seconds)
 
     def ask_at_once(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Like ask(), for a call that must not wait behind the caller's others."""
@@ -331,7 +334,9 @@ class Front:
         as long as a leader is in reach."""
         share = self.turns.of(caller)
         if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
-            page: assent.RangeResult = await share.ask(call, caller.wait_seconds, share.page_bytes)
+            page: assent.RangeResult = await self.own_writes.ask(
+                share, call, caller.wait_seconds, share.page_bytes
+            )
         else:
             async with self.contact.guard():
                 page = await share.ask(call, caller.timeout_seconds, share.page_bytes)
@@ -362,6 +367,11 @@ class Front:
             revision=revision or self.revision,
             raft_term=self.raft_term,
         )
+
+    def header_of_write(self, revision: int) -> ResponseHeader:
+        """header(), for a response that acknowledges a write."""
+        self.own_writes.note(revision)
+        return self.header(revision)
 
     def encoded_header(self, revision: int) -> bytes:
         """header(), as the field that a response begins with."""

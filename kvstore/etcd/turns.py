@@ -95,7 +95,7 @@ class Share:
         """Like submit(), but returns a future of the result."""
         future = call.token = asyncio.get_running_loop().create_future()
         try:
-            self.submit(call, _resolve, timeout_seconds, answer_bytes)
+            self.submit(call, resolve, timeout_seconds, answer_bytes)
         except AssentError as error:
             future.set_exception(error)
         return future
@@ -178,7 +178,8 @@ class Share:
                 callback(call)
 
 
-def _resolve(call: Call) -> None:
+def resolve(call: Call) -> None:
+    """The callback of a call whose token is a future."""
     future: asyncio.Future[Any] = call.token
     error, call.error, call.token = (
         call.error,

@@ -81,6 +81,32 @@ def test_only_a_user_with_the_right_changes_members_and_saves_snapshots(tmp_path
 DENIED_OVER_HTTP = "403, code 7: etcdserver: permission denied"
 
 
+def test_a_user_goes_on_with_a_lease_that_an_administrator_has_imported(tmp_path: Path) -> None:
+    ports = free_ports(2)
+    old, new = (f"http://127.0.0.1:{port}" for port in ports)
+    with (
+        ProcessCluster(tmp_path / "old", 1, arguments=["--etcd", f"127.0.0.1:{ports[0]}"]),
+        KeyedCluster(tmp_path / "new", 1, ("--etcd", f"127.0.0.1:{ports[1]}")) as cluster,
+        Client(cluster.endpoints, keys=(root := cluster.keys.root_client())) as client,
+    ):
+        wait_until_served(old)
+        answers(old, 'lease/grant {"ID": 7, "TTL": 600}')
+        answers(old, 'kv/put {"key": "a", "lease": 7}')
+        admin = ClientKeys("admin", new_pair(), root.cluster_keys, tuple(cluster.endpoints))
+        write_client_keys(tmp_path / "admin.key", admin)
+        client.users.add("admin", admin=True)
+        client.users.add_key("admin", "this test", admin.pair.public)
+        client.users.add("ann", write_prefix="a")
+        client.users.set_password("ann", hashed("secret"))
+        words = ["import", f"--keys={tmp_path / 'admin.key'}", f"--from-etcd={old}"]
+        subprocess.run([sys.executable, "-m", "kvstore.cli", *words], check=True, timeout=SECONDS)
+        assert client.lease_owners() == {7: "root"}
+        wait_until_served(new)
+        for call in ('kv/put {"key": "a2", "lease": 7}', 'lease/revoke {"ID": 7}'):
+            assert answers(new, f"as ann:secret {call}")[0].startswith('{"header"')
+        assert client.prefix("a").count == 0
+
+
 def test_a_front_of_a_cluster_with_keys_serves_who_logs_in_or_acts_for_its_user(tmp_path: Path) -> None:
     ports = free_ports(2)
     of_node, of_web = (f"http://127.0.0.1:{port}" for port in ports)

@@ -96,6 +96,17 @@ class _Fraction:
         return self._text
 
 
+class Rounded(Malformed):
+    """A large number came in the form of a float, so it has probably lost its last digits."""
+
+
+_LEAST_ROUNDED: Final = 1e6  # C's %g rounds from here on, and Lua's cjson from 1e14
+_WHY_ROUNDED: Final = (
+    "the client's JSON library writes only some digits of this number, so it may be rounded. Send all "
+    'digits, as a string if need be. For a revision, see "Revisions with 16 digits" in docs/upgrade.md'
+)
+
+
 def _refuse_constant(name: str) -> NoReturn:
     raise Malformed(f"invalid character '{name.lstrip('-')[0]}' looking for beginning of value")
 
@@ -275,7 +286,10 @@ def _integer(value: Any, least: int, bound: int, type_name: str) -> int:
     if value is None:
         return 0
     if isinstance(value, _Fraction | float):
-        raise Malformed(f"json: cannot unmarshal number {value} into Go value of type {type_name}")
+        text = f"json: cannot unmarshal number {value} into Go value of type {type_name}"
+        if abs(float(str(value))) >= _LEAST_ROUNDED:
+            raise Rounded(f"{text}: {_WHY_ROUNDED}")
+        raise Malformed(text)
     if not isinstance(value, int) or isinstance(value, bool):
         raise _wrong_type(value, type_name)
     if not least <= value < bound:

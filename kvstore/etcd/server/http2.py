@@ -38,6 +38,7 @@ from kvstore.etcd.server import grpc
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers
 from kvstore.etcd.services import quick
+from kvstore.protocol_codes import STALE_READ
 
 log = logging.getLogger("assent.etcd")
 
@@ -309,7 +310,11 @@ class Http2Protocol(Connection):
             )
             if isinstance(answer, Call):
                 answer.token = stream_id, call
-                self._front.turns.of(call.caller).submit(answer, self._on_call_end, call.caller.wait_seconds)
+                share, seconds = self._front.turns.of(call.caller), call.caller.wait_seconds
+                if answer.kind == STALE_READ:
+                    self._front.own_writes.submit(share, answer, self._on_call_end, seconds)
+                else:
+                    share.submit(answer, self._on_call_end, seconds)
                 return
         except Exception as error:
             self._flush_soon()  # and not now: more requests may have come with this one

@@ -21,7 +21,7 @@ from kvstore.etcd.front import CLUSTER_VERSION, VERSION, Front
 from kvstore.etcd.method import Caller, LongAnswer, Method
 from kvstore.etcd.proto.codec import MAX_MESSAGES, Malformed, decode
 from kvstore.etcd.proto.fields import Message
-from kvstore.etcd.proto.json_mapping import Unfinished, first_value, from_json, to_json
+from kvstore.etcd.proto.json_mapping import Rounded, Unfinished, first_value, from_json, to_json
 from kvstore.etcd.server import health, metrics
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.grpc import timeout_seconds
@@ -235,6 +235,8 @@ class _Messages:
                 try:
                     value, end = first_value(text, end)
                     message = from_json(self._kind, value)
+                except Rounded:
+                    raise  # as a bad request: a client would try an error of the server again and again
                 except Malformed as error:
                     if is_open and isinstance(error, Unfinished):
                         break  # the rest is still on its way

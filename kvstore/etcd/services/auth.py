@@ -27,8 +27,8 @@ from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 NOT_ENABLED: Final = FAILED_PRECONDITION, "etcdserver: authentication is not enabled"
 NO_ROOT: Final = FAILED_PRECONDITION, "etcdserver: root user does not exist"
 NOT_ROOT: Final = FAILED_PRECONDITION, "etcdserver: root user does not have root role"
-# These would leave no administrator.
-LOCKS_OUT: Final = INVALID_ARGUMENT, "etcdserver: invalid auth management"
+# For a change that would leave no administrator, and for a permission without keys.
+INVALID_CHANGE: Final = INVALID_ARGUMENT, "etcdserver: invalid auth management"
 USER_EXISTS: Final = FAILED_PRECONDITION, "etcdserver: user name already exists"
 USER_NOT_FOUND: Final = FAILED_PRECONDITION, "etcdserver: user name not found"
 ROLE_NOT_GRANTED: Final = FAILED_PRECONDITION, "etcdserver: role is not granted to the user"
@@ -177,7 +177,7 @@ async def user_delete(
     front: Front, request: messages.AuthUserDeleteRequest, caller: Caller
 ) -> messages.AuthUserDeleteResponse:
     if front.logins.must_log_in and request.name == ROOT:
-        raise Refusal(*LOCKS_OUT)
+        raise Refusal(*INVALID_CHANGE)
     removal = front.client_of(caller).users.remove(_known(request.name))
     await _unless(assent.UserNotFound, USER_NOT_FOUND, removal)
     await front.logins.learn(request.name)
@@ -214,7 +214,7 @@ async def user_revoke_role(
     front: Front, request: messages.AuthUserRevokeRoleRequest, caller: Caller
 ) -> messages.AuthUserRevokeRoleResponse:
     if front.logins.must_log_in and request.name == request.role == ROOT:
-        raise Refusal(*LOCKS_OUT)
+        raise Refusal(*INVALID_CHANGE)
     users, name = front.client_of(caller).users, _known(request.name)
     change = users.exclude(name, ROLE + request.role)
     has_changed = (await _unless(assent.UserNotFound, USER_NOT_FOUND, change)).changed
@@ -282,7 +282,7 @@ async def role_delete(
     front: Front, request: messages.AuthRoleDeleteRequest, caller: Caller
 ) -> messages.AuthRoleDeleteResponse:
     if front.logins.must_log_in and request.role == ROOT:
-        raise Refusal(*LOCKS_OUT)
+        raise Refusal(*INVALID_CHANGE)
     removal = front.client_of(caller).users.remove(ROLE + request.role)
     await _unless(assent.UserNotFound, ROLE_NOT_FOUND, removal)
     return messages.AuthRoleDeleteResponse(header=front.header())
@@ -299,6 +299,8 @@ async def role_grant_permission(
     allows = _ALLOWS.get(request.perm.permType)
     if allows is None:
         raise Refusal(INVALID_ARGUMENT, "etcdserver: invalid permission type")
+    if request.perm.range_end not in (b"", b"\0") and request.perm.range_end <= request.perm.key:
+        raise Refusal(*INVALID_CHANGE)
     granting = users.grant(name, rights=[Right(allows, *place)])
     await _unless(assent.UserNotFound, ROLE_NOT_FOUND, granting)
     if allows != _BOTH:
@@ -330,7 +332,7 @@ def _method(name: str, gateway_name: str, answer: Answer, *, is_open: bool = Fal
 
 
 METHODS: Final = (
-    _method("AuthStatus", "status", status),
+    _method("AuthStatus", "status", status, is_open=True),
     _method("AuthEnable", "enable", enable),
     _method("AuthDisable", "disable", disable),
     _method("Authenticate", "authenticate", authenticate, is_open=True),

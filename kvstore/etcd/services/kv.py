@@ -46,7 +46,7 @@ from kvstore.etcd.proto.messages import (
 from kvstore.etcd.services import repeated
 from kvstore.etcd.services.checks import check_key, check_put
 from kvstore.protocol.leases import queue_of
-from kvstore.protocol_codes import MAX_RANGE_REPLY_BYTES
+from kvstore.protocol_codes import MAX_INTEGER, MAX_RANGE_REPLY_BYTES
 
 ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions overtake it
 # A page is decoded when it arrives, and encoded in one piece, while all other calls wait. That work grows
@@ -292,6 +292,8 @@ def range_options(request: RangeRequest) -> dict[str, Any]:
     for name in _BOUNDS:
         if bound := getattr(request, name):
             options[name] = max(bound, 0)
+    if request.max_mod_revision < 0 or request.max_create_revision < 0:  # no key is that old
+        options["min_mod_revision"] = MAX_INTEGER
     return options
 
 
@@ -349,6 +351,7 @@ def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
 
 def put_answer(front: Front, result: list[Any]) -> bytes:
     done = decode_put(result)
+    front.own_writes.note(done.revision)
     header = front.encoded_header(done.revision)
     if done.previous is None:
         return header
@@ -363,6 +366,7 @@ def delete_range(front: Front, request: messages.DeleteRangeRequest, caller: Cal
 
 def _decode_delete(front: Front, result: list[Any]) -> bytes:
     done = decode_delete(result)
+    front.own_writes.note(done.revision)
     return delete_answer(front.encoded_header(done.revision), done)
 
 
@@ -372,6 +376,7 @@ async def _delete_in_pieces(front: Front, request: messages.DeleteRangeRequest, 
         raise Refusal(*TOO_LARGE)
     steps = tree.delete_steps([(request.key, request.range_end)])
     gone = await front.client_of(caller).lowlevel.run(steps, caller.wait_seconds)
+    front.own_writes.note(gone.revision)
     return delete_answer(front.encoded_header(gone.revision), DeleteResult(gone.revision, gone.deleted, []))
 
 

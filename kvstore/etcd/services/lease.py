@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
-from kvstore.client import LeaseNotFound
+from kvstore.client import LeaseNotFound, PermissionDenied
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
 from kvstore.etcd.front import Front, lease_number
@@ -28,6 +28,7 @@ from kvstore.etcd.proto.messages import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
+from kvstore.etcd.services import ownerless
 
 MAX_OPEN_RENEWALS: Final = 1000  # of one stream
 
@@ -43,8 +44,14 @@ async def grant(front: Front, request: LeaseGrantRequest, caller: Caller) -> Lea
 async def revoke(front: Front, request: LeaseRevokeRequest, caller: Caller) -> LeaseRevokeResponse:
     if not request.ID:
         raise LeaseNotFound("no lease has this id")
-    revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease_number(request.ID)), caller)
-    return LeaseRevokeResponse(header=front.header(revoked.revision))
+    lease = lease_number(request.ID)
+    try:
+        revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease), caller)
+    except PermissionDenied:
+        if not caller.user:  # the front's own key lacks the right
+            raise
+        revoked = await ownerless.revoke(front, lease, caller)
+    return LeaseRevokeResponse(header=front.header_of_write(revoked.revision))
 
 
 async def time_to_live(

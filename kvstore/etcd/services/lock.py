@@ -130,13 +130,13 @@ async def lock(front: Front, request: LockRequest, caller: Caller) -> LockRespon
     async with _lease_of(front, request.lease, caller) as lease:
         place = Place(request.name, b"", lease, LOOK_AGAIN_SECONDS)
         await _wait_for_turn(front, place, caller, LOCK_LOST)
-    return LockResponse(header=front.header(place.revision), key=place.key)
+    return LockResponse(header=front.header_of_write(place.revision), key=place.key)
 
 
 @_with_unknown_code
 async def unlock(front: Front, request: UnlockRequest, caller: Caller) -> UnlockResponse:
     done: DeleteResult = await front.ask(kv.delete_call(*kv.one_key(request.key), False), caller)
-    return UnlockResponse(header=front.header(done.revision))
+    return UnlockResponse(header=front.header_of_write(done.revision))
 
 
 # ---------------------------------------------------------------- Election
@@ -150,14 +150,14 @@ async def campaign(front: Front, request: CampaignRequest, caller: Caller) -> Ca
     if place.former is not None and place.former.value != request.value:
         await _proclaim(front, place.key, place.token, request.value, caller)
     leader = LeaderKey(name=request.name, key=place.key, rev=place.token, lease=lease.id)
-    return CampaignResponse(header=front.header(place.revision), leader=leader)
+    return CampaignResponse(header=front.header_of_write(place.revision), leader=leader)
 
 
 @_with_unknown_code
 async def proclaim(front: Front, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
     leader = _named(request.leader)
     revision = await _proclaim(front, leader.key, leader.rev, request.value, caller)
-    return ProclaimResponse(header=front.header(revision))
+    return ProclaimResponse(header=front.header_of_write(revision))
 
 
 async def _proclaim(front: Front, key: bytes, token: int, value: bytes, caller: Caller) -> int:
@@ -179,7 +179,7 @@ async def resign(front: Front, request: ResignRequest, caller: Caller) -> Resign
     """Changes nothing if the contender is no longer the leader."""
     leader = _named(request.leader)
     done: TxnResult = await front.ask(_deletion(leader.key, leader.rev), caller)
-    return ResignResponse(header=front.header(done.revision))
+    return ResignResponse(header=front.header_of_write(done.revision))
 
 
 @_with_unknown_code

@@ -46,6 +46,7 @@ PART_BYTES: Final = 32 << 10  # of a snapshot
 # Clients detect a snapshot's trailing checksum by the size: a multiple of this, plus 32 bytes.
 BLOCK_BYTES: Final = 512
 LEAST_SIZE_BYTES: Final = 4096  # of a store. etcd's is never empty, and etcdctl divides by its size
+NO_QUOTA_BYTES: Final = 1 << 40  # shown for a store without a quota, since health checks divide by it
 
 NOT_COMPACTED: Final = -1  # in place of a revision
 
@@ -69,7 +70,7 @@ async def status(front: Front, request: StatusRequest, caller: Caller) -> Status
         errors=errors if node.leader is not None else ["etcdserver: no leader", *errors],
         isLearner=node.member in LEARNERS,
         storageVersion=CLUSTER_VERSION,
-        dbSizeQuota=node.quota_bytes,
+        dbSizeQuota=node.quota_bytes or NO_QUOTA_BYTES,
         downgradeInfo=DowngradeInfo(),
     )
 

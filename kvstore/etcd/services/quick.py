@@ -98,6 +98,7 @@ def _update_answer(front: Front, data: bytes, result: list[Any]) -> bytes:
         and 0 < revision <= codes.MAX_INTEGER
         and result[3:] == [[[codes.OK, revision, None]]]
     ):
+        front.own_writes.note(revision)
         number = varint(revision)
         size = len(number)
         sizes = (

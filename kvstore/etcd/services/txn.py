@@ -120,7 +120,10 @@ def _operation(request: messages.RequestOp, later: Later) -> client.Operation:
 
 
 def _answer(front: Front, done: TxnResult) -> bytes:
-    return _txn_answer(front.encoded_header(done.revision), done, done.revision - _has_changes(done))
+    has_changes = _has_changes(done)
+    if has_changes:
+        front.own_writes.note(done.revision)
+    return _txn_answer(front.encoded_header(done.revision), done, done.revision - has_changes)
 
 
 def _txn_answer(header: bytes, done: TxnResult, revision: int) -> bytes:

@@ -119,6 +119,8 @@ class _Stream:
             is_known = caller.user and front.readers.may_read(caller.user, request.key, front.logins.revision)
             if request.range_end or not is_known:
                 await check_right(front, caller, request)
+            if request.range_end not in (b"", ALL_FROM_KEY) and request.range_end <= request.key:
+                raise client.WatchRangeEmpty("the range has no keys")  # before its id is looked at
             number = self._take_id(request.watch_id)
             feed = tapped_feed(front, caller, request)
             if feed is None:

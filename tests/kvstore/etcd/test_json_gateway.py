@@ -87,6 +87,17 @@ def test_a_request_is_answered_as_etcd_answers_it(start, body, status, answer):
     with_client(scenario)
 
 
+@pytest.mark.parametrize("path", ["/v3/echo", "/v3/talk"])
+def test_a_rounded_number_is_a_bad_request_also_in_a_stream(path):
+    async def scenario(served: Served, client: Http1Client) -> None:
+        client.ask(f"POST {path}", '{"lease":1.7984448410155e+15}')
+        status, text = await client.response()
+        assert (status, json.loads(text)["code"]) == (400, 3)
+        assert "only some digits" in text and "Revisions with 16 digits" in text
+
+    with_client(scenario)
+
+
 def test_a_page_in_a_browser_can_neither_ask_nor_write():
     """Its browser names the page's site. Without a refusal, reading any page could change the store."""
 

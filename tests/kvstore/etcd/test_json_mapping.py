@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kvstore.etcd.proto.admin import AlarmRequest, HashResponse
 from kvstore.etcd.proto.codec import Malformed
-from kvstore.etcd.proto.json_mapping import Unfinished, first_value, from_json, to_json
+from kvstore.etcd.proto.json_mapping import Rounded, Unfinished, first_value, from_json, to_json
 from kvstore.etcd.proto.messages import (
     Compare,
     CompareResult,
@@ -26,6 +26,7 @@ from kvstore.etcd.proto.messages import (
     ResponseHeader,
     SortOrder,
     TxnRequest,
+    WatchRequest,
 )
 from tests.kvstore.etcd.any_message import any_kind, as_google_has_it
 
@@ -182,3 +183,17 @@ def test_any_json_is_a_message_or_malformed(message, data):
     except Malformed:
         return
     assert from_json(type(message), to_json(made)) == made
+
+
+@pytest.mark.parametrize("number", ["1.7984448410155e+15", '"1.7984448410155e+15"', "1e14", "1e+06", "1e999"])
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        (RangeRequest, '{"revision":%s}'),
+        (TxnRequest, '{"compare":[{"target":"MOD","mod_revision":%s}]}'),
+        (WatchRequest, '{"create_request":{"start_revision":%s}}'),
+    ],
+)
+def test_a_large_number_in_the_form_of_a_float_is_refused_as_rounded(kind, text, number):
+    with pytest.raises(Rounded, match="only some digits"):
+        read(kind, text % number)

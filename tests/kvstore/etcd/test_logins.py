@@ -28,6 +28,7 @@ from kvstore.etcd.proto.admin import (
     AuthenticateRequest,
     AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest,
+    AuthStatusRequest,
     AuthUserAddRequest,
     AuthUserChangePasswordRequest,
     AuthUserGetRequest,
@@ -192,6 +193,15 @@ def test_a_watch_ends_when_its_user_may_not_read_the_range_any_more():
     with_front(scenario)
 
 
+def test_anybody_may_ask_whether_to_log_in():
+    async def scenario(front: CalledFront) -> None:
+        await add_users(front)
+        await front.call("Auth/AuthEnable", AuthEnableRequest())
+        assert (await front.call("Auth/AuthStatus", AuthStatusRequest())).enabled
+
+    with_front(scenario)
+
+
 def test_leases_and_locks_belong_to_the_user_that_made_them():
     async def scenario(front: CalledFront) -> None:
         await add_users(front)
@@ -284,7 +294,7 @@ def test_a_front_does_not_believe_a_node_that_lags_behind():
         async with another(front, "n2") as other:
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == NO_NAME
             other.certified_name = "ann"
-            await other.call("KV/Put", PutRequest(key=b"a"))
+            await other.call("KV/Range", RangeRequest(key=b"a"))
             front.cluster.lead(None)
             other.front.logins._known_at = other.front.logins._heard_at = 0.0
             await other.call("KV/Range", RangeRequest(key=b"a", serializable=True))
@@ -328,6 +338,7 @@ def test_a_role_is_nobody_that_could_log_in():
 
 
 OPEN = {
+    "/etcdserverpb.Auth/AuthStatus",
     "/etcdserverpb.Auth/Authenticate",
     "/etcdserverpb.Cluster/MemberList",
     "/etcdserverpb.Maintenance/Status",

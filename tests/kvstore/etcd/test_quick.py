@@ -7,7 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvstore.etcd.counters import CallCounters
 from kvstore.etcd.method import Caller
+from kvstore.etcd.own_writes import OwnWrites
 from kvstore.etcd.proto.codec import decode, encode
 from kvstore.etcd.proto.encoders import HeaderWriter
 from kvstore.etcd.proto.messages import (
@@ -22,7 +24,7 @@ from kvstore.etcd.services import quick
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.protocol import MalformedFrame
 
-FRONT = SimpleNamespace(encoded_header=HeaderWriter(7, 8, 3).header)
+FRONT = SimpleNamespace(own_writes=OwnWrites(CallCounters(), 1), encoded_header=HeaderWriter(7, 8, 3).header)
 NUMBERS = (0, 1, 127, 128, 16_384, 2**63 - 1, -1)
 SIZES = (0, 1, 1, 20, 20, 100, 127, 128, 4096, 4097, 16_383, 16_384)
 RECORD = [b"k", b"v", 2, 3, 1, 0]
