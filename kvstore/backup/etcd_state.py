@@ -17,7 +17,14 @@ from typing import Final
 import msgpack
 
 from kvstore.backup.etcd_file import KNOWN_VERSIONS, EtcdContent, Permission
-from kvstore.protocol import KeyValue
+from kvstore.backup.misfits import (
+    key_misfits,
+    lease_count_misfits,
+    lease_misfits,
+    lease_name,
+    quoted,
+    too_many,
+)
 from kvstore.protocol.users import (
     BAD_RIGHT,
     BCRYPT_HASH,
@@ -35,9 +42,6 @@ from kvstore.protocol_codes import (
     KEY_RANGE,
     MAX_BOUND_BYTES,
     MAX_INTEGER,
-    MAX_KEY_BYTES,
-    MAX_PUT_BYTES,
-    MAX_TTL_SECONDS,
     MAX_USER_BYTES,
     MAX_USER_ITEMS,
     MAX_USER_NAME_BYTES,
@@ -47,7 +51,6 @@ from kvstore.protocol_codes import (
     WRITES,
 )
 from kvstore.state_machine.history.history import History
-from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS, MAX_LEASES
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS, MILLISECONDS, Leases
 from kvstore.state_machine.numbering import NEVER_RESTORED
 from kvstore.state_machine.restore import State
@@ -60,7 +63,6 @@ from kvstore.watch.watch_plane import WatchPlane
 from raft.storage import CorruptSnapshot
 
 _BATCH_RECORDS: Final = 1024
-_SHOWN_BYTES: Final = 100  # of a key or a name
 _ALLOWS: Final = {0: READS, 1: WRITES, 2: READS | WRITES}  # by the type of a permission
 _EVERYTHING: Final = Right(ADMINISTERS, NO_KEYS, b"", b"")
 
@@ -80,8 +82,9 @@ class DoesNotFit(CorruptSnapshot):
 def machine_of(content: EtcdContent, file: Path, quota_bytes: int = 0) -> StoreMachine:
     """`quota_bytes` bounds keys and values, unless it is 0. Raises DoesNotFit."""
     accounts = _accounts(content)
+    sizes = ((key, len(key) + len(value)) for key, value, _, _, version, _ in content.records if version)
     misfits = [
-        *sorted(_key_misfits(content.records, quota_bytes)),
+        *sorted(key_misfits(sizes, quota_bytes)),
         *_lease_misfits(content),
         *_user_misfits(content, accounts),
     ]
@@ -114,7 +117,7 @@ def warnings_of(content: EtcdContent) -> Iterator[str]:
     known = {0, *(lease.id for lease in content.leases)}
     for record in content.records:
         if record[5] not in known:
-            yield f"the key {_shown(record[0])} stays without a lease, because etcd has lost {record[5]:x}"
+            yield f"the key {quoted(record[0])} stays without a lease, because etcd has lost {record[5]:x}"
 
 
 # ---------------------------------------------------------------- keys and leases
@@ -144,35 +147,16 @@ def _leases(content: EtcdContent, index: int) -> Leases:
     return leases
 
 
-def _key_misfits(records: list[KeyValue], quota_bytes: int) -> Iterator[str]:
-    total_bytes = 0
-    for key, value, _, _, version, _ in records:
-        if not version:
-            continue
-        size_bytes = len(key) + len(value)
-        total_bytes += size_bytes
-        if len(key) > MAX_KEY_BYTES:
-            yield _too_many(f"the key {_shown(key)}", len(key), "bytes", MAX_KEY_BYTES)
-        if size_bytes > MAX_PUT_BYTES:
-            yield _too_many(f"the key {_shown(key)}", size_bytes, "bytes with its value", MAX_PUT_BYTES)
-    if 0 < quota_bytes < total_bytes:
-        yield f"keys and values have {total_bytes} bytes, and --quota-mib allows {quota_bytes}"
-
-
 def _lease_misfits(content: EtcdContent) -> Iterator[str]:
-    if len(content.leases) > MAX_LEASES:
-        yield _too_many("the store", len(content.leases), "leases", MAX_LEASES)
+    yield from lease_count_misfits(len(content.leases))
     keys = Counter(map(itemgetter(5), content.records))
     taken = {0}
     for lease in sorted(content.leases):
-        name = f"the lease {lease.id:x}" if lease.id <= MAX_INTEGER else f"the lease {lease.id - (1 << 64):x}"
         if lease.id & MAX_INTEGER in taken:
+            name = lease_name(lease.id)
             yield f"{name} needs another id: without its highest bit, this one is 0 or that of another lease"
         taken.add(lease.id & MAX_INTEGER)
-        if lease.ttl_seconds > MAX_TTL_SECONDS:
-            yield _too_many(name, lease.ttl_seconds, "seconds to live", MAX_TTL_SECONDS)
-        if keys[lease.id] > MAX_LEASE_KEYS:
-            yield _too_many(name, keys[lease.id], "keys", MAX_LEASE_KEYS)
+        yield from lease_misfits(lease.id, keys[lease.id], lease.ttl_seconds)
 
 
 # ---------------------------------------------------------------- users and roles
@@ -210,35 +194,27 @@ def _user_misfits(content: EtcdContent, accounts: list[User]) -> Iterator[str]:
     names += [("user", "", name) for name in sorted(content.users)]
     counts = {account.name: len(account.rights) for account in accounts}
     for (kind, prefix, name), account in zip(names, accounts, strict=True):
-        who = f"the {kind} {_shown(name)}"
+        who = f"the {kind} {quoted(name)}"
         if not is_user_name(prefix.encode() + name):
             most_bytes = MAX_USER_NAME_BYTES - len(prefix)
             yield f"{who} needs a name of 1 to {most_bytes} bytes of UTF-8, without control characters"
         if kind == "user" and account.name.startswith(ROLE):
             yield f"{who} needs a name that does not begin with {ROLE!r}"
         if len(account.rights) > MAX_USER_ITEMS:
-            yield _too_many(who, len(account.rights), "permissions", MAX_USER_ITEMS)
+            yield too_many(who, len(account.rights), "permissions", MAX_USER_ITEMS)
         if len(account.includes) > MAX_USER_ITEMS:
-            yield _too_many(who, len(account.includes), "roles", MAX_USER_ITEMS)
+            yield too_many(who, len(account.includes), "roles", MAX_USER_ITEMS)
         if (inherited := sum(counts[role] for role in account.includes)) > MAX_RIGHTS:
-            yield _too_many(who, inherited, "permissions in its roles", MAX_RIGHTS)
+            yield too_many(who, inherited, "permissions in its roles", MAX_RIGHTS)
         for right in account.rights:
             if (size_bytes := max(len(right.key), len(right.range_end))) > MAX_BOUND_BYTES:
-                what = f"the permission of {who} for {_shown(right.key)}"
-                yield _too_many(what, size_bytes, "bytes in a key", MAX_BOUND_BYTES)
+                what = f"the permission of {who} for {quoted(right.key)}"
+                yield too_many(what, size_bytes, "bytes in a key", MAX_BOUND_BYTES)
     if len(accounts) > MAX_USERS:
-        yield _too_many("the store", len(accounts), "users and roles", MAX_USERS)
+        yield too_many("the store", len(accounts), "users and roles", MAX_USERS)
     if (size_bytes := sum(map(size_of, accounts))) > MAX_USER_BYTES:
-        yield _too_many("the store", size_bytes, "bytes of users and roles", MAX_USER_BYTES)
-
-
-def _too_many(who: str, count: int, what: str, most: int) -> str:
-    return f"{who} has {count} {what}, and the limit is {most}"
+        yield too_many("the store", size_bytes, "bytes of users and roles", MAX_USER_BYTES)
 
 
 def _text(name: bytes) -> str:
     return name.decode(errors="replace")
-
-
-def _shown(name: bytes) -> str:
-    return repr(name[:_SHOWN_BYTES])[1:] + ("…" if len(name) > _SHOWN_BYTES else "")

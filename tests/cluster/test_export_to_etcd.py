@@ -13,9 +13,10 @@ from click.testing import CliRunner
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
 from kvstore.cli import cli
 from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED, USAGE
-from kvstore.cli.transfer.etcd_gateway import Access, Gateway
+from kvstore.cli.transfer.etcd_access import Access
+from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.etcd_users import read_accounts
+from kvstore.cli.transfer.etcd_users import Accounts, read_accounts
 from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import Client, Operation
 from tests.etcd.__main__ import assent
@@ -141,6 +142,7 @@ def test_a_run_that_is_interrupted_or_disturbed_says_so_and_the_next_ends_it(bot
         (lambda: both.ours.put("/c", "late"), NOT_EQUAL),
         (lambda: both.ours.delete("/b"), NOT_EQUAL),
         (lambda: both.ours.users.add("late"), NOT_EQUAL),
+        (lambda: both.etcd.ask("auth/role/add", name="theirs"), NOT_EQUAL),
         (lambda: both.ours.revoke_lease(7), 0),  # leases go on ending when the writers have stopped
     ):
         monkeypatch.setattr(Mirror, "copy_all", lambda self, late=late: (copy_all(self), late()))
@@ -187,6 +189,21 @@ def test_the_limits_of_etcd_are_kept_or_named(tmp_path: Path) -> None:
             both.ours.put("/large", "x" * size_bytes)
             said = both.export(code=GENERAL)
             assert "the key /large" in said and "Raise its --max-request-bytes" in said
+
+
+def test_a_preparation_finds_that_etcd_has_no_room_for_the_leases(tmp_path: Path) -> None:
+    """etcd stores a value once more when its key gets a lease."""
+    with started(tmp_path, "--quota-backend-bytes=3000000") as both:
+        both.ours.grant_lease(600, id=7)
+        for name in "ab":
+            both.ours.put(f"/{name}", bytes(800_000), lease=7)
+        said = both.export("--prepare", code=GENERAL)
+        assert "of 3000000 bytes" in said and "--quota-backend-bytes" in said and not both.in_etcd()
+
+
+def test_a_role_that_etcd_refuses_is_named(both: Both, monkeypatch) -> None:
+    monkeypatch.setattr("kvstore.cli.transfer.etcd_users.accounts_of", lambda users: Accounts({}, {"": {}}))
+    assert "cannot copy the role ''" in both.export("--prepare", code=GENERAL)
 
 
 def test_a_proxy_of_the_same_cluster_is_refused(both: Both) -> None:

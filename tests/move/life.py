@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from kvstore.cli.transfer.etcd_gateway import Access, Gateway
+from kvstore.cli.transfer.etcd_access import Access
+from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.to_etcd import MARGIN
 from tests.harness.waiting import wait_for
 from tests.kubernetes.api_server import ApiServer, Caller, FrontedCluster, Refused

@@ -56,8 +56,10 @@ class AssentSide:
         hidden = sum(self.client.prefix(prefix, count_only=True).count for prefix in self._hidden)
         return self.client.range(*ALL, count_only=True).count - hidden
 
-    def has_put_after(self, revision: int) -> bool:
-        return bool(self.client.range(*ALL, limit=1, keys_only=True, min_mod_revision=revision + 1).items)
+    def has_put_after(self, revision: int, start: bytes, end: bytes) -> bool:
+        return bool(
+            self.client.range(start, end, limit=1, keys_only=True, min_mod_revision=revision + 1).items
+        )
 
     def rows(self) -> Iterator[Row]:
         start = ALL[0]

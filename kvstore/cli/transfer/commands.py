@@ -59,7 +59,12 @@ _ETCD_OPTIONS = (
     ),
     click.option("--etcd-cert", envvar="ETCDCTL_CERT", metavar="FILE", help="A client certificate for etcd."),
     click.option("--etcd-key", envvar="ETCDCTL_KEY", metavar="FILE", help="The key of that certificate."),
-    click.option("--etcd-user", envvar="ETCDCTL_USER", metavar="NAME:PASSWORD", help="A user of etcd."),
+    click.option(
+        "--etcd-user",
+        envvar="ETCDCTL_USER",
+        metavar="NAME[:PASSWORD]",
+        help="A user of etcd. Without a password, ETCDCTL_PASSWORD is read, or the terminal asks.",
+    ),
 )
 
 
@@ -70,10 +75,12 @@ def _of_etcd(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _gateway(ctx: click.Context, url: str) -> Gateway:
-    from kvstore.cli.transfer.etcd_gateway import Access, Gateway
+    from kvstore.cli.transfer.etcd_access import Access, with_variables
+    from kvstore.cli.transfer.etcd_gateway import connected
 
     access = Access(*(ctx.params[f"etcd_{name}"] for name in ("cacert", "cert", "key", "user")))
-    return Gateway(url, access, ctx.obj.timeout_seconds)
+    is_typed = ctx.get_parameter_source("etcd_user") is ParameterSource.COMMANDLINE
+    return connected(url, with_variables(access, is_user_typed=is_typed), ctx.obj.timeout_seconds)
 
 
 def _document(ctx: click.Context, parameter: click.Parameter, value: str | None) -> int | str | None:
@@ -169,7 +176,9 @@ def import_file(
     Without --replace, other keys of the store stay as they are. A file that fits into one transaction is
     stored in one revision. After a failure, repeat the command.
 
-    With --from-etcd, keys keep their order of creation, and revisions continue above those of etcd.
+    With --from-etcd, keys keep their order of creation, and revisions continue above those of etcd. Run
+    it with --prepare while etcd serves, and with --replace when its clients have stopped. That run ends with
+    the exit code 0 only if it has found both stores equal.
     """
     invocation: Invocation = ctx.obj
     if from_etcd is not None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +28,7 @@ _TABLES: Final = f"""
     CREATE TABLE wanted (key BLOB, size INT, turn INT, is_misplaced INT);
 """
 _IS_EXTRA: Final = "key NOT IN (SELECT key FROM source)"
+_FINAL: Final = f"SELECT key, size FROM source UNION ALL SELECT key, size FROM target WHERE ? AND {_IS_EXTRA}"
 
 
 class Row(NamedTuple):
@@ -98,10 +99,40 @@ class Comparison:
         """Returns the leases that had keys in the target."""
         return {lease for (lease,) in self._database.execute("SELECT DISTINCT lease FROM target WHERE lease")}
 
-    def larger_than(self, key_bytes: int, size_bytes: int) -> Iterator[tuple[bytes, int]]:
-        """Yields the keys of the source that exceed a bound, each with the size of key and value."""
-        query = "SELECT key, size FROM source WHERE length(key) > ? OR size > ?"
-        return self._database.execute(query, (key_bytes, size_bytes))
+    def final_sizes(self, *, keeps_extra: bool) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys that the target has after a copy, each with the size of key and value."""
+        return self._database.execute(_FINAL, (keeps_extra,))
+
+    def final_usage(self, key: bytes, start: bytes, end: bytes, *, keeps_extra: bool) -> tuple[int, int]:
+        """Returns the count and the bytes of those among them that are `key`, or lie in the range."""
+        query = f"SELECT count(*), total(size) FROM ({_FINAL}) WHERE key = ? OR key >= ? AND key < ?"
+        count, size_bytes = self._database.execute(query, (keeps_extra, key, start, end)).fetchone()
+        return count, int(size_bytes)
+
+    def bytes_to_write(self) -> int:
+        """Returns the least that the target has to store. To get its lease, a key is stored once more."""
+        query = (
+            "SELECT total(source.size * ((source.digest IS NOT target.digest) "
+            "+ (source.lease != 0 AND source.lease IS NOT target.lease))) "
+            "FROM source LEFT JOIN target USING (key)"
+        )
+        return int(self._database.execute(query).fetchone()[0])
+
+    def keys_per_lease(self) -> Iterator[tuple[int, int]]:
+        return self._database.execute("SELECT lease, count(*) FROM source WHERE lease != 0 GROUP BY lease")
+
+    def left_out_keys(self) -> Iterator[bytes]:
+        """Yields the keys of the source that `keep_leases` has forgotten."""
+        return self._keys(f"SELECT key FROM once_leased WHERE {_IS_EXTRA}")
+
+    def bounds(self, step: int) -> Iterator[bytes]:
+        """Yields keys of the source in their order, with `step` keys from each to the next."""
+        return islice(self._keys("SELECT key FROM source ORDER BY key"), step, None, step)
+
+    def own_count(self) -> int:
+        """Returns how many keys only the target has, apart from those whose lease has ended in the source."""
+        query = f"SELECT count(*) FROM target WHERE {_IS_EXTRA} AND key NOT IN once_leased"
+        return int(self._database.execute(query).fetchone()[0])
 
     def written_keys(self, after_revision: int) -> Iterator[bytes]:
         """Yields the keys that were put in the target after this revision of it."""
@@ -165,20 +196,20 @@ class Comparison:
             "USING (key)"
         )
 
-    def detach(self, unfit: Iterable[int]) -> Iterator[bytes]:
-        """Yields the keys whose lease in the target is wrong, or is one of `unfit`."""
+    def detach(self, unfit: Iterable[int]) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys whose lease in the target is wrong or one of `unfit`, with their sizes."""
         self._fill("leases", 1, zip(unfit))
         query = (
-            "SELECT key FROM target JOIN source USING (key) "
+            "FROM target JOIN source USING (key) "
             "WHERE target.lease != 0 AND (target.lease != source.lease OR target.lease IN leases)"
         )
-        yield from self._keys(query)
-        self._database.execute(f"UPDATE target SET lease = 0 WHERE key IN ({query})")
+        yield from self._database.execute(f"SELECT key, source.size {query}")
+        self._database.execute(f"UPDATE target SET lease = 0 WHERE key IN (SELECT key {query})")
 
-    def keys_of_lease(self, lease: int) -> Iterator[bytes]:
-        """Yields the keys that have this lease in the source, and not yet in the target."""
-        return self._keys(
-            "SELECT key FROM source JOIN target USING (key) "
+    def keys_of_lease(self, lease: int) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys that have this lease in the source and not yet in the target, with their sizes."""
+        return self._database.execute(
+            "SELECT key, source.size FROM source JOIN target USING (key) "
             "WHERE source.lease = ? AND source.lease != 0 AND target.lease = 0",
-            lease,
+            (lease,),
         )

@@ -28,6 +28,27 @@ class EtcdSide:
         self.gateway.ask("kv/range", key=b"\x00", count_only=True)
         return self.gateway.revision
 
+    def count(self) -> int:
+        return int(
+            self.gateway.ask("kv/range", key=b"\x00", range_end=b"\x00", count_only=True).get("count", 0)
+        )
+
+    def has_put_after(self, revision: int, start: bytes, end: bytes) -> bool:
+        wanted = {"min_mod_revision": str(revision + 1), "limit": 1, "keys_only": True}
+        return bool(self.gateway.ask("kv/range", key=start, range_end=end, **wanted).get("kvs"))
+
+    def lease_of(self, key: bytes) -> int:
+        """Returns 0 if the key has no lease, or does not exist."""
+        found = self.gateway.ask("kv/range", key=key, keys_only=True).get("kvs")
+        return _row(found[0]).lease if found else 0
+
+    def space(self) -> tuple[int, int]:
+        """Returns the bytes that etcd uses, and its quota. That is 0 if etcd does not tell it."""
+        status = self.gateway.ask("maintenance/status")
+        # Before version 3.6, only the metrics have the quota.
+        quota_bytes = int(status.get("dbSizeQuota") or self.gateway.metric("etcd_server_quota_backend_bytes"))
+        return int(status.get("dbSizeInUse", 0)), quota_bytes
+
     def rows(self) -> Iterator[Row]:
         start, limit = b"\x00", FIRST_ROWS
         while start:

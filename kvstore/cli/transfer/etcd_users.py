@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from kvstore.cli.transfer.etcd_gateway import Gateway, bytes_of
+from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway, bytes_of
 from kvstore.protocol.users import Right, User
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
@@ -111,23 +112,33 @@ def endangered(wanted: Accounts, present: Accounts) -> list[str]:
     ]
 
 
+@contextmanager
+def _naming(what: str) -> Iterator[None]:
+    try:
+        yield
+    except EtcdFailed as error:
+        raise EtcdFailed(f"cannot copy {what}: {error}") from None
+
+
 def copy_accounts(etcd: Gateway, wanted: Accounts, present: Accounts) -> None:
     for name, permissions in wanted.roles.items():
-        if name not in present.roles:
-            etcd.ask("auth/role/add", name=name)
-        has = present.roles.get(name, {})
-        for key, end in has.keys() - permissions.keys():
-            etcd.ask("auth/role/revoke", role=name, key=key, range_end=end)
-        for (key, end), kind in permissions.items() - has.items():
-            etcd.ask("auth/role/grant", name=name, perm={"permType": kind, "key": key, "range_end": end})
+        with _naming(f"the role {name!r}"):
+            if name not in present.roles:
+                etcd.ask("auth/role/add", name=name)
+            has = present.roles.get(name, {})
+            for key, end in has.keys() - permissions.keys():
+                etcd.ask("auth/role/revoke", role=name, key=key, range_end=end)
+            for (key, end), kind in permissions.items() - has.items():
+                etcd.ask("auth/role/grant", name=name, perm={"permType": kind, "key": key, "range_end": end})
     for name, roles in wanted.users.items():
-        if name not in present.users:
-            # Nobody learns this password. A user that etcd has added without one can never get one.
-            etcd.ask("auth/user/add", name=name, password=secrets.token_urlsafe(32))
-        for role in roles - present.users.get(name, set()):
-            etcd.ask("auth/user/grant", user=name, role=role)
-        for role in present.users.get(name, set()) - roles:
-            etcd.ask("auth/user/revoke", name=name, role=role)
+        with _naming(f"the user {name!r}"):
+            if name not in present.users:
+                # Nobody learns this password. A user that etcd has added without one can never get one.
+                etcd.ask("auth/user/add", name=name, password=secrets.token_urlsafe(32))
+            for role in roles - present.users.get(name, set()):
+                etcd.ask("auth/user/grant", user=name, role=role)
+            for role in present.users.get(name, set()) - roles:
+                etcd.ask("auth/user/revoke", name=name, role=role)
     for name in present.users.keys() - wanted.users.keys():
         etcd.ask("auth/user/delete", name=name)
     for name in present.roles.keys() - wanted.roles.keys():

@@ -17,14 +17,13 @@ from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown
+from kvstore.cli.transfer.mirror import Mirror, oldest_kept
+from kvstore.cli.transfer.room import check_assent
 from kvstore.errors import AssentError, ChangeRefused, TooLarge
 from kvstore.key_files import ROOT
-from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
-    from kvstore.cli.transfer.comparison import Comparison
     from kvstore.client import Client
 
 # How far the revisions go above etcd's. They then stay ahead for a repeated import, despite writes to etcd.
@@ -42,6 +41,8 @@ class TakenOver:
     etcd_revision: int
     revision: int  # of this cluster, at the end
     equal: bool  # whether this cluster was found to have all that etcd has now
+    why_not_equal: str  # empty after a preparation, which proves nothing
+    kept: int  # keys that only this cluster has
 
 
 def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool) -> None:
@@ -64,10 +65,12 @@ def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
         )
     if prepare:
         output.say("now stop etcd's clients, and import again with --replace in place of --prepare")
-    elif etcd.revision() != done.etcd_revision:
-        output.say("etcd was written to meanwhile: stop its clients, and import again")
     elif not done.equal:
-        raise NotEqual("keys changed here during the import: stop what writes to them, and import again")
+        raise NotEqual(f"{done.why_not_equal}: stop the writers, and import again")
+    elif done.kept:
+        output.say(
+            f"kept {output.counted(done.kept, 'key')} that etcd does not have: --replace deletes such keys"
+        )
 
 
 def take_over(
@@ -76,29 +79,19 @@ def take_over(
     """Copies all keys, and without `prepare` all leases. `replace` deletes the keys that etcd lacks."""
     with closing(Mirror(etcd, ours, tell, deletes=replace)) as mirror:
         mirror.compare()
-        _check_room(mirror.found, etcd)
+        check_assent(mirror.found, etcd, ours, replace=replace)
         _go_above(ours.client, mirror.done.source_revision)
         if prepare:
-            mirror.copy_keys()
+            mirror.prepare()
         else:
             mirror.copy_all()
-    done = mirror.done
+        why = "" if prepare else mirror.why_not_equal()
+        done, kept = mirror.done, mirror.found.own_count()
+    revision = etcd.revision()
     # In this cluster's history, the same revision numbers mean other changes than in etcd.
-    ours.compact(oldest_kept(done.source_revision))
-    is_equal = done.is_equal and etcd.revision() == done.source_revision
-    changed = done.put + done.deleted
-    return TakenOver(done.keys, changed, done.leases, done.source_revision, ours.revision(), is_equal)
-
-
-def _check_room(found: Comparison, etcd: EtcdSide) -> None:
-    """Raises an error for what has no place in this cluster, before anything is written."""
-    for key, size_bytes in found.larger_than(MAX_KEY_BYTES, MAX_PUT_BYTES):
-        reason = f"key and value have {size_bytes} bytes, more than {MAX_PUT_BYTES}"
-        if len(key) > MAX_KEY_BYTES:
-            reason = f"the key has {len(key)} bytes, more than {MAX_KEY_BYTES}"
-        raise TooLarge(f"cannot take over the key that begins with {shown(key)}: {reason}")
-    if (lease := min(etcd.leases(), default=0)) < 0:
-        raise AssentError(f"cannot take over the lease {lease}: its id is negative. Revoke it, or let it end")
+    ours.compact(oldest_kept(revision))
+    counts = done.keys, done.put + done.deleted, done.leases
+    return TakenOver(*counts, revision, ours.revision(), not (prepare or why), why, kept)
 
 
 def _go_above(client: Client, revision: int) -> None:

@@ -9,10 +9,12 @@ old key with it, and all younger keys would have to be created again behind that
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import groupby
-from operator import attrgetter
+from itertools import groupby, pairwise
+from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvstore.cli import output
@@ -23,6 +25,8 @@ BATCH_KEYS: Final = 128  # etcd's default for the operations of a transaction
 BATCH_BYTES: Final = 1 << 20  # well below the 1.5 MiB that both stores take in a request
 _OPERATION_BYTES: Final = 64  # an upper bound for an operation without its key and value
 _SHOWN_BYTES: Final = 80  # of a key, in a message
+_SCANNED_KEYS: Final = 4000  # in one search for a put: etcd loads all values of the range for it
+_TRIAL_SECONDS: Final = 60
 
 Item = TypeVar("Item")
 
@@ -41,6 +45,12 @@ class Side(Protocol):
     name: str
 
     def revision(self) -> int: ...
+
+    def count(self) -> int:
+        """Returns how many keys there are."""
+
+    def has_put_after(self, revision: int, start: bytes, end: bytes) -> bool:
+        """Tells whether a key of this range was put after the revision. The end \\0 means no end."""
 
     def rows(self) -> Iterator[Row]:
         """Yields all keys. Each page is read at the newest revision, which no compaction can take away."""
@@ -90,6 +100,8 @@ class Mirror:
         self._target = target
         self._tell = tell
         self._deletes = deletes
+        self._target_revision = 0  # what it is if nobody else has written since the last comparison began
+        self._source_leases: set[int] = set()  # when leases were last copied
         self.found = Comparison()
         self.done = Copied()
 
@@ -101,6 +113,7 @@ class Mirror:
         self.done.source_revision = self._source.revision()
         self.found.read_source(self._counted(self._source))
         self.found.keep_leases(self._source.leases())
+        self._target_revision = self._target.revision()
         self.found.read_target(self._counted(self._target))
         self.done.keys = self.found.source_count()
 
@@ -122,20 +135,58 @@ class Mirror:
             has_written = True
         return has_written
 
+    def prepare(self) -> None:
+        """Follows compare(). Copies the keys, and finds out whether the target will then take a lease."""
+        self.copy_keys()
+        with trial_lease(self._target):
+            pass
+
     def copy_all(self) -> None:
         """Follows compare(). Copies until both sides are equal, or the rounds are used up."""
         for left in reversed(range(ROUNDS)):
             has_written = self.copy_keys()
             if not has_written or not left:
-                self.done.is_equal = self._copy_leases() and not has_written
+                self.done.is_equal = self._copy_leases() and not has_written and self._is_target_unchanged()
             if self.done.is_equal or not left:
                 return
             self.compare()
+
+    def why_not_equal(self) -> str:
+        """Follows copy_all(). Returns nothing if the proof holds, and otherwise what has disturbed it."""
+        if not self._is_source_unchanged():
+            return f"{self._source.name} was written to meanwhile"
+        if not self.done.is_equal:
+            return f"{self._target.name} was written to meanwhile, or a lease has ended there"
+        return ""
+
+    def _is_target_unchanged(self) -> bool:
+        """A target that keeps keys of its own may be in use, so its revision tells nothing."""
+        return not self._deletes or self._target.revision() == self._target_revision
+
+    def _is_source_unchanged(self) -> bool:
+        """Tells whether nothing has happened since the last comparison began, except that leases ended."""
+        source, revision = self._source, self.done.source_revision
+        leases = source.leases()
+        if not leases <= self._source_leases:
+            return False
+        if source.revision() == revision:
+            return True
+        # The keys of a lease that ends right after they were counted could hide a deleted key.
+        for _ in range(ROUNDS):
+            count, before, leases = source.count(), leases, source.leases()
+            if leases == before:
+                break
+        self.found.keep_leases(leases)
+        ranges = pairwise([b"\x00", *self.found.bounds(_SCANNED_KEYS), b"\x00"])
+        return count >= self.found.source_count() and not any(
+            source.has_put_after(revision, start, end) for start, end in ranges
+        )
 
     def _delete(self, keys: Iterable[bytes]) -> int:
         count = 0
         for batch in batches(keys, len):
             self._target.delete(batch)
+            self._target_revision += 1
             count += len(batch)
             self._tell(f"deleting: {output.counted(count, 'key')}")
         return count
@@ -153,7 +204,8 @@ class Mirror:
     def _copy_leases(self) -> bool:
         """Grants each lease with its full TTL, and attaches its keys. Returns False if a key was lost."""
         self._tell("granting leases")
-        ttls = {lease: self._source.lease_ttl(lease) for lease in self._source.leases()}
+        self._source_leases = self._source.leases()
+        ttls = {lease: self._source.lease_ttl(lease) for lease in self._source_leases}
         ttls = {lease: ttl_seconds for lease, ttl_seconds in ttls.items() if ttl_seconds}
         self.done.leases = len(ttls)
         self.found.keep_leases(ttls)
@@ -180,9 +232,20 @@ class Mirror:
         self.done.keys = self.found.source_count()
         return ttls.keys() <= self._target.leases()
 
-    def _attach(self, keys: Iterable[bytes], lease: int) -> None:
-        for batch in batches(keys, len):
-            self._target.write([[Put(key, None, lease) for key in batch]])
+    def _attach(self, sizes: Iterable[tuple[bytes, int]], lease: int) -> None:
+        """The values are not sent, but a store bounds those that one transaction keeps."""
+        for batch in batches(sizes, itemgetter(1)):
+            self._target.write([[Put(key, None, lease) for key, _ in batch]])
+            self._target_revision += 1
+
+
+@contextmanager
+def trial_lease(side: Side) -> Iterator[int]:
+    """Holds a lease without keys. After an interruption it ends by itself."""
+    lease = secrets.randbits(62) + 1
+    side.grant(lease, _TRIAL_SECONDS)
+    yield lease
+    side.revoke(lease)
 
 
 class KeyLost(Exception):

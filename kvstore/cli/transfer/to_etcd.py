@@ -25,6 +25,7 @@ from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.etcd_users import MARK, Accounts
 from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown
+from kvstore.cli.transfer.room import check_etcd
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
@@ -49,6 +50,7 @@ class HandedOver:
     revision: int  # of this cluster
     etcd_revision: int
     equal: bool
+    why_not_equal: str  # of a preparation only if users or roles differ
 
 
 def export_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool) -> None:
@@ -71,10 +73,10 @@ def export_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
             "that remember revisions would miss changes. Before they switch, save a snapshot of etcd and "
             f"restore it with --bump-revision {done.revision + MARGIN} --mark-compacted"
         )
+    if done.why_not_equal:
+        raise NotEqual(f"{done.why_not_equal}: stop the writers, and export again")
     if prepare:
         output.say("now stop the writers, and export again without --prepare")
-    elif not done.equal:
-        raise NotEqual("this cluster or etcd was written to meanwhile: stop the writers, and export again")
 
 
 def _summary(done: HandedOver) -> str:
@@ -104,37 +106,39 @@ def hand_over(
         mirror.compare()
         if not replace:
             _check_owner(mirror, mark, etcd_users.endangered(wanted, present), etcd)
+        check_etcd(mirror.found, etcd)
         mark.set(_RUNNING)
         tell("copying users")
         etcd_users.copy_accounts(gateway, wanted, present)
-        has_users = etcd_users.read_accounts(gateway) == wanted
         if prepare:
-            mirror.copy_keys()
+            mirror.prepare()
         else:
             mirror.copy_all()
         etcd_revision = etcd.revision()
         done = mirror.done
         mark.set(f"{etcd_revision}:{done.source_revision}")
-        is_equal = done.is_equal and has_users and _is_unchanged(ours, mirror)
+        why = _why_other_accounts(wanted, gateway)
+        if prepare:
+            check_etcd(mirror.found, etcd)  # once more, since it is only now known what the keys take there
+        else:
+            why = why or mirror.why_not_equal()
+    if not (prepare or why) and ours.client.users.list().users_revision != listed.users_revision:
+        why = "the users of Assent were changed meanwhile"
+    is_equal = not (prepare or why)
     if is_equal:
         for lease in etcd.leases() - ours.leases():
             etcd.revoke(lease)
-    is_equal &= ours.client.users.list().users_revision == listed.users_revision
     revision = ours.revision()
     if etcd_revision >= oldest_kept(revision):
         etcd.compact(oldest_kept(revision))  # in etcd's history, these numbers mean other changes
     counts = done.keys, done.leases, len(wanted.users), len(wanted.roles), done.put, done.deleted
-    return HandedOver(*counts, _removed(wanted, present), revision, etcd_revision, is_equal)
+    return HandedOver(*counts, _removed(wanted, present), revision, etcd_revision, is_equal, why)
 
 
-def _is_unchanged(ours: AssentSide, mirror: Mirror) -> bool:
-    """Tells whether nothing has happened here since the last comparison began, except that leases ended."""
-    revision = mirror.done.source_revision
-    if ours.revision() == revision:
-        return True
-    count = ours.count()
-    mirror.found.keep_leases(ours.leases())
-    return count >= mirror.found.source_count() and not ours.has_put_after(revision)
+def _why_other_accounts(wanted: Accounts, gateway: Gateway) -> str:
+    found = etcd_users.read_accounts(gateway)
+    names = sorted({*etcd_users.endangered(wanted, found), *etcd_users.endangered(found, wanted)})
+    return f"etcd differs from what was copied, in {', '.join(names[:_SHOWN])}" if names else ""
 
 
 def _removed(wanted: Accounts, present: Accounts) -> list[str]:

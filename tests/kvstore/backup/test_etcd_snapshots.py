@@ -183,7 +183,7 @@ def test_the_alarm_corrupt_is_passed_on(file):
 
 
 def test_all_that_has_no_place_is_named_before_anything_is_written(file, tmp_path, monkeypatch):
-    monkeypatch.setattr("kvstore.backup.etcd_state.MAX_LEASE_KEYS", 1)
+    monkeypatch.setattr("kvstore.backup.misfits.MAX_LEASE_KEYS", 1)
     keys = put(2, b"a" * (MAX_KEY_BYTES + 1), lease=3) | put(3, b"big", bytes(MAX_PUT_BYTES), lease=3)
     keys |= put(4, b"f" * MAX_KEY_BYTES, bytes(MAX_PUT_BYTES - MAX_KEY_BYTES))
     keys |= put(5, b"g" * 5000) | {place(6) + b"t": message(b"g" * 5000)}

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import email
-import io
 import socket
 import threading
-import urllib.error
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 import pytest
+from click.testing import CliRunner
 
+from kvstore.cli import cli
+from kvstore.cli.exit_codes import NOT_EQUAL
 from kvstore.cli.transfer import etcd_side
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.etcd_gateway import Access, EtcdFailed, Gateway
+from kvstore.cli.transfer.etcd_access import Access
+from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.from_etcd import MARGIN, TakenOver, take_over
+from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import AsyncClient, ChangeRefused, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
 from kvstore.etcd.front import Front
@@ -68,10 +70,14 @@ class Both:
         self.address = address
         self.ours = ours
 
-    def take_over(self, *, replace: bool = False) -> TakenOver:
+    def take_over(self, *, replace: bool = False, prepare: bool = False) -> TakenOver:
         source = EtcdSide(Gateway(self.address, Access(), 20))
         with closing(AssentSide(self.ours, lambda: AsyncClient(self.endpoints))) as ours:
-            return take_over(source, ours, lambda doing: None, replace=replace)
+            return take_over(source, ours, lambda doing: None, replace=replace, prepare=prepare)
+
+    def command(self, *words: str):
+        words = "import", f"--endpoints={','.join(self.endpoints)}", f"--from-etcd={self.address}", *words
+        return CliRunner().invoke(cli, words, catch_exceptions=False)
 
 
 @pytest.fixture
@@ -83,6 +89,7 @@ def both() -> Iterator[Both]:
         Client(theirs.endpoints) as etcd,
         Client(ours.endpoints) as client,
     ):
+        ours.tell_time(1e9)  # from then on it takes quotas and limits
         yield Both(etcd, address, client, ours.endpoints)
 
 
@@ -200,8 +207,86 @@ def test_a_key_whose_lease_ends_meanwhile_is_left_out(both, monkeypatch):
 def test_a_key_that_is_too_long_here_is_named(both, monkeypatch):
     rows = [Row(b"/long" * 1000, b"1", 0, 2, 2)]
     monkeypatch.setattr(EtcdSide, "rows", lambda self: iter(rows))
-    with pytest.raises(TooLarge, match=r"begins with /long/long.*: the key has 5000 bytes, more than 4096"):
+    with pytest.raises(TooLarge, match=r"the key '/long/long.* has 5000 bytes, and the limit is 4096"):
         both.take_over()
+
+
+@pytest.mark.parametrize(
+    ("late", "code", "said"),
+    [
+        (lambda both: both.etcd.put("/c", "late"), NOT_EQUAL, "etcd was written to meanwhile"),
+        (lambda both: both.etcd.delete("/a"), NOT_EQUAL, "etcd was written to meanwhile"),
+        (lambda both: both.etcd.revoke_lease(7), 0, "took over 4 keys"),
+    ],
+)
+def test_a_write_to_etcd_is_no_success_but_the_end_of_a_lease_is(both, late, code, said, monkeypatch):
+    both.etcd.grant_lease(500, id=7)
+    for name in "abc":
+        both.etcd.put(f"/{name}", name)
+    both.etcd.put("/leased", "", lease=7)
+    copy_all = Mirror.copy_all
+    monkeypatch.setattr("kvstore.cli.transfer.mirror._SCANNED_KEYS", 1)
+    monkeypatch.setattr(Mirror, "copy_all", lambda self: (copy_all(self), late(both)))
+    done = both.command("--replace")
+    assert done.exit_code == code and said in done.output, done.output
+
+
+def test_an_import_without_replace_says_that_it_keeps_other_keys(both):
+    both.ours.put("/own", "1")
+    done = both.command()
+    assert done.exit_code == 0 and "kept 1 key that etcd does not have" in done.output
+    assert "kept" not in both.command("--replace").output
+
+
+def test_a_preparation_names_all_that_the_last_run_would_refuse(both, monkeypatch):
+    monkeypatch.setattr("kvstore.backup.misfits.MAX_LEASE_KEYS", 2)
+    monkeypatch.setattr("kvstore.backup.misfits.MAX_LEASES", 1)
+    status = Client.status
+    monkeypatch.setattr(Client, "status", lambda *given: status(*given)._replace(quota_bytes=20))
+    both.etcd.grant_lease(500, id=0xAB)
+    both.ours.grant_lease(500, id=1)
+    for name in "abc":
+        both.etcd.put(f"/app/{name}", "12", lease=0xAB)
+    both.ours.put("/app", "")
+    both.ours.quotas.set("/app", keys=3)
+    with pytest.raises(TooLarge) as refused:
+        both.take_over(prepare=True)
+    for said in ("lease ab has 3 keys", "has 2 leases", "have 28 bytes", "'/app' would hold 4 keys"):
+        assert said in str(refused.value)
+    assert both.ours.get("/app/a") is None
+    with pytest.raises(TooLarge) as refused:
+        both.take_over(prepare=True, replace=True)
+    assert "have 24 bytes" in str(refused.value) and "would hold" not in str(refused.value)
+
+
+def test_a_preparation_knows_the_limit_of_its_own_user(both, monkeypatch):
+    both.ours.users.add("mover", admin=True)
+    both.ours.users.limit("mover", leases=2)
+    monkeypatch.setattr(Client, "lease_owners", lambda self: dict.fromkeys(self.leases().ids, "mover"))
+    for lease in (1, 2):
+        both.etcd.grant_lease(500, id=lease)
+    both.take_over(prepare=True)
+    assert not both.ours.leases().ids
+    both.etcd.grant_lease(500, id=3)
+    with pytest.raises(TooLarge, match="the user mover would hold 3 leases"):
+        both.take_over(prepare=True)
+
+
+def test_a_key_whose_lease_etcd_has_lost_is_not_left_out_in_silence(both, monkeypatch):
+    both.etcd.grant_lease(500, id=7)
+    both.etcd.put("/stuck", "1", lease=7)
+    monkeypatch.setattr(EtcdSide, "leases", lambda self: set())
+    with pytest.raises(TooLarge, match="the key '/stuck' has the lease 7, which etcd has lost"):
+        both.take_over(prepare=True)
+
+
+@pytest.mark.full
+def test_large_values_get_their_lease(both):
+    """One transaction may keep only so many bytes."""
+    both.etcd.grant_lease(500, id=7)
+    for number in range(17):
+        both.etcd.put(f"/{number}", bytes(1 << 20), lease=7)
+    assert both.take_over().equal
 
 
 def test_a_member_that_does_not_know_the_command_is_named_and_nothing_is_changed(both, monkeypatch):
@@ -245,36 +330,8 @@ def test_missing_tls_files_are_named():
         Gateway(address, Access(ca="/nowhere/ca.pem"), 5)
 
 
-def test_an_etcd_that_wants_no_password_says_so(both):
-    with pytest.raises(EtcdFailed, match="authentication is not enabled"):
-        Gateway(both.address, Access(user="root:secret"), 5)
-
-
 def test_an_etcd_that_has_users_says_with_which_option_to_log_in(both):
     both.etcd.users.add("root", admin=True, write_prefix="")
     both.etcd.users.require_login()
     with pytest.raises(EtcdFailed, match=r"it has users.* --etcd-user NAME:PASSWORD"):
         both.take_over()
-
-
-@pytest.mark.parametrize(
-    ("body", "said"),
-    [
-        (
-            b"CommonName of client sending a request against gateway will be ignored",
-            r"common name.*--etcd-user",
-        ),
-        (
-            b"Client sent an HTTP request to an HTTPS server.\n",
-            "400 Bad Request: Client sent an HTTP request",
-        ),
-    ],
-)
-def test_a_refusal_in_plain_text_is_explained(body, said, monkeypatch):
-    def refuse(request, **_):
-        headers = email.message_from_string("Content-Type: text/plain; charset=utf-8")
-        raise urllib.error.HTTPError(request.full_url, 400, "Bad Request", headers, io.BytesIO(body))
-
-    monkeypatch.setattr("urllib.request.urlopen", refuse)
-    with nobody() as address, pytest.raises(EtcdFailed, match=said):
-        Gateway(address, Access(), 5).ask("lease/leases")

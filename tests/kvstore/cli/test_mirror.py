@@ -29,6 +29,12 @@ class Store:
     def revision(self):
         return self.now
 
+    def count(self):
+        return len(self.keys)
+
+    def has_put_after(self, revision, start, end):
+        return any(row.mod_revision > revision for row in self.keys.values())
+
     def rows(self):
         return iter(sorted(self.keys.values()))
 
@@ -89,7 +95,7 @@ def use(store, random, steps):
 def copy(source, target, *, deletes=True, prepare=False):
     with closing(Mirror(source, target, lambda doing: None, deletes=deletes)) as run:
         run.compare()
-        (run.copy_keys if prepare else run.copy_all)()
+        (run.prepare if prepare else run.copy_all)()
         return run.done
 
 
@@ -143,6 +149,33 @@ def test_a_lease_that_ends_in_the_target_during_a_run_is_never_overlooked():
         )
         if copy(source, target).is_equal:
             assert_equal(source, target)
+
+
+def test_a_write_to_the_target_after_its_comparison_is_never_overlooked():
+    source, target = Store(), Store()
+    source.grant(7, 5)
+    source.write([[Put(b"leased", b"", 7), Put(b"plain", b"")]])
+    copy(source, target, prepare=True)
+    before_change(target, 0, lambda: target.write([[Put(b"plain", b"foreign")]]))
+    assert copy(source, target).is_equal
+    assert_equal(source, target)
+
+
+def test_a_lease_that_the_source_grants_too_late_spoils_the_proof():
+    source, target = Store(), Store()
+    with closing(Mirror(source, target, lambda doing: None, deletes=True)) as run:
+        run.compare()
+        run.copy_all()
+        assert not run.why_not_equal()
+        source.grant(7, 5)
+        assert run.why_not_equal()
+
+
+def test_a_preparation_fails_if_the_target_takes_no_lease():
+    source, target = Store(), Store()
+    target.grant = lambda *_: interrupt()
+    with pytest.raises(Interrupted):
+        copy(source, target, prepare=True)
 
 
 def test_after_a_preparation_no_lease_can_end_and_only_the_news_are_written():

@@ -1,0 +1,98 @@
+"""Whether the target of a move has room for all of its source. Every run asks, also one with `--prepare`.
+
+Knows both sides and their comparison. Leases come only with the last run, so a copy alone would meet their
+limits when the writers have already stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Final
+
+from kvstore.backup.misfits import key_misfits, lease_count_misfits, lease_misfits, lease_name, quoted
+from kvstore.cli.transfer.etcd_gateway import EtcdFailed
+from kvstore.cli.transfer.mirror import trial_lease
+from kvstore.errors import AssentError, BadRequest, PermissionDenied, TooLarge
+from kvstore.protocol.key_paths import below, normal_path
+
+if TYPE_CHECKING:
+    from kvstore.cli.transfer.assent_side import AssentSide
+    from kvstore.cli.transfer.comparison import Comparison
+    from kvstore.cli.transfer.etcd_side import EtcdSide
+
+_MOST_NAMED: Final = 50
+
+
+def check_assent(found: Comparison, etcd: EtcdSide, ours: AssentSide, *, replace: bool) -> None:
+    """Raises an error that names what has no place in this cluster."""
+    leases = etcd.leases()
+    negative = [
+        f"{lease_name(lease)} has a negative id: revoke it, or let it end" for lease in leases if lease < 0
+    ]
+    misfits = chain(
+        negative,
+        key_misfits(found.final_sizes(keeps_extra=not replace), ours.client.status().quota_bytes),
+        _over_quotas(found, ours, replace=replace),
+        lease_count_misfits(len(leases | ours.leases())),
+        *(lease_misfits(lease, keys) for lease, keys in found.keys_per_lease()),
+        _over_own_limit(leases, ours),
+        _without_lease(found, etcd),
+    )
+    if named := list(islice(misfits, _MOST_NAMED)):
+        more = sum(1 for _ in misfits)
+        raise (AssentError if negative else TooLarge)(
+            f"etcd has what this cluster cannot hold: {'; '.join(named)}{f'; and {more} more' * bool(more)}. "
+            "Nothing was written. Change this, and import again"
+        )
+
+
+def _over_quotas(found: Comparison, ours: AssentSide, *, replace: bool) -> Iterator[str]:
+    quotas = []
+    with suppress(BadRequest):  # a node of 0.2 has none
+        quotas = ours.client.quotas.list()
+    for quota in quotas:
+        path = normal_path(quota.path)
+        keys, size_bytes = found.final_usage(path, *below(path), keeps_extra=not replace)
+        for unit, wanted, most, used in (
+            ("keys", keys, quota.max_keys, quota.keys),
+            ("bytes", size_bytes, quota.max_bytes, quota.size_bytes),
+        ):
+            if most and wanted > max(most, used):  # a path that does not grow always has room
+                yield f"the path {quoted(quota.path)} would hold {wanted} {unit}, and its quota is {most}"
+
+
+def _over_own_limit(leases: set[int], ours: AssentSide) -> Iterator[str]:
+    """Only a leader older than 0.5 counts the leases of an import to the user that imports."""
+    limits = {}
+    with suppress(BadRequest, PermissionDenied):
+        limits = {name: each.leases for name, each in ours.client.users.limits().items() if each.leases}
+    if not limits or leases <= ours.leases():
+        return
+    with trial_lease(ours) as trial:  # which shows to whom the cluster counts the leases of an import
+        owners = ours.client.lease_owners()
+    name = owners.pop(trial, "")
+    count = len(leases - owners.keys()) + sum(owner == name for owner in owners.values())
+    if count > limits.get(name, count):
+        yield f"the user {name} would hold {count} leases, and `assent user limit` allows it {limits[name]}"
+
+
+def _without_lease(found: Comparison, etcd: EtcdSide) -> Iterator[str]:
+    """A copy leaves out the keys of leases that have ended. A fault of etcd can leave such a key alive."""
+    left = {key: lease for key in found.left_out_keys() if (lease := etcd.lease_of(key))}
+    leases = etcd.leases() if left else set()
+    for key, lease in left.items():
+        if lease not in leases and etcd.lease_of(key) == lease:
+            yield f"the key {quoted(key)} has {lease_name(lease)}, which etcd has lost: put or delete the key"
+
+
+def check_etcd(found: Comparison, etcd: EtcdSide) -> None:
+    """Raises EtcdFailed if etcd's quota is too low even for the bare keys and values that are to come."""
+    used_bytes, quota_bytes = etcd.space()
+    more_bytes = found.bytes_to_write()
+    if more_bytes and 0 < quota_bytes < used_bytes + more_bytes:
+        raise EtcdFailed(
+            f"{etcd.gateway.url} has too little room: it uses {used_bytes} of {quota_bytes} bytes, and needs "
+            f"at least {more_bytes} more. Raise its --quota-backend-bytes well above their sum"
+        )
