@@ -13,6 +13,7 @@ from kvstore.cli.transfer.mirror import KeyLost, Put
 from kvstore.client import AsyncClient, Client, KeyValue, Operation
 from kvstore.client.ops.leases import ownerless_grant_steps
 from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound
+from kvstore.protocol_codes import MAX_KEEPALIVES
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
 PAGE_KEYS: Final = 4000
@@ -117,9 +118,10 @@ class AssentSide:
                 output.say(_OWNED)
         self.client.grant_lease(ttl_seconds, id=lease)
 
-    def renew(self, lease: int) -> bool:
-        self.client.keep_alive(lease)
-        return self.lease_ttl(lease) > 0
+    def renew(self, leases: Sequence[int]) -> bool:
+        """A leader gathers renewals for a tenth of a second, which is too long to wait for each."""
+        starts = range(0, len(leases), MAX_KEEPALIVES)
+        return all(all(self.client.keep_alive(*leases[at : at + MAX_KEEPALIVES]).ttls) for at in starts)
 
     def revoke(self, lease: int) -> None:
         with suppress(LeaseNotFound):

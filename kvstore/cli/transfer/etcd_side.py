@@ -108,8 +108,10 @@ class EtcdSide:
     def grant(self, lease: int, ttl_seconds: int) -> None:
         self.gateway.ask("lease/grant", ID=str(lease), TTL=ttl_seconds)
 
-    def renew(self, lease: int) -> bool:
-        return int(self.gateway.ask("lease/keepalive", ID=str(lease)).get("TTL", 0)) > 0
+    def renew(self, leases: Sequence[int]) -> bool:
+        return all(
+            int(self.gateway.ask("lease/keepalive", ID=str(each)).get("TTL", 0)) > 0 for each in leases
+        )
 
     def revoke(self, lease: int) -> None:
         self._unless("lease not found", "lease/revoke", ID=str(lease))

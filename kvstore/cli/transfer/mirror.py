@@ -71,8 +71,8 @@ class Side(Protocol):
     def grant(self, lease: int, ttl_seconds: int) -> None:
         """Grants a lease under this id. The lease must not exist."""
 
-    def renew(self, lease: int) -> bool:
-        """Returns False if the lease has ended."""
+    def renew(self, leases: Sequence[int]) -> bool:
+        """Returns False if one of the leases has ended."""
 
     def revoke(self, lease: int) -> None: ...
 
@@ -217,15 +217,17 @@ class Mirror:
             return False
         # A lease cannot change its TTL. It is granted anew, while its keys are out of harm's way.
         unfit = {lease for lease in present if self._target.lease_ttl(lease) != ttls[lease]}
+        ordered = sorted(ttls, key=ttls.__getitem__, reverse=True)  # the shortest have least to lose
+        fit = present - unfit
+        if not self._target.renew([lease for lease in ordered if lease in fit]):
+            return False
         try:
             self._attach(self.found.detach(unfit), 0)
-            for lease in sorted(ttls, key=ttls.__getitem__, reverse=True):  # the shortest have least to lose
+            for lease in ordered:
                 if lease in unfit:
                     self._target.revoke(lease)
-                if lease in unfit or lease not in present:
+                if lease not in fit:
                     self._target.grant(lease, ttls[lease])
-                elif not self._target.renew(lease):
-                    return False
                 self._attach(self.found.keys_of_lease(lease), lease)
         except KeyLost:
             return False

@@ -196,6 +196,15 @@ def test_leases_keep_their_ids_and_their_keys(both):
     assert both.ours.lease_info(77).ttl_seconds == 500
 
 
+def test_a_repeated_import_renews_its_leases_together(both, monkeypatch):
+    for lease in (1, 2, 3):
+        both.etcd.grant_lease(500, id=lease)
+    both.take_over()
+    renewed, keep_alive = [], both.ours.keep_alive
+    monkeypatch.setattr(Client, "keep_alive", lambda _, *ids: renewed.append({*ids}) or keep_alive(*ids))
+    assert both.take_over().equal and renewed == [{1, 2, 3}]
+
+
 def test_a_key_whose_lease_ends_meanwhile_is_left_out(both, monkeypatch):
     both.etcd.grant_lease(500, id=77)
     both.etcd.put("/leased", "1", lease=77)

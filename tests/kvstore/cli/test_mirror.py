@@ -67,8 +67,8 @@ class Store:
         assert lease not in self.ttls
         self.ttls[lease] = ttl_seconds
 
-    def renew(self, lease):
-        return lease in self.ttls
+    def renew(self, leases):
+        return self.ttls.keys() >= {*leases}
 
     def revoke(self, lease):
         self.now += 1
