@@ -12,6 +12,7 @@ import re
 import stat
 import tempfile
 import tomllib
+import unicodedata
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -42,6 +43,8 @@ _FIELDS: Final = {
 }
 _ENDPOINTS: Final = re.compile(r"^endpoints\s*=\s*\[(?:\"[^\"]*\"|[^\]\"])*\].*\n?", re.MULTILINE)
 _REMEDY: Final = "Copy it again from where it was made"
+NAME_NEEDED: Final = "is needed: give its name, not what is in it. No file has the given name"
+_LEAST_SECRET_CHARACTERS: Final = 32
 
 Place: TypeAlias = "str | os.PathLike[str]"
 
@@ -53,8 +56,8 @@ class KeyFileUnusable(AssentError):
 
     def __init__(self, path: Place, reason: str) -> None:
         name = os.fspath(path)
-        if "\n" in name or key_of(name) is not None:  # it is what the file should have, and secret
-            name, reason = "a key file", "is needed: give its name, not what is in it"
+        if may_be_key(name):
+            name, reason = "a key file", NAME_NEEDED
         super().__init__(f"{name} {reason}")
         self.path = name
         self.reason = reason
@@ -150,6 +153,16 @@ def key_of(text: object) -> bytes | None:
         return None
 
 
+def may_be_key(name: str) -> bool:
+    """Tells whether the name of a key file may be its content instead, in any encoding. None may show it."""
+    if "\n" in name:
+        return True
+    top = re.match(r"[./]*[^/]*", os.path.expanduser(name))
+    if len(name) < _LEAST_SECRET_CHARACTERS or (top and os.path.lexists(top[0])):
+        return False
+    return key_of(name) is not None or not re.fullmatch(r"[\w./~-]+\.[a-z]+", name)
+
+
 def _derived(pair: KeyPair, person: bytes) -> KeyPair:
     """Derives a client's pair from the cluster's. Every node can do the same, and so knows that client."""
     return pair_of(hashlib.blake2b(pair.secret, digest_size=32, person=person).digest())
@@ -182,10 +195,10 @@ def read_keys(path: Place) -> ClusterKeys | ClientKeys:
 
 def read_encryption_key(path: Place) -> bytes:
     """Returns the secret with which backups are encrypted. Raises KeyFileUnusable."""
-    maker = "`assent snapshot new-key` makes one for new backups"
-    table = _table(_read_bytes(path, maker))
+    # No message advises a new key, which would open none of the backups.
+    table = _table(path, _read_bytes(path, "Check its name, or fetch the copy that you keep of it"))
     if table.get("kind") != _ENCRYPTION or type(table.get("version")) is not int:
-        raise KeyFileUnusable(path, f"is no encryption key for backups, or is damaged. {maker}")
+        raise KeyFileUnusable(path, f"is no encryption key for backups, or is damaged. {_REMEDY}")
     if table["version"] > VERSION:
         raise KeyFileUnusable(path, "is of a later version of Assent. Install that version here, too")
     if (secret := key_of(table.get("secret"))) is None:
@@ -193,15 +206,36 @@ def read_encryption_key(path: Place) -> bytes:
     return secret
 
 
-def _table(data: bytes) -> dict[str, Any]:
+def _table(path: Place, data: bytes) -> dict[str, Any]:
     # Python's errors carry the whole text, so they must not become the context of another error.
-    with suppress(ValueError, RecursionError):
+    try:
         return tomllib.loads(data.decode("utf-8-sig"))  # some editors write a byte order mark
-    return {}
+    except UnicodeDecodeError as error:
+        number = error.object.count(b"\n", 0, error.start) + 1
+    except (ValueError, RecursionError) as error:
+        at = re.search(r"at line (\d+)", str(error))
+        number = int(at[1]) if at else data.rstrip().count(b"\n") + 1
+    for encoding in ("UTF-16-LE", "UTF-16-BE"):
+        if "kind".encode(encoding) in data:
+            raise KeyFileUnusable(path, "is in the encoding UTF-16. Save it as UTF-8")
+    line = data.decode("utf-8-sig", "replace").split("\n")[number - 1]
+    raise KeyFileUnusable(path, f"is no key file, or is damaged: line {number} {_fault_of(line)}")
+
+
+def _fault_of(line: str) -> str:
+    """Shows no character that a key can have."""
+    if line.lstrip().startswith(("```", "~~~")):
+        return "is a code fence. Delete the fences"
+    if "\ufffd" in line:
+        return "is not in the encoding UTF-8. Save the file as UTF-8"
+    if odd := re.search(r"[^\t\r -~]", line):
+        name = unicodedata.name(odd[0], "control character").lower()
+        return f"has the character U+{ord(odd[0]):04X} ({name}). Type that place anew"
+    return f"cannot be understood. {_REMEDY}"
 
 
 def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
-    table = _table(data)
+    table = _table(path, data)
     kind, version = table.get("kind"), table.get("version")
     if kind == _ENCRYPTION:
         raise KeyFileUnusable(path, "is an encryption key for backups: name it with --encryption-key")

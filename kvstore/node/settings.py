@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import hashlib
+import os
 import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.durations import parse_duration
-from kvstore.key_files import KeyFileUnusable, read_cluster_keys
+from kvstore.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_cluster_keys
 from kvstore.node import seed_settings
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
@@ -233,6 +234,8 @@ def _address(value: object) -> str:
 
 
 def _file(value: object) -> Path:
+    if may_be_key(_text(value)):
+        raise ValueError(f"a file {NAME_NEEDED}")
     path = Path(_text(value)).expanduser()
     if not path.is_file():
         raise ValueError(f"there is no file {str(path)!r}")
@@ -244,12 +247,12 @@ def _optional_file(value: object) -> Path | None:
 
 
 def _key_file(value: object) -> Path:
-    path = Path(_text(value)).expanduser()
+    path = os.path.expanduser(_text(value))  # as it was given, so that a key in its place is recognised
     try:
         read_cluster_keys(path)
     except KeyFileUnusable as error:
         raise ValueError(str(error)) from None
-    return path
+    return Path(path)
 
 
 def _whole_number(least: int, most: int) -> Callable[[object], int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import dataclasses
 import hashlib
 import os
@@ -30,9 +31,11 @@ from kvstore.key_files import (
     pair_of,
     read_client_keys,
     read_cluster_keys,
+    read_encryption_key,
     read_keys,
     write_client_keys,
     write_cluster_keys,
+    write_encryption_key,
 )
 
 pairs = st.binary(min_size=32, max_size=32).map(pair_of)
@@ -204,6 +207,47 @@ def test_no_damage_makes_an_error_tell_a_secret(
 @pytest.mark.parametrize("given", [key_text(PAIR.secret), f'secret = "{key_text(PAIR.secret)}"\n'])
 def test_a_key_in_the_place_of_a_files_name_is_not_repeated(given: str) -> None:
     assert "give its name" in why_unusable(read_client_keys, Path(given))
+
+
+@settings(max_examples=60, deadline=None, derandomize=True)
+@given(st.binary(min_size=32, max_size=32))
+def test_no_encoding_of_a_key_is_repeated(drawn: bytes) -> None:
+    secret = hashlib.sha256(drawn).digest()
+    whole = f'kind = "encryption"\nversion = 1\nsecret = "{key_text(secret)}"\n'
+    encoded = [base64.b64encode(each).decode() for each in (secret, whole.encode(), 9 * whole.encode())]
+    lines = [whole.replace("\n", between) for between in (" ", "", "\\n")]
+    for text in (*encoded, *lines, secret.hex(), key_text(secret), f'"{key_text(secret)}"'):
+        for read in (read_client_keys, read_encryption_key):
+            assert why_unusable(read, text).startswith("a key file is needed")  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    "name", ["key", "/dev/" + "a" * 35, "/no-such-folder/assent/secrets/of/all/backups.key"]
+)
+def test_the_name_of_a_missing_file_is_told_and_no_new_encryption_key_advised(name: str) -> None:
+    said = why_unusable(read_encryption_key, Path(name))
+    assert said.startswith(f"{name} does not exist") and "new-key" not in said
+
+
+@pytest.mark.parametrize(
+    ("spoil", "said"),
+    [
+        (lambda text: text.encode("utf-16"), "UTF-16"),
+        (lambda text: text.encode("utf-16-be"), "UTF-16"),
+        (lambda text: f"```toml\n{text}```\n".encode(), "line 1 is a code fence"),
+        (lambda text: text.replace("secret =", "secret\xa0=").encode(), "line 4 has the character U+00A0"),
+        (lambda text: text.replace("kind", "\ufeffkind").encode(), "line 2 has the character U+FEFF"),
+        (lambda text: text.replace("version ", "version\xa0").encode("latin-1"), "line 3 is not in the enc"),
+        (lambda text: text[:-2].encode(), "line 4 cannot be understood"),
+    ],
+)
+def test_a_file_that_was_spoilt_on_its_way_is_told_by_its_line_or_encoding(
+    tmp_path: Path, spoil: Callable[[str], bytes], said: str
+) -> None:
+    write_encryption_key(path := tmp_path / "key", PAIR.secret)
+    path.write_bytes(spoil(path.read_text()))
+    for read in (read_client_keys, read_encryption_key):
+        assert said in why_unusable(read, path) and "new-key" not in why_unusable(read, path)
 
 
 # ---- writing ----
