@@ -109,6 +109,12 @@ class Bucket:
             self._call("read", name, lambda files: files.cat_file(self._key(name), timeout=READ_SECONDS))
         )
 
+    def head(self, name: str, size_bytes: int) -> bytes:
+        def get(files: Any) -> bytes:
+            return bytes(files.cat_file(self._key(name), start=0, end=size_bytes, timeout=READ_SECONDS))
+
+        return self._call("read", name, get)
+
     def write(self, name: str, data: bytes) -> None:
         seconds = _seconds_for(len(data))
         self._call("write", name, lambda files: files.pipe_file(self._key(name), data, timeout=seconds))

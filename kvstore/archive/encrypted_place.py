@@ -50,6 +50,9 @@ class EncryptedPlace:
         with _decrypting(name):
             return b"".join(decrypted(BytesIO(data), self._key, name))
 
+    def head(self, name: str, size_bytes: int) -> bytes:
+        return self._plain.head(name, size_bytes)
+
     def write(self, name: str, data: bytes) -> None:
         if name != OWNER_NAME:
             encryptor = Encryptor(self._key, name)

@@ -43,6 +43,9 @@ class Place(Protocol):
 
     def read(self, name: str) -> bytes: ...
 
+    def head(self, name: str, size_bytes: int) -> bytes:
+        """Returns the first bytes of a file that is not empty, as they are stored."""
+
     def write(self, name: str, data: bytes) -> None: ...
 
     def fetched(self, name: str) -> AbstractContextManager[Path]:
@@ -68,9 +71,10 @@ def place_at(address: Path | str) -> Place:
 
 
 def archive_at(source: Path | str) -> Place | None:
-    """Returns None if `source` is a single backup file."""
+    """Returns None if `source` is a single backup: a file, or a data directory of etcd."""
     if isinstance(source, Path):
-        return Directory(source) if str(source) != "-" and source.is_dir() else None
+        is_archive = str(source) != "-" and source.is_dir() and not etcd_database_in(source)
+        return Directory(source) if is_archive else None
     from kvstore.archive.bucket import Bucket
 
     folder, _, name = source.rpartition("/")
@@ -78,6 +82,13 @@ def archive_at(source: Path | str) -> Place | None:
         if name and folder != "s3:/" and Bucket(folder).has(name):
             return None
     return Bucket(source)
+
+
+def etcd_database_in(path: Path) -> Path | None:
+    """Returns where etcd keeps its keys, if `path` is its data directory or the `member` in that."""
+    if os.path.isdir(path / "member"):  # which only etcd's user may be able to enter
+        return path / "member" / "snap" / "db"
+    return path / "snap" / "db" if os.path.isfile(path / "snap" / "db") else None
 
 
 def read_catalog(place: Place) -> Catalog:
@@ -187,6 +198,10 @@ class Directory:
     def read(self, name: str) -> bytes:
         with self._trying("read", name):
             return (self._path / name).read_bytes()
+
+    def head(self, name: str, size_bytes: int) -> bytes:
+        with self._trying("read", name), (self._path / name).open("rb") as file:
+            return file.read(size_bytes)
 
     def write(self, name: str, data: bytes) -> None:
         self._store(name, [data])

@@ -1,4 +1,4 @@
-"""Backups as people keep and pass them: encrypted, packed with gzip, bzip2 or xz, or coming through a pipe.
+"""Backups as people keep and pass them: encrypted, packed, in a data directory of etcd, or through a pipe.
 
 The reader of snapshots needs a plain file, so such a backup is copied to a temporary one first. A file that
 is something else gets a message that says what it is, and is not called damaged.
@@ -7,34 +7,36 @@ is something else gets a message that says what it is, and is not called damaged
 from __future__ import annotations
 
 import errno
-import shutil
+import os
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import IO, Final, cast
+from typing import IO, Final
 
-from kvstore.archive.place import fill, scratch_file
+from kvstore.archive.packing import HEAD_BYTES, CannotUnpack, blocks_in, unpacker_for
+from kvstore.archive.place import etcd_database_in, fill, scratch_file
 from kvstore.backup.backup_file import BackupRefused
 from kvstore.backup.encryption import MAGIC, EncryptionKey, Undecryptable, check_key, decrypted, key_id_in
-from kvstore.backup.etcd_file import is_of_etcd
+from kvstore.backup.etcd_file import begins_as_etcd
 from raft.disk.file_system import failure_of
 from raft.storage import CorruptSnapshot, UnknownFormat
 
 STANDARD_INPUT: Final = Path("-")
-_HEAD_BYTES: Final = 512
-_GZIP, _BZIP2, _XZ = b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0"  # the first bytes of what Python can unpack
+_MOST_LAYERS: Final = 5  # a file can be made to unpack to itself
 _UNPACK: Final = "unpack it, or pipe it into this command with - as FILE: `%s FILE | assent snapshot … -`"
-# Other things that are taken for a backup: where their mark is, the mark, and what to say.
+# Other things that are taken for a backup: how they begin, and what to say.
 _OTHERS: Final = (
-    (0, b"\x28\xb5\x2f\xfd", "is packed with zstd: " + _UNPACK % "zstd -dc"),
-    (0, b"\x04\x22\x4d\x18", "is packed with lz4: " + _UNPACK % "lz4 -dc"),
-    (0, b"PK\x03\x04", "is a zip archive: " + _UNPACK % "unzip -p"),
-    (257, b"ustar", "is a tar archive: " + _UNPACK % "tar -xOf"),
-    (0, b"age-encryption.org/", "is encrypted with age: decrypt it first"),
-    (0, b"-----BEGIN ", "is encrypted, or a key: name the decrypted backup"),
-    (0, b"Salted__", "is encrypted with openssl: decrypt it first"),
+    (b"\x28\xb5\x2f\xfd", "is packed with zstd: " + _UNPACK % "zstd -dc"),
+    (b"\x04\x22\x4d\x18", "is packed with lz4: " + _UNPACK % "lz4 -dc"),
+    (b"\x1f\x9d", "is packed with compress: " + _UNPACK % "gzip -dc"),
+    (b"7z\xbc\xaf", "is a 7z archive: unpack it, and name the backup that is in it"),
+    (b'[{"etcdEvent"', "is a delta snapshot of Gardener, with only some changes: name a full one"),
+    (b"SQLite format 3", "is a database of SQLite, as k3s has without etcd: name a snapshot of etcd"),
+    (b"age-encryption.org/", "is encrypted with age: decrypt it first"),
+    (b"-----BEGIN ", "is encrypted, or a key: name the decrypted backup"),
+    (b"Salted__", "is encrypted with openssl: decrypt it first"),
 )
 
 
@@ -51,7 +53,7 @@ class NotABackup(CorruptSnapshot):
 def unpacked(source: Path | str, key: EncryptionKey | None = None) -> Iterator[Path]:
     """Yields a plain file with the backup in `source`. `-` is standard input, and a text an s3:// address.
 
-    A copy lies below TMPDIR, readable by this user alone. Errors about it name `source`. Raises NotABackup,
+    A copy lies below TMPDIR, and has no name there. Errors about it name `source`. Raises NotABackup,
     BackupRefused and WrongKey.
     """
     name = Path("standard input") if source == STANDARD_INPUT else Path(source)
@@ -62,17 +64,16 @@ def unpacked(source: Path | str, key: EncryptionKey | None = None) -> Iterator[P
             folder, _, last = source.rpartition("/")
             name, source = Path(last), stack.enter_context(Bucket(folder).fetched(last))
         plain = file = source
-        if file == STANDARD_INPUT or not file.is_file():
-            plain = _copy(stack, name, _stream(stack, file))
-        if _head(plain).startswith((_GZIP, _BZIP2, _XZ)):
-            plain = _copy(
-                stack, name, stack.enter_context(_unpacking(name, _head(plain), _opened(stack, plain)))
-            )
+        if file != STANDARD_INPUT and (database := etcd_database_in(file)):
+            name = plain = file = database
+        if file == STANDARD_INPUT or not os.path.isfile(file):
+            plain = _copy(stack, name, blocks_in(_stream(stack, file)))
+        plain = _without_packing(stack, name, plain)
         head = _head(plain)
-        if is_of_etcd(plain):
+        if begins_as_etcd(head):
             check_key(name, "", key.id if key else "")
-        for offset, mark, what in _OTHERS:
-            if head.startswith(mark, offset) and not head.startswith(b"ASSENT"):
+        for mark, what in _OTHERS:
+            if head.startswith(mark):
                 raise NotABackup(name, what)
         is_plain = head.startswith(b"ASSENT") and not MAGIC.startswith(head[: len(MAGIC)])
         if is_plain or key_id_in(head):  # all else is damaged, whatever the key
@@ -93,13 +94,16 @@ def _head(file: Path) -> bytes:
     try:
         with file.open("rb") as opened:
             opened.seek(0)  # on macOS a scratch file is opened where it was left
-            return opened.read(_HEAD_BYTES)
+            return opened.read(HEAD_BYTES)
     except OSError:
         return b""  # the reader of the snapshot meets the same error, and says what to do
 
 
 def _stream(stack: ExitStack, file: Path) -> IO[bytes]:
-    stream = sys.stdin.buffer if file == STANDARD_INPUT else stack.enter_context(file.open("rb"))
+    try:
+        stream = sys.stdin.buffer if file == STANDARD_INPUT else stack.enter_context(file.open("rb"))
+    except OSError as error:
+        raise failure_of(error, "open", file) from error
     if stream.isatty():
         raise BackupRefused(file, "is a terminal: name a backup, or pipe one into this command")
     return stream
@@ -123,32 +127,31 @@ def _decrypt(stack: ExitStack, name: Path, file: Path, key: EncryptionKey) -> Pa
     return copy
 
 
-def _unpacking(name: Path, head: bytes, file: IO[bytes]) -> IO[bytes]:
-    """A Python may have been built without some of these modules."""
+def _without_packing(stack: ExitStack, name: Path, file: Path) -> Path:
+    """Takes off one layer after the other. At most two copies take room at a time."""
+    former = stack.enter_context(ExitStack())
+    for _ in range(_MOST_LAYERS):
+        head = _head(file)
+        if begins_as_etcd(head) or (unpack := unpacker_for(head)) is None:
+            return file
+        with ExitStack() as reading:
+            own = stack.enter_context(ExitStack())
+            file = _copy(own, name, unpack(_opened(reading, file)))
+        former.close()
+        former = own
+    raise NotABackup(name, "is packed again and again: unpack it, and name the backup that is in it")
+
+
+def _copy(stack: ExitStack, name: Path, blocks: Iterable[bytes]) -> Path:
+    copy = stack.enter_context(scratch_file())
     try:
-        if head.startswith(_GZIP):
-            import gzip
-
-            return cast("IO[bytes]", gzip.open(file))
-        if head.startswith(_BZIP2):
-            import bz2
-
-            return bz2.open(file)
-        import lzma
-
-        return lzma.open(file)
-    except ImportError as error:
-        raise BackupRefused(name, f"is packed, and this Python lacks {error.name}: unpack it first") from None
-
-
-def _copy(stack: ExitStack, name: Path, stream: IO[bytes]) -> Path:
-    copy = stack.enter_context(tempfile.NamedTemporaryFile(prefix="assent-backup-"))  # noqa: SIM115
-    try:
-        shutil.copyfileobj(stream, copy)
-        copy.flush()
+        with copy.open("wb") as file:
+            file.writelines(blocks)
+    except CannotUnpack as error:
+        raise NotABackup(name, str(error)) from None
     except Exception as error:  # each packer has errors of its own
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             folder = tempfile.gettempdir()
             raise BackupRefused(name, f"does not fit into {folder}: set TMPDIR to a larger disk") from error
         raise NotABackup(name, f"cannot be read to its end ({error}): use another copy") from error
-    return Path(copy.name)
+    return copy

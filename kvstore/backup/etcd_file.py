@@ -90,7 +90,11 @@ def is_of_etcd(file: Path) -> bool:
             head = os.pread(opened.fileno(), MAGIC_OFFSET + len(MAGIC), 0)
     except OSError:
         return False  # the reader of Assent's backups meets the same error, and says what to do
-    return head[MAGIC_OFFSET:] == MAGIC and not head.startswith(b"ASSENT")
+    return begins_as_etcd(head)
+
+
+def begins_as_etcd(head: bytes) -> bool:
+    return head.startswith(MAGIC, MAGIC_OFFSET) and not head.startswith(b"ASSENT")
 
 
 def read_etcd_file(file: Path) -> EtcdContent:

@@ -13,7 +13,7 @@ from kvstore.archive.encrypted_place import with_key
 from kvstore.archive.errors import DamagedArchive
 from kvstore.archive.line import Line
 from kvstore.archive.owner import Owner
-from kvstore.archive.place import S3, Place, archive_at
+from kvstore.archive.place import S3, Place, archive_at, etcd_database_in
 from kvstore.backup.encryption import MAGIC, EncryptionKey, check_key, key_id_in
 from kvstore.errors import AssentError
 from kvstore.key_files import KeyFileUnusable, read_encryption_key
@@ -46,7 +46,7 @@ def read_source(address: str, key_file: Path | None) -> Source:
         source, key = located(address, key_file)
         if (place := archive_at(source)) is None:
             if isinstance(source, Path):  # of a bucket, only the whole file could be had
-                _check_head(source, key)
+                _check_head(etcd_database_in(source) or source, key)
             return Source("backup")
         return Source("empty") if is_empty(place) else _of_line(Line(with_key(place, key)))
     except READ_ERRORS as error:

@@ -51,6 +51,9 @@ class Handler(BaseHTTPRequestHandler):
         elif self.command == "DELETE":
             objects.pop(key, None)
             self.answer(204)
+        elif key in objects and (span := self.headers.get("Range")):
+            first, last = map(int, span.removeprefix("bytes=").split("-"))
+            self.answer(206, objects[key][first : last + 1])
         elif key in objects:
             self.answer(200, objects[key])
         else:

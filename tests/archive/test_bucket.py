@@ -50,6 +50,11 @@ def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(s
     assert objects == {"assent/name": b"content"}
 
 
+def test_only_the_head_of_an_object_is_read(serve):
+    serve(objects={"assent/name": b"content"})
+    assert [Bucket(ADDRESS).head("name", size) for size in (3, 99)] == [b"con", b"content"]
+
+
 @pytest.mark.parametrize("may_read", [True, False])
 def test_a_single_backup_that_is_stored_short_is_noticed(serve, tmp_path, may_read):
     class Cutting(dict):

@@ -146,8 +146,9 @@ def inspect(ctx: click.Context, file: Path | str, key_file: str) -> None:
     byte is checked, and the content is restored into memory. If this succeeds, FILE can be restored. Nothing
     is changed.
 
-    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input. It may also
-    be an s3:// address. For an archive, this command is `assent snapshot verify`.
+    FILE may be packed, as by gzip, zip or tar. If FILE is -, the backup comes from standard input. It may
+    also be an s3:// address, or the data directory of a stopped etcd. For an archive, this command is
+    `assent snapshot verify`.
     """
     from kvstore.archive.place import archive_at
     from kvstore.archive.unpack import unpacked
