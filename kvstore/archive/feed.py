@@ -12,7 +12,7 @@ from kvstore.client.ops.kv import get_call
 from kvstore.client.ops.snapshot import snapshot_call
 from kvstore.client.steps import Begin, Finish, Steps
 from kvstore.errors import UpgradeNeeded
-from kvstore.protocol.snapshot_requests import Entries, Follow
+from kvstore.protocol.snapshot_requests import Entries, Follow, TellKey
 from raft.core.crc import crc32
 from raft.core.entries import CorruptEntries, EntryBatch
 
@@ -34,9 +34,10 @@ class Fetched(NamedTuple):
 class Feed:
     """Owned by one archiver. Each method asks one node, and raises the errors of a request."""
 
-    def __init__(self, client: Client, nonce: bytes) -> None:
+    def __init__(self, client: Client, nonce: bytes, key: TellKey | None = None) -> None:
         self._client = client
         self._nonce = nonce
+        self._key = key
 
     def confirm(self, endpoint: str, seconds: float) -> None:
         """Returns once the node has applied all that was acknowledged before. So a node that lags, or is cut
@@ -68,11 +69,13 @@ class Feed:
         return Fetched(batch, answer.rules)
 
     def tell(self, endpoints: Iterable[str], saved: Saved) -> None:
-        """Tells these nodes what to keep, and waits for none."""
+        """Tells these nodes what to keep, and the archive's key. It waits for none."""
 
         def steps() -> Steps[None]:
             for endpoint in endpoints:
                 yield Begin(endpoint, snapshot_call(Follow(self._nonce, 1, 0, *saved)), TELL_SECONDS)
+                if self._key:  # a node of 0.4 answers with an error, which nobody reads
+                    yield Begin(endpoint, snapshot_call(self._key), TELL_SECONDS)
 
         self._client.lowlevel.run(steps())
 

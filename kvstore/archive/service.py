@@ -16,7 +16,7 @@ from typing import Final
 from kvstore.archive.archiver import LASTING, Archiver
 from kvstore.archive.catalog import Base
 from kvstore.archive.errors import NothingSaved, PlaceFailed
-from kvstore.archive.expectation import Expectation
+from kvstore.archive.expectation import Expectation, name_of
 from kvstore.archive.feed import Feed
 from kvstore.archive.keeper import TIDY_SECONDS, Keeper
 from kvstore.archive.owner import Owner
@@ -24,6 +24,7 @@ from kvstore.archive.policy import Policy
 from kvstore.archive.succession import Seat
 from kvstore.client import Client
 from kvstore.errors import AssentError
+from kvstore.protocol.snapshot_requests import TellKey
 from kvstore.protocol_codes import NONCE_BYTES
 from raft.storage import StorageError
 
@@ -51,7 +52,8 @@ class Service:
     ) -> None:
         place, self._seat, self._client = seat.place, seat, clients[1]
         # The same after a restart, so that the nodes keep the log for this archive only once.
-        feed = Feed(clients[0], sha256(place.address.encode(errors="replace")).digest()[:NONCE_BYTES])
+        nonce = sha256(place.address.encode(errors="replace")).digest()[:NONCE_BYTES]
+        feed = Feed(clients[0], nonce, TellKey.of(name_of(seat.root.address), place.key_id))
         seconds = clients[0].lowlevel.timeout_seconds
         self._archiver = Archiver(feed, endpoints, place, timeout_seconds=seconds, warn=warn)
         self._keeper = Keeper(clients[1], place, policy, warn=warn)

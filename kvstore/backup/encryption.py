@@ -17,7 +17,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import blake2b
+from io import BytesIO
 from typing import IO, Any, Final
 
 from kvstore.errors import AssentError
@@ -30,6 +32,7 @@ GIVE_THE_KEY: Final = "name its key file with --encryption-key or ASSENT_ENCRYPT
 _HEADER: Final = struct.Struct("<8sI8sH")
 _STREAM_HEADER_BYTES: Final = 24
 _SEAL_BYTES: Final = 17  # what encryption adds to a message
+FIRST_BYTES: Final = _HEADER.size + _STREAM_HEADER_BYTES + CHUNK_BYTES + _SEAL_BYTES  # of a single backup
 
 
 class WrongKey(AssentError):
@@ -72,6 +75,25 @@ def key_id_in(head: bytes) -> str:
     """Returns the id of the key of a file that begins so; nothing if it is not encrypted."""
     is_encrypted = head.startswith(MAGIC) and len(head) >= _HEADER.size
     return _HEADER.unpack_from(head)[2].hex() if is_encrypted else ""
+
+
+def key_needed_by(first_bytes: bytes, key: EncryptionKey) -> str | None:
+    """Returns the id of the key of a single backup: nothing if it has no header, and None for an unknown one.
+
+    A backup of `key` is recognised also if the id in it is damaged.
+    """
+    if not (key_id := key_id_in(first_bytes)):
+        return ""
+    own_header = _HEADER.pack(MAGIC, FORMAT_VERSION, bytes.fromhex(key.id), 0)
+    with suppress(Undecryptable):
+        next(decrypted(BytesIO(own_header + first_bytes[_HEADER.size :]), key))
+        return key.id
+    is_known = first_bytes.startswith(_HEADER.pack(MAGIC, FORMAT_VERSION, bytes.fromhex(key_id), 0))
+    return key_id if is_known else None
+
+
+def how_encrypted(key_id: str) -> str:
+    return f"encrypted with the key {key_id}" if key_id else "not encrypted"
 
 
 class Encryptor:

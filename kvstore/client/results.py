@@ -269,6 +269,8 @@ class NodeStatus(NamedTuple):
     replaced: tuple[tuple[str, int], ...] = ()  # id and origin of the clusters before its restores
     # When the rebuilds of the last day began, by member, in seconds since 1970.
     rebuilt_at: Mapping[str, int] = MappingProxyType({})
+    # The id of each archive's encryption key, or nothing for a plain one, by the digest of its name.
+    archive_keys: Mapping[str, str] = MappingProxyType({})
 
 
 class State(Enum):
@@ -453,6 +455,7 @@ def _versions_and_clocks(fields: dict[str, Any], rules: int) -> dict[str, Any]:
         "cluster_version": max(rules, FIRST_CLUSTER_VERSION),
         "newest_cluster_version": newest if is_integer(newest) else 3 if rules else FIRST_CLUSTER_VERSION,
         "clock_offsets_ms": {str(name): offset for name, offset in offsets if type(offset) is int},
+        "archive_keys": {str(name): str(key) for name, key in _map(fields.get("archive_keys")).items()},
         "archives": tuple(
             ExpectedArchive(*row[: len(_ARCHIVE_TYPES)])
             for row in (rows if type(rows) is list else ())

@@ -24,12 +24,13 @@ from kvstore.protocol.snapshot_requests import (
     Read,
     Slice,
     SnapshotRequest,
+    TellKey,
     encode_closed,
     encode_opened,
     encode_pending,
     encode_slice,
 )
-from kvstore.protocol_codes import CLUSTER_VERSION
+from kvstore.protocol_codes import CLUSTER_VERSION, MAX_ARCHIVES
 from raft.core.crc import crc32
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
@@ -65,6 +66,7 @@ class SnapshotRequests:
         self._send = send  # to replication
         self._answer = answer
         self.cluster_version = CLUSTER_VERSION  # as far as it is applied
+        self.archive_keys: dict[str, str] = {}  # as in a status. The one that was heard last is last
         self._translations: dict[type, Callable[[Any], None]] = {
             SnapshotOpened: self._on_opened,
             SnapshotPending: self._on_pending,
@@ -95,6 +97,12 @@ class SnapshotRequests:
                 self._send(CloseSnapshot(ticket, nonce))
             case Follow():
                 self._send(ReadEntries(ticket, *request))
+            case TellKey(nonce):
+                self.archive_keys.pop(nonce.hex(), None)
+                self.archive_keys[nonce.hex()] = request.key_id
+                if len(self.archive_keys) > MAX_ARCHIVES:
+                    del self.archive_keys[next(iter(self.archive_keys))]
+                self._answer(ticket, encode_closed())
 
     def _on_opened(self, message: SnapshotOpened) -> None:
         opened = Opened(

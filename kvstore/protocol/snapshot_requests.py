@@ -59,8 +59,32 @@ class Follow(NamedTuple):
     age_ms: int  # the archive has all that was committed this long ago. 0: not known
 
 
-SnapshotRequest = Open | Read | Close | Purge | Follow
-_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = {1: Open, 2: Read, 3: Close, 4: Purge, 5: Follow}
+class TellKey(NamedTuple):
+    """Tells the id of an archive's encryption key, for the node's status. Since 0.5."""
+
+    nonce: bytes  # digest_of() the archive's name
+    high: int  # the halves of the id, with 32 bits each. Both 0: the archive is not encrypted
+    low: int
+
+    @classmethod
+    def of(cls, name: str, key_id: str) -> TellKey:
+        return cls(digest_of(name), *divmod(int(key_id or "0", 16), 1 << 32))
+
+    @property
+    def key_id(self) -> str:
+        return f"{self.high % (1 << 32):08x}{self.low % (1 << 32):08x}" if self.high or self.low else ""
+
+
+def digest_of(archive_name: str) -> bytes:
+    from hashlib import sha256  # most clients never need it
+
+    return sha256(archive_name.encode()).digest()[:NONCE_BYTES]
+
+
+SnapshotRequest = Open | Read | Close | Purge | Follow | TellKey
+_OPERATIONS: Final[dict[int, type[SnapshotRequest]]] = dict(
+    enumerate((Open, Read, Close, Purge, Follow, TellKey), 1)
+)
 _NUMBERS: Final = {kind: number for number, kind in _OPERATIONS.items()}
 
 

@@ -16,7 +16,7 @@ import click
 
 from kvstore.cli import exit_codes, output
 from kvstore.cli.admin.archive import ARCHIVE, Command, opened, replaying, warn
-from kvstore.cli.admin.backup_files import ENCRYPTION_KEY
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, tell_encryption
 from kvstore.cli.asking import agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE, Period
@@ -71,6 +71,7 @@ def follow(invocation: Invocation, root: Place, options: Mapping[str, int | None
     from kvstore.archive.succession import Seat
     from kvstore.client import ClusterMismatch
 
+    tell_encryption(f"the archive {root.address} is", root.key_id)
     root.write_every_seconds = pace.write_every or root.write_every_seconds
     seat = Seat.last_in(root)
     policy = _policy_of(seat.place, options)

@@ -39,6 +39,13 @@ def key_in(key_file: str) -> EncryptionKey | None:
     return EncryptionKey(read_encryption_key(key_file))
 
 
+def tell_encryption(what: str, key_id: str) -> None:
+    """A key whose setting got lost must show. It goes to standard error, since scripts read the other."""
+    from kvstore.backup.encryption import how_encrypted
+
+    output.say(f"assent: {what} {how_encrypted(key_id)}")
+
+
 @click.command("new-key")
 @click.argument("file", type=click.Path(dir_okay=False))
 @click.pass_context
@@ -48,6 +55,8 @@ def new_key(ctx: click.Context, file: str) -> None:
     Give it as --encryption-key to each command that writes or reads them. Nobody can restore them without it,
     so keep a copy that outlives the cluster's machines, and not where the backups are.
     """
+    if file == "-":
+        raise click.BadParameter("a key is never printed: name a file, such as backup.key", param_hint="FILE")
     import secrets
 
     from kvstore.backup.encryption import KEY_BYTES, EncryptionKey

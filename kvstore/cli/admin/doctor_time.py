@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from kvstore.backup.encryption import how_encrypted
 from kvstore.cli.admin.doctor_results import FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
 from kvstore.cli.times import format_duration
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import wrong_clocks
+from kvstore.protocol.snapshot_requests import digest_of
 
 MOST_AHEAD_SECONDS: Final = 60  # beside this machine's clock, which is read some seconds after the nodes'
 MOST_ARCHIVE_LAG_SECONDS: Final = 60
@@ -106,15 +108,21 @@ def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(WARNING, "archive", found, _READ_ARCHIVER + _IF_ENDED)
     else:
         yield CheckResult(OK, "archive", f"the continuous backup is {min(lags):.1f} s behind")
-    yield from map(_ages, expected)
+    keys: dict[str, str] = {}
+    for status in sorted(cluster.statuses, key=lambda status: -status.archive_lag_ms):  # the latest news last
+        keys.update(status.archive_keys)
+    yield from (_ages(each, keys.get(digest_of(each.name).hex())) for each in expected)
 
 
-def _ages(archive: ExpectedArchive) -> CheckResult:
+def _ages(archive: ExpectedArchive, key_id: str | None) -> CheckResult:
+    """`key_id` is None if no archiver has told it."""
     since_verify = _roughly(archive.verify_age_ms / 1000)
     verified = (
         f"verified {since_verify} ago" if archive.is_verified else f"not verified in its {since_verify}"
     )
     found = f"the newest base backup is {_roughly(archive.base_age_ms / 1000)} old; {verified}"
+    if key_id is not None:
+        found += f"; {how_encrypted(key_id)}"
     found = f"{archive.name}: {found}" if archive.name else found
     if archive.base_age_ms > 2 * archive.base_every_ms + 1000 * MOST_ARCHIVE_LAG_SECONDS:
         due = f"A base backup is due every {_roughly(archive.base_every_ms / 1000)}. "

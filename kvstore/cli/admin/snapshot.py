@@ -15,7 +15,7 @@ import click
 
 from kvstore.cli import Group, exit_codes, output
 from kvstore.cli.admin import archive, archiver
-from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in, local_file, new_key
+from kvstore.cli.admin.backup_files import ENCRYPTION_KEY, key_in, local_file, new_key, tell_encryption
 from kvstore.cli.admin.restored_jobs import RestoredJobs
 from kvstore.cli.admin.wal import BACKUP, inspect
 from kvstore.cli.options import Invocation
@@ -69,7 +69,8 @@ def save(ctx: click.Context, file: Path | str, force: bool, key_file: str) -> No
     with local_file(file, overwrite=force) as path:
         saved = _save(ctx.obj, path, key, overwrite=force)
     if str(file) != "-":
-        _show_saved(ctx.obj, file, saved)
+        _show_saved(ctx.obj, file, saved, key)
+    tell_encryption("the backup is", key.id if key else "")
 
 
 @snapshot.command("schedule")
@@ -149,12 +150,13 @@ def _keep_snapshots(
         if isinstance(directory, Path)
         else SnapshotBucket(place_at(directory), rotation, key)
     ) as folder:
+        tell_encryption(f"the backups in {directory} are", key.id if key else "")
 
         def take() -> None:
             file, saved = folder.take(
                 lambda untried: _save(invocation, untried, key, overwrite=True), datetime.now(UTC)
             )
-            _show_saved(invocation, file, saved)
+            _show_saved(invocation, file, saved, key)
             output.flush()
 
         if not once:
@@ -240,9 +242,9 @@ def restore(
     Before it serves, the new cluster raises its revision above all that the lost one gave out. It takes the
     time in microseconds for that, so the clocks of the nodes must be right.
 
-    FILE is from `assent snapshot save` or `etcdctl snapshot save`, or the db of a stopped member of etcd.
+    FILE is from `assent snapshot save` or `etcdctl snapshot save`, or the data directory of a stopped etcd.
 
-    FILE may be packed with gzip, bzip2 or xz. If FILE is -, the backup comes from standard input. FILE may
+    FILE may be packed, as by gzip, zip or tar. If FILE is -, the backup comes from standard input. FILE may
     also be an s3:// address, or an archive. Of an archive, the newest moment is restored, or that of --at or
     --rev. Several members need the same --rev, which `assent snapshot list` shows.
     """
@@ -370,7 +372,9 @@ def _mebibytes(size_bytes: int) -> str:
     return f"{size_bytes / (1 << 20):.1f} MiB"
 
 
-def _show_saved(invocation: Invocation, file: Path | str, saved: SavedSnapshot) -> None:
+def _show_saved(
+    invocation: Invocation, file: Path | str, saved: SavedSnapshot, key: EncryptionKey | None
+) -> None:
     facts = {
         "file": str(file),
         "cluster_id": saved.cluster_id,
@@ -381,6 +385,7 @@ def _show_saved(invocation: Invocation, file: Path | str, saved: SavedSnapshot) 
         "keys": saved.keys,
         "bytes": saved.file_bytes,
         "checksum": f"{saved.checksum:08x}",
+        "key_id": key.id if key else "",
     }
     keys = output.counted(saved.keys, "key")
     _show(invocation, facts, f"saved {keys} at revision {saved.revision} to {file}")

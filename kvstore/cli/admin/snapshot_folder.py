@@ -1,33 +1,37 @@
 """A folder, or a path in object storage, in which `assent snapshot schedule` keeps snapshots.
 
 Knows files and backups, and nothing of the cluster. A snapshot gets its name only after a trial restore, and
-older ones are deleted only after that.
+older ones are deleted only after that. Those of another key are never deleted.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Callable, Collection
+import re
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, TypeVar
 
-from kvstore.archive.place import Place, upload_checked
+from kvstore.archive.errors import PlaceFailed
+from kvstore.archive.place import Directory, Place, upload_checked
 from kvstore.archive.rotation import Rotation
 from kvstore.archive.unpack import unpacked
 from kvstore.backup.backup_file import BackupRefused
-from kvstore.backup.encryption import GIVE_THE_KEY, EncryptionKey, WrongKey
+from kvstore.backup.encryption import FIRST_BYTES, GIVE_THE_KEY, EncryptionKey, WrongKey, key_needed_by
 from kvstore.backup.loading import restore_on_trial
 from kvstore.backup.restore import restore_node
+from kvstore.cli import output
 from raft.disk.file_system import OsFiles, failure_of
 
 UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it has passed a trial restore
 LAST_GOOD_NAME: Final = "last-good.prom"
 _NAME: Final = "assent-%Y%m%dT%H%M%SZ"  # of the others, in UTC: they sort by time
 _ENCRYPTED: Final = ".encrypted"  # ends the name of a snapshot that needs a key
+_KEY_NOTE: Final = re.compile(r"key-([0-9a-f]{16})-of-(.+)")  # its name tells the key of a snapshot
 _LAST_GOOD: Final = """\
 # HELP assent_snapshot_last_good_timestamp_seconds When the last snapshot was taken that could be restored.
 # TYPE assent_snapshot_last_good_timestamp_seconds gauge
@@ -41,19 +45,19 @@ Saved = TypeVar("Saved")
 class SnapshotFolder:
     """Owned by one command, which has exclusive use of the folder from __enter__() to __exit__().
 
-    It does not use a Place, which would copy each snapshot, and hide last-good.prom from other users.
+    It writes without a Place, which would copy each snapshot, and hide last-good.prom from other users.
     """
 
     def __init__(self, path: Path, rotation: Rotation, key: EncryptionKey | None = None) -> None:
         self._key = key
         self._path = path
-        self._rotation = rotation
+        self._kept = _Kept(Directory(path), rotation, key)
         self._lock = -1
 
     def __enter__(self) -> SnapshotFolder:
         """Raises BackupRefused if another command keeps snapshots there, and WrongKey."""
-        with suppress(OSError):  # the first snapshot meets it again
-            _check_kind(self._path, os.listdir(self._path), self._key)
+        with suppress(PlaceFailed):  # the first snapshot meets it again
+            self._kept.check_key()
         self._lock = os.open(self._path, os.O_RDONLY)
         with suppress(OSError):  # some network file systems lock no directories
             try:
@@ -69,21 +73,24 @@ class SnapshotFolder:
     def take(self, save: Callable[[Path], Saved], now: datetime) -> tuple[Path, Saved]:
         """Keeps what `save` writes to a file, if that can be restored. Then deletes surplus snapshots.
 
-        Returns the file and the result of `save`. Raises the errors of `save` and restore_node(), and
-        StorageFailed.
+        Returns the file and the result of `save`. Raises the errors of `save` and restore_node(),
+        WrongKey and StorageFailed.
         """
         now = now.replace(microsecond=0)
         untried, file = self._path / UNTRIED_NAME, self._path / _name(now, self._key)
         try:
+            self._kept.check_key()
             saved = save(untried)
             _check_restorable(untried, self._key)
             untried.rename(file)
             OsFiles().fsync_directory(self._path)
-            for name in _surplus(os.listdir(self._path), self._rotation, now):
-                (self._path / name).unlink()
+            self._kept.thin_out(now)
             self._note_good(now)
         except OSError as error:
             raise failure_of(error, "keeping snapshots", self._path) from error
+        except PlaceFailed as error:
+            assert isinstance(error.__cause__, OSError), "a Directory fails in no other way"
+            raise failure_of(error.__cause__, "keeping snapshots", self._path) from error
         return file, saved
 
     def _note_good(self, now: datetime) -> None:
@@ -98,11 +105,11 @@ class SnapshotBucket:
     def __init__(self, place: Place, rotation: Rotation, key: EncryptionKey | None = None) -> None:
         self._key = key
         self._place = place
-        self._rotation = rotation
+        self._kept = _Kept(place, rotation, key)
 
     def __enter__(self) -> SnapshotBucket:
         """Raises PlaceFailed, so that a wrong address or missing credentials show at once."""
-        _check_kind(self._place.address, self._place.sizes(), self._key)
+        self._kept.check_key()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -110,14 +117,70 @@ class SnapshotBucket:
 
     def take(self, save: Callable[[Path], Saved], now: datetime) -> tuple[str, Saved]:
         now, place = now.replace(microsecond=0), self._place
+        self._kept.check_key()
         with TemporaryDirectory(prefix="assent-backup-") as folder:
             saved = save(untried := Path(folder) / UNTRIED_NAME)
             _check_restorable(untried, self._key)
             upload_checked(place, _name(now, self._key), untried)
-        for name in _surplus(place.sizes(), self._rotation, now):
-            place.delete(name)
+        self._kept.note_key(_name(now, self._key))
+        self._kept.thin_out(now)
         place.write(LAST_GOOD_NAME, (_LAST_GOOD % now.timestamp()).encode())
         return f"{place.address}/{_name(now, self._key)}", saved
+
+
+class _Kept:
+    """The snapshots in a place, and their keys. Each method looks anew, and raises PlaceFailed."""
+
+    def __init__(self, place: Place, rotation: Rotation, key: EncryptionKey | None) -> None:
+        self._place, self._rotation, self._key = place, rotation, key
+        self._spared: list[str] = []  # of which the user was told last
+
+    def check_key(self) -> None:
+        """Raises WrongKey unless the key is that of the newest snapshot whose key can be told."""
+        sizes, where = self._place.sizes(), self._place.address
+        _check_kind(where, sizes, self._key)
+        if self._key is None:
+            return
+        for name in sorted(filter(_time_of, sizes), reverse=True):
+            if (needed := self._key_id_of(name, sizes)) == self._key.id:
+                return
+            if needed:
+                raise WrongKey(
+                    f"{where}/{name} is encrypted with the key {needed}, not with {self._key.id}: "
+                    f"{GIVE_THE_KEY}. To change the key, name a new directory or path"
+                )
+
+    def note_key(self, name: str) -> None:
+        """Credentials that may not read learn a snapshot's key from the name of another object."""
+        if self._key and self._key_id_of(name, {name: 1}) is None:
+            self._place.write(f"key-{self._key.id}-of-{name}", b"\n")
+
+    def thin_out(self, now: datetime) -> None:
+        sizes, spared = self._place.sizes(), []
+        for name in sorted(_surplus(sizes, self._rotation, now)):
+            if self._key is None or self._key_id_of(name, sizes) in (self._key.id, ""):
+                self._place.delete(name)
+                del sizes[name]
+            else:
+                spared.append(name)
+        for note in filter(None, map(_KEY_NOTE.fullmatch, sizes)):
+            if note[2] not in sizes:
+                self._place.delete(note[0])
+        if spared and spared != self._spared:
+            output.say(
+                f"assent: {self._place.address} keeps {output.counted(len(spared), 'old backup')} of another "
+                f"key or an unknown one, up to {spared[-1]}. Delete such files when nobody needs them"
+            )
+        self._spared = spared
+
+    def _key_id_of(self, name: str, sizes: Mapping[str, int]) -> str | None:
+        """Returns nothing for a file that no key opens, and None if its key cannot be told."""
+        assert self._key is not None
+        try:
+            return key_needed_by(self._place.head(name, FIRST_BYTES), self._key) if sizes[name] else ""
+        except PlaceFailed:
+            notes = filter(None, map(_KEY_NOTE.fullmatch, sizes))
+            return next((note[1] for note in notes if note[2] == name), None)
 
 
 def _name(now: datetime, key: EncryptionKey | None) -> str:

@@ -41,6 +41,7 @@ from kvstore.protocol.snapshot_requests import (
     Read,
     Slice,
     SnapshotRequest,
+    TellKey,
     decode_closed,
     decode_entries,
     decode_opened,
@@ -76,6 +77,7 @@ _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
     Read: decode_slice,
     Close: decode_closed,
     Follow: decode_entries,
+    TellKey: decode_closed,
 }
 
 Sink = Callable[[bytes], object]

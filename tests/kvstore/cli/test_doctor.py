@@ -20,6 +20,7 @@ from kvstore.client import Alarm, ClusterMismatch, KeptPath, KeyRefused
 from kvstore.gateway.alarm_list import ALARMS, View, causes
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.metric_names import BUCKETS
+from kvstore.protocol.snapshot_requests import digest_of
 from kvstore.testing.ports import free_ports
 from raft import Configuration
 from tests.kvstore.cli.fake_clients import FakeCluster
@@ -332,6 +333,16 @@ SOUND = ExpectedArchive("/archive", HOUR_MS, HOUR_MS, 24 * HOUR_MS, True, False)
 def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, results, said):
     found, text = lines("archive", seen(1, rules=4, archive_lag_ms=lag_ms, archives=(archive,)))
     assert found == results and said in text
+
+
+@pytest.mark.parametrize(("key_id", "said"), [("", "; not encrypted"), ("ab" * 8, f"the key {'ab' * 8}")])
+def test_the_encryption_of_an_archive_is_shown_as_its_archiver_has_told_it_last(key_id, said):
+    def node(number, lag_ms, name, told):
+        keys = {digest_of(name).hex(): told}
+        return seen(number, rules=4, archive_lag_ms=lag_ms, archives=(SOUND,), archive_keys=keys)
+
+    assert said in lines("archive", node(1, 900, SOUND.name, key_id), node(2, 9000, SOUND.name, "cd" * 8))[1]
+    assert "encrypted" not in lines("archive", node(1, 900, "/another", key_id))[1]
 
 
 @pytest.mark.parametrize(

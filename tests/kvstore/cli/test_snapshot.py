@@ -51,9 +51,9 @@ def test_a_save_says_what_is_in_the_file(tmp_path: Path) -> None:
     assert len(said.pop("checksum")) == 8
     assert said == {
         "file": str(path), "cluster_id": "00ff", "node": "n1", "index": 5, "term": 2,
-        "revision": 6, "keys": 5, "bytes": size,
+        "revision": 6, "keys": 5, "bytes": size, "key_id": "",
     }  # fmt: skip
-    assert result.stderr == ""
+    assert result.stderr == "assent: the backup is not encrypted\n"
     assert run("save", str(tmp_path / "g")).stdout == f"saved 5 keys at revision 6 to {tmp_path / 'g'}\n"
     assert "REVISION" in run("save", str(tmp_path / "h"), "-w", "table").stdout
 

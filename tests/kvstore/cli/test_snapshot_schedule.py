@@ -162,7 +162,7 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[float]]:
 def test_one_snapshot_is_saved_and_told(tmp_path: Path) -> None:
     result = run(str(tmp_path), "--once")
     [file] = tmp_path.glob("assent-*")
-    assert result.exit_code == 0 and result.stderr == ""
+    assert result.exit_code == 0 and result.stderr == f"assent: the backups in {tmp_path} are not encrypted\n"
     assert result.stdout == f"saved 5 keys at revision 6 to {file}\n"
 
 

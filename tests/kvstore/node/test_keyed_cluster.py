@@ -83,6 +83,7 @@ def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCl
         snapshot_requests.Close(nonce),
         snapshot_requests.Purge(nonce),
         snapshot_requests.Follow(nonce, 1, 1, 0, 0),
+        snapshot_requests.TellKey(nonce, 1, 2),
     )
     assert set(map(type, requests)) == set(snapshot_requests._OPERATIONS.values()), (
         "a request has no test here"
@@ -94,6 +95,17 @@ def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCl
                 protocol_codes.PERMISSION_DENIED
             ]
             assert is_denied is not may, (request, key)
+
+
+def test_the_status_has_the_keys_of_the_archives_that_were_told_last(cluster: MemoryCluster) -> None:
+    client = leader_of(cluster, OTHER)
+    told = {f"/{number}": f"{number << 28:016x}" for number in range(1, 20)} | {"/plain": ""}
+    for name, key_id in told.items():
+        body = snapshot_requests.encode_snapshot_request(snapshot_requests.TellKey.of(name, key_id))
+        assert codes_of(client, protocol.SNAPSHOT, body) == [protocol_codes.OK]
+    last = list(told)[-protocol_codes.MAX_ARCHIVES :]
+    [[_, status]] = client.call(protocol.STATUS, [])
+    assert status["archive_keys"] == {snapshot_requests.digest_of(name).hex(): told[name] for name in last}
 
 
 def test_any_known_key_may_ask_for_the_status_and_no_other(
