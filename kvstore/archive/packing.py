@@ -5,7 +5,6 @@ Only yields bytes, in blocks of a bounded size. The names in a zip or tar serve 
 
 from __future__ import annotations
 
-import importlib
 import tarfile
 import zipfile
 import zlib
@@ -13,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from io import BytesIO
-from typing import IO, Final
+from typing import IO, Final, cast
 
 from kvstore.backup.etcd_file import begins_as_etcd
 
@@ -21,7 +20,7 @@ HEAD_BYTES: Final = 512
 _BLOCK_BYTES: Final = 1 << 20
 _MOST_MEMBERS: Final = 100_000  # tarfile remembers each
 _MOST_NAMED: Final = 5
-_MODULES: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ\0": "lzma"}
+_GZIP, _BZIP2, _XZ = b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0"
 _CLEAR, _END, _MOST_CODE_BITS = 256, 257, 12  # of LZW
 _BY_HAND: Final = "unpack it, and name the backup that is in it"
 
@@ -38,9 +37,8 @@ def unpacker_for(head: bytes) -> Unpacker | None:
     with suppress(tarfile.HeaderError):  # first, because a tar begins with a name, which may be anything
         tarfile.TarInfo.frombuf(head, "utf-8", "replace")
         return _from_tar
-    for mark, module in _MODULES.items():
-        if head.startswith(mark):
-            return partial(_by_module, module)
+    if head.startswith((_GZIP, _BZIP2, _XZ)):
+        return partial(_from_stream, head)
     if head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
         return _from_zip
     if head.startswith((b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")):
@@ -55,12 +53,24 @@ def blocks_in(stream: IO[bytes]) -> Iterator[bytes]:
     return iter(partial(stream.read, _BLOCK_BYTES), b"")
 
 
-def _by_module(name: str, file: IO[bytes]) -> Iterator[bytes]:
+def _from_stream(head: bytes, file: IO[bytes]) -> Iterator[bytes]:
+    """A Python may have been built without some of these modules."""
     try:
-        module = importlib.import_module(name)
+        if head.startswith(_GZIP):
+            import gzip
+
+            stream = cast("IO[bytes]", gzip.open(file))  # noqa: SIM115
+        elif head.startswith(_BZIP2):
+            import bz2
+
+            stream = bz2.open(file)  # noqa: SIM115
+        else:
+            import lzma
+
+            stream = lzma.open(file)  # noqa: SIM115
     except ImportError as error:
         raise CannotUnpack(f"is packed, and this Python lacks {error.name}: unpack it first") from None
-    with module.open(file) as stream:
+    with stream:
         yield from blocks_in(stream)
 
 

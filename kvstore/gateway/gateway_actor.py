@@ -582,7 +582,7 @@ class GatewayActor(Actor):
         told = message.fields
         if message.metrics is not None:
             told = series_of_status(message.fields) | message.metrics
-        elif self._snapshot_requests.archive_keys:
+        else:
             told = told | {"archive_keys": self._snapshot_requests.archive_keys}
         result = msgpack.packb((protocol.OK, told))
         alarms: Any = message.fields.get("alarms", ())

@@ -156,7 +156,7 @@ TABLE = {
             "raft.disk",
             *RAFT_INTERFACES,
         ),
-        PURE | {"concurrent", "fcntl", "gc", "msgpack", "nacl", "os", "pathlib", "secrets", "shutil"},
+        PURE | {"concurrent", "fcntl", "gc", "io", "msgpack", "nacl", "os", "pathlib", "secrets", "shutil"},
     ),
     "kvstore/archive": Room(
         (
@@ -340,7 +340,7 @@ TABLE = {
     "kvstore/default_endpoints.py": Room((), PURE | {"os"}),
     "kvstore/key_files.py": Room(
         ("actors.connection_permissions", "kvstore.errors", "kvstore.protocol"),
-        PURE | {"os", "stat", "tempfile", "tomllib", "zmq"},
+        PURE | {"os", "stat", "tempfile", "tomllib", "unicodedata", "zmq"},
     ),
 }
 # Packages whose __init__ hands on names of the folders below or beside it.
