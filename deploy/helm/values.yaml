@@ -81,6 +81,7 @@ archive:
     requests: {cpu: 50m, memory: 512Mi}
 
 # Where a new cluster gets its state, in place of archive.address. If nothing is there, the nodes wait.
+# For clients that keep revisions in 32 bits, also set settings.bump_revision, such as to 100000000.
 restoreFrom: ""
 
 # Single backups on a volume of their own.

@@ -136,6 +136,7 @@ def restore_moment(
     members: Mapping[str, str],
     token: str,
     keep_revisions: bool,
+    bump_revision: int = 0,
     replaced: Sequence[Owner] = (),
 ) -> RestoredNode:
     """As restore_node() does for a file. The same moment gives the same cluster id."""
@@ -144,7 +145,16 @@ def restore_moment(
         machine.await_raise([*replaced, rebuilt.owner])
     meta, content = snapshot_of(rebuilt, b"")
     header = SnapshotHeader(rebuilt.cluster_id, CHUNK_BYTES, meta)
-    return write_node(machine, header, content, name=name, data_dir=data_dir, members=members, token=token)
+    return write_node(
+        machine,
+        header,
+        content,
+        name=name,
+        data_dir=data_dir,
+        members=members,
+        token=token,
+        bump=bump_revision,
+    )
 
 
 def write_moment(rebuilt: Rebuilt, backup: BackupFile, replaced: Sequence[Owner] = ()) -> SnapshotMeta:

@@ -19,6 +19,7 @@ from kvstore.backup.backup_file import reading
 from kvstore.backup.loading import load_backup
 from kvstore.backup.restorable_check import measured
 from kvstore.backup.restored_keys import RestoredKeys
+from kvstore.protocol.member_notes import note_of, with_note
 from kvstore.protocol.snapshot_requests import SLICE_BYTES
 from kvstore.protocol_codes import ETCD
 from kvstore.state_machine.state_machine import StoreMachine
@@ -51,11 +52,13 @@ def restore_node(
     members: Mapping[str, str],
     token: str = "",
     keep_revisions: bool = False,
+    bump_revision: int = 0,
     amend: Callable[[RestoredKeys], None] = lambda keys: None,
 ) -> RestoredNode:
     """Make `data_dir` from the backup in `file`, for the node `name` of `members`.
 
     With `keep_revisions` the new cluster has the history of the file, and counts on from its revision.
+    With `bump_revision` it raises the revision by so much, and not by the clock.
     `amend` sees the keys first. It may change some, but not with `keep_revisions`.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
@@ -76,7 +79,14 @@ def restore_node(
     else:
         header, content = header._replace(meta=measured(header.meta, machine)), machine.snapshot()
     restored = write_node(
-        machine, header, content, name=name, data_dir=data_dir, members=members, token=token
+        machine,
+        header,
+        content,
+        name=name,
+        data_dir=data_dir,
+        members=members,
+        token=token,
+        bump=bump_revision,
     )
     return restored._replace(warnings=warnings)
 
@@ -90,12 +100,17 @@ def write_node(
     data_dir: Path,
     members: Mapping[str, str],
     token: str,
+    bump: int,
 ) -> RestoredNode:
     """Make `data_dir` from `content`, which is a snapshot of `machine` that `header` describes."""
     assert name in members, f"{name} is not among {sorted(members)}"
-    # From the new content, so that members with and without the mark cannot be in one cluster.
-    cluster_id = derive_restored_id(header, members, token)
-    configuration = Configuration(members, addresses=members).encode()
+    addresses = {
+        member: with_note(address, note_of(address)._replace(bump=bump))
+        for member, address in members.items()
+    }
+    # From the new content and the notes, so that members that would raise differently do not mix.
+    cluster_id = derive_restored_id(header, addresses, token)
+    configuration = Configuration(members, addresses=addresses).encode()
     meta = header.meta._replace(configuration=configuration)
     storage_id = f"{secrets.randbits(63) or 1:016x}"
     restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)

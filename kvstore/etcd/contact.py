@@ -32,8 +32,8 @@ LOST_BEATS: Final = 6  # without an answer of the majority; longer than an elect
 ELECTIONS: Final = 4  # the same in election timeouts, if that is longer
 MOVE_BEATS: Final = 4  # a lagging watch without progress for this many beats moves to another node
 STALLED_BEATS: Final = 10  # after this many, its stream ends if the client requires a leader
-# No cluster is that fast. A restore raises the revision to the time in microseconds.
-MOST_REVISIONS_PER_SECOND: Final = 500_000
+# A restore raises the revision to the time, which runs at least ten times as fast. Few clusters do.
+SUSPECT_REVISIONS_PER_SECOND: Final = 10_000
 
 
 def revision_call(consistency: Consistency = "linearizable") -> Call:
@@ -49,10 +49,11 @@ class Contact:
     def __init__(self, client: assent.AsyncClient) -> None:
         self.is_lost = False
         self.election_seconds = 0.0  # the election timeout of the nodes, once it is known
-        # The revision after a leap, or 0. A second restore of one file may keep the id of the cluster, while
-        # its term and its users go back.
+        # The revision after a restore, or 0. A second restore of one file may keep the id of the cluster,
+        # while its term and its users go back.
         self.raised_to = 0
         self._client = client
+        self._origin: int | None = None  # of the front's cluster
         self._silent_beats = 0  # since a majority has answered
         self._revision = 0  # the highest that a majority had answered with at the last beat
         self._guards: set[asyncio.Timeout] = set()
@@ -114,10 +115,20 @@ class Contact:
             with suppress(assent.AssentError):  # the beats count how long that lasts
                 revision = (await self._client.lowlevel.ask(revision_call(), LEADER_SECONDS)).revision
                 self.confirm()
-                if revision - known > MOST_REVISIONS_PER_SECOND * (monotonic() - known_at):
+                is_leap = revision - known > SUSPECT_REVISIONS_PER_SECOND * (monotonic() - known_at)
+                if revision < known or await self._has_new_origin(revision, is_leap):
                     self.raised_to = revision
                 known, known_at = revision, asked_at
             await asyncio.sleep(BEAT_SECONDS)
+
+    async def _has_new_origin(self, revision: int, is_leap: bool) -> bool:
+        """Tells a restore from a burst of writes."""
+        if self._origin is not None and not is_leap:
+            return False
+        status = await self._client.status(timeout_seconds=LEADER_SECONDS)
+        if self._origin is None and status.revision >= revision:  # a node that lags may lack its raise
+            self._origin = status.origin
+        return self._origin not in (None, status.origin)
 
     def _beat(self) -> None:
         self._silent_beats += 1

@@ -61,7 +61,7 @@ from kvstore.node.front_processes import etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
-from kvstore.node.raise_after_restore import RaiseAfterRestore
+from kvstore.node.raise_after_restore import RaiseAfterRestore, noted_bump
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded_lives import Lives
 from kvstore.node.seeded_process import run_lives
@@ -488,7 +488,8 @@ def _make_applier(
     machine.watch_plane.connections = lambda: transport.connections(WATCH_PORT)
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
-    raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time)
+    bump = noted_bump(recovered.snapshot, settings.name) or settings.bump_revision
+    raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time, bump)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
     household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
     applier = ChannelApplier(

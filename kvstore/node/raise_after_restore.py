@@ -1,4 +1,4 @@
-"""Lets the first leader of a restored cluster propose the raise of its revision, by the cluster's clock.
+"""Lets the first leader of a restored cluster propose the raise of its revision.
 
 Knows the state machine and the time of day. `kvstore/state_machine/numbering.py` explains the raise.
 """
@@ -9,18 +9,29 @@ import logging
 from collections.abc import Callable
 
 from kvstore.protocol.leases import raise_restored_body
-from kvstore.state_machine.numbering import is_usable, raised_revision
+from kvstore.protocol.member_notes import note_of
+from kvstore.state_machine.numbering import ETCD_BUMP, estimated_revision, revision_by_clock
 from kvstore.state_machine.state_machine import StoreMachine
+from raft import Configuration
+from raft.core.entries import SnapshotMeta
 
 log = logging.getLogger("assent.applier")
 
 
-class RaiseAfterRestore:
-    """Implements raft's Housekeeper; owned by one applier."""
+def noted_bump(snapshot: SnapshotMeta | None, name: str) -> int:
+    """Returns the `--bump-revision` with which `snapshot restore` has made this member's data, or 0."""
+    if snapshot is None:
+        return 0
+    return note_of(Configuration.decode(snapshot.configuration).addresses.get(name, "")).bump
 
-    def __init__(self, machine: StoreMachine, unix_time: Callable[[], float]) -> None:
+
+class RaiseAfterRestore:
+    """Implements raft's Housekeeper; owned by one applier. With a `bump`, it asks no clock."""
+
+    def __init__(self, machine: StoreMachine, unix_time: Callable[[], float], bump: int = 0) -> None:
         self._machine = machine
         self._unix_time = unix_time
+        self._bump = bump
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
         """Returns the raise until one is applied. Only the first in the log has an effect."""
@@ -28,10 +39,12 @@ class RaiseAfterRestore:
         if not machine.numbering.awaits_raise:
             return []
         microseconds, highest = int(self._unix_time() * 1e6), machine.highest_number
-        revision = raised_revision(microseconds, highest)
-        if is_usable(microseconds, highest):
+        bump = self._bump or (ETCD_BUMP if machine.history.descent.follows_etcd else 0)
+        revision = highest + bump if bump else revision_by_clock(microseconds, highest)
+        if revision is not None:
             log.info("event=raising_revision of_backup=%d to=%d", machine.revision, revision)
         else:
+            revision = estimated_revision(microseconds, highest)
             log.warning(
                 "event=raising_revision of_backup=%d to=%d reason=%r remedy=%r",
                 machine.revision,

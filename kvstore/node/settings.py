@@ -86,6 +86,7 @@ class NodeSettings:
     no_repair: bool = False
     restore_from: str = ""  # what a cluster begins with, if this node takes part in founding one
     allow_empty_source: bool = False
+    bump_revision: int = 0  # by which a restored store is raised; 0: by the clock
     advertise_peer: str = ""  # these are empty unless others are told another endpoint than the bound one
     advertise_client: str = ""
     advertise_watch: str = ""
@@ -407,6 +408,7 @@ _SETTINGS = (
     _Setting("no_founding", _flag, "true or false", False, False),
     _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
     _Setting("allow_empty_source", _flag, "true or false", False, False),
+    _Setting("bump_revision", _whole_number(0, 1 << 52), "a number of revisions, or 0", 0, False),
     _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
     _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),
     _Setting("advertise_client", _reachable, endpoints.EXPECTED, "", False),
@@ -459,7 +461,7 @@ VARIABLES = frozenset(setting.variable for setting in _SETTINGS)
 _FOR_A_SINGLE_NODE = frozenset(
     {
         *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
-        "memory_mib",
+        *("memory_mib", "bump_revision"),
         *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
         *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
         *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),

@@ -27,6 +27,7 @@ class Note(NamedTuple):
     rebuilding: int = 0  # it has begun again without data, and has not caught up since
     rebuilt_at: int = 0  # when it last began again, in seconds since 1970
     restored_to: int = 0  # the moment from which the founders restored this cluster, in the same unit
+    bump: int = 0  # the --bump-revision of `snapshot restore`, for the first leader
 
 
 def note_of(address: str) -> Note:

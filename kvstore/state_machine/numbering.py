@@ -1,9 +1,12 @@
 """How a restored store goes on counting: above all that the lost cluster can have given out.
 
 A backup does not tell how far the lost cluster got after it, nor how far another restore of the same file
-got. So a restored store serves nobody until its first leader has raised the revision to the time, in
-microseconds since 1970. That is above all earlier revisions, because no cluster makes a revision in each
-microsecond. Ids of leases and sessions go on from there, too.
+got. So a restored store serves nobody until its first leader has raised the revision to the time, in ticks of
+ten microseconds since 2025. That is above all earlier revisions, because no cluster makes a revision in each
+tick for long. Ids of leases and sessions go on from there, too.
+
+Ticks have at most 14 digits until 2056, and Lua's JSON writes no more. Releases 0.3 and 0.4 raised to
+microseconds since 1970, which have 16 digits. A store that is so high goes on in that unit.
 
 Pure: may know the store and the protocol. The time is passed in.
 """
@@ -18,10 +21,14 @@ from kvstore.protocol.leases import queue_of
 from kvstore.store.kept import Kept
 from kvstore.store.store import Store
 
+EPOCH_MICROSECONDS: Final = 1_735_689_600_000_000  # the start of 2025
+TICKS_PER_SECOND: Final = 100_000
+ABOVE_TICKS: Final = 10**14
 # A later time, after the year 2112, is taken for a wrong clock. This leaves as many revisions again below
 # 2**53, up to which readers of JSON are exact.
 LATEST_MICROSECONDS: Final = 1 << 52
 BLIND_RAISE: Final = 1 << 32  # without a usable clock: a day of 50 000 writes a second
+ETCD_BUMP: Final = 1_000_000_000  # as etcd advises for its own restore. It leaves room below 2**31
 
 
 class Numbering(NamedTuple):
@@ -34,17 +41,21 @@ class Numbering(NamedTuple):
 NEVER_RESTORED: Final = Numbering()
 
 
-def is_usable(microseconds: int, highest: int) -> bool:
-    """Tells whether a clock can be right, given the `highest` revision or id that the store knows of."""
-    return highest < microseconds < LATEST_MICROSECONDS
+def revision_by_clock(microseconds: int, highest: int) -> int | None:
+    """Returns None if the clock cannot be right, given the `highest` revision or id that the store knows."""
+    if microseconds >= LATEST_MICROSECONDS:
+        return None
+    # There is no margin, because the next restore may come a second later.
+    ticks = (microseconds - EPOCH_MICROSECONDS) * TICKS_PER_SECOND // 1_000_000
+    if highest < ticks:
+        return ticks
+    return microseconds if ABOVE_TICKS <= highest < microseconds else None
 
 
-def raised_revision(microseconds: int, highest: int) -> int:
-    """Returns the revision with which a restored store goes on."""
-    if is_usable(microseconds, highest):
-        return microseconds  # without a margin: the next restore may come a second later
-    # A wrong clock still runs, so a second restore of this file gets a higher revision than the first.
-    return highest + BLIND_RAISE + min(max(microseconds, 0), 2 * LATEST_MICROSECONDS) // 1000
+def estimated_revision(microseconds: int, highest: int) -> int:
+    """A wrong clock still runs, so a second restore of this file gets a higher revision than the first."""
+    since = microseconds - EPOCH_MICROSECONDS if microseconds > EPOCH_MICROSECONDS else microseconds
+    return highest + BLIND_RAISE + min(max(since, 0), 2 * LATEST_MICROSECONDS) // 1000
 
 
 def raise_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool = False) -> Store:

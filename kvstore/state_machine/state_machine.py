@@ -68,7 +68,7 @@ from kvstore.state_machine.history.history import NEEDS_HISTORY, History
 from kvstore.state_machine.history.snapshot_items import FrozenHistory
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.leases import Leases
-from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering, raise_store
+from kvstore.state_machine.numbering import LATEST_MICROSECONDS, NEVER_RESTORED, Numbering, raise_store
 from kvstore.state_machine.put_batches import apply_puts, are_allowed, decode_puts, leading_puts
 from kvstore.state_machine.query_budget import QueryBudget, whole_answer
 from kvstore.state_machine.quotas import count_quotas, counts_left, nearly_full_quotas, set_quota, why_no_room
@@ -211,8 +211,14 @@ class StoreMachine(BaseStateMachine):
 
     @property
     def highest_number(self) -> int:
-        """No revision so far is higher, and no id that the cluster has chosen for a lease or session."""
-        return max(self._store.revision, self.applied_index + self.numbering.id_offset + len(self.leases))
+        """No revision so far is higher, nor an id of a lease or session, nor a replaced cluster's raise."""
+        offset = self._highest_offset(self.history.descent.replaced)
+        return max(self._store.revision, self.applied_index + offset + len(self.leases))
+
+    def _highest_offset(self, clusters: Iterable[Identity]) -> int:
+        """An origin tells how far a cluster was raised, also if this state is older than that cluster."""
+        began_ms = self.history.stamps.began_ms or LATEST_MICROSECONDS // 1000  # a later one may have begun
+        return max([self.numbering.id_offset, *(origin - began_ms for _, origin in clusters)])
 
     @property
     def origin(self) -> int:
@@ -660,8 +666,10 @@ class StoreMachine(BaseStateMachine):
         self._raise_version([0, 0, 0, RAISE_VERSION, CLUSTER_VERSION, time_ms])
 
     def replace_clusters(self, replaced: Iterable[Identity]) -> None:
-        if self.cluster_version >= 4:  # the snapshots of earlier versions have no place for them
+        if self.cluster_version >= 4:
             self.history.descent.replace(replaced)
+        else:  # the snapshots of earlier versions have a place only for the height of these clusters
+            self._number(self.numbering._replace(id_offset=self._highest_offset(replaced)))
 
     def await_raise(self, replaced: Iterable[Identity] = ()) -> None:
         """Makes this state of a backup the first of a new cluster. Drops the history, as the raise would."""

@@ -18,13 +18,15 @@ class Commands:
     def __init__(self, cluster, variables=()):
         self.cluster, self.running = cluster, []
         self.log = cluster.directory / "archiver.log"
-        key_file = cluster.directory / "root.key"
-        keys = replace(cluster.client_keys(), endpoints=tuple(cluster.endpoints))
-        write_client_keys(key_file, keys, overwrite=True)
+        reach = {"ASSENT_ENDPOINTS": ",".join(cluster.endpoints)}
+        if keys := cluster.client_keys():
+            key_file = cluster.directory / "root.key"
+            write_client_keys(key_file, replace(keys, endpoints=tuple(cluster.endpoints)), overwrite=True)
+            reach = {"ASSENT_KEYS": str(key_file)}
         usual = {
             name: value for name, value in os.environ.items() if not name.startswith(("ASSENT_", "AWS_"))
         }
-        self.environment = usual | {"ASSENT_KEYS": str(key_file), "PYTHONPATH": str(ROOT)} | dict(variables)
+        self.environment = usual | reach | {"PYTHONPATH": str(ROOT)} | dict(variables)
 
     def __enter__(self):
         return self

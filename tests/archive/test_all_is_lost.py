@@ -64,7 +64,7 @@ def test_all_is_lost_means_start_the_nodes(tmp_path):
 
         cluster.begin_again(archive, loses_disks=True)
         revisions.append(write_and_save("/app/3"))
-        assert revisions[0] < 10**15 < revisions[1] < revisions[2] and archiver.poll() is None
+        assert revisions[0] < 10**12 < revisions[1] < revisions[2] and archiver.poll() is None
         with cluster.client() as client, pytest.raises(QuotaExceeded):
             client.put("/app/4", "")
         assert len({span["cluster_id"] for span in assent.json("snapshot", "verify", archive)["spans"]}) == 3

@@ -80,10 +80,10 @@ def test_the_runbook_for_a_restore_by_hand_as_printed(tmp_path):
             item = client.get("/app/leased")
             assert (item.value, item.mod_revision, item.lease) == (b"value", revision, lease.id)
             assert client.history.stamps([item]) == [stamp]
-            assert client.put("/app/next", "").revision > 10**15
+            assert client.put("/app/next", "").revision > 10**12
         assent.run(*words(check))
         assent.run(*words(schedule), "--once")
-        assert assent.json(*words(listing))["newest_revision"] > 10**15
+        assert assent.json(*words(listing))["newest_revision"] > 10**12
 
 
 @pytest.fixture(scope="module")

@@ -47,7 +47,7 @@ def test_a_lock_stays_as_it_was_and_a_path_is_reverted_to_the_snapshot(cluster):
     with cluster.client() as client, Commands(cluster) as assent:
         queue = sorted(client.prefix("/lock/").items, key=lambda each: each.create_revision)
         assert [(each.lease, each.create_revision) for each in queue] == [*zip(CONTENDERS, (310, 311, 312))]
-        assert client.put("/again", "third").revision > 10**15
+        assert 10**9 < client.put("/again", "third").revision < 2**31
         assent.run("revert", "/again", "--from", SNAPSHOT, "--yes")
         assert client.get("/again").value == b"second"
 

@@ -215,6 +215,14 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
     "lock tokens and lease ids of the lost cluster come again.",
 )
 @click.option(
+    "--bump-revision",
+    type=click.IntRange(0, 1 << 52),
+    default=0,
+    metavar="N",
+    help="Raise the revision by N and not by the clock, for clients that keep revisions in 32 bits. N must "
+    "exceed the number of writes since FILE was saved. Give the same N for all members.",
+)
+@click.option(
     "--pause-jobs",
     is_flag=True,
     help="Leave all scheduled jobs paused, so that none repeats a run. Give it for all members or for none.",
@@ -240,7 +248,7 @@ def restore(
     running clients of the old cluster cannot talk to the new one.
 
     Before it serves, the new cluster raises its revision above all that the lost one gave out. It takes the
-    time in microseconds for that, so the clocks of the nodes must be right.
+    time for that, so the clocks of the nodes must be right. A snapshot of etcd is raised by a billion.
 
     FILE is from `assent snapshot save` or `etcdctl snapshot save`, or the data directory of a stopped etcd.
 
@@ -251,6 +259,8 @@ def restore(
     members, jobs = _members_of(cluster, node["name"]), RestoredJobs(pauses=pause_jobs)
     if pause_jobs and node["keep_revisions"]:
         raise click.UsageError("--keep-revisions leaves the keys as they are, so it cannot pause jobs")
+    if node["keep_revisions"] and node["bump_revision"]:
+        raise click.UsageError("use either --keep-revisions or --bump-revision, not both")
     if revision and at:
         raise click.UsageError("use either --rev or --at, not both")
     from kvstore.archive.place import archive_at

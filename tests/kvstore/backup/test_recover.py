@@ -163,7 +163,7 @@ def test_a_voter_of_priority_0_serves_with_its_old_settings(tmp_path: Path) -> N
     cluster.start("n1")
     try:
         with Client(cluster.endpoints, timeout_seconds=30) as client:
-            assert client.put("/new", "").revision > 10**15 > old["revision"]
+            assert client.put("/new", "").revision > 10**12 > old["revision"]
             assert client.get(f"/key/{ENTRIES}") is not None
         for words in (["--yes"], ["--dry-run"]):
             refusal = run("cluster", "recover", path, *words, expect=exit_codes.DATA_DIRECTORY).stderr
@@ -177,7 +177,7 @@ def test_the_directory_of_the_last_release_is_recovered_with_its_users(tmp_path:
     cluster = LeftCluster(tmp_path, "0.3.0")
     old = recover(cluster.data_directory("n1"), "--yes", "--peer", cluster.peer_endpoints["n1"])["found"]
     with cluster, cluster.client("web") as web, cluster.client("root") as root:
-        assert web.put("/app/now", "").revision > 10**15 > old["revision"]
+        assert web.put("/app/now", "").revision > 10**12 > old["revision"]
         assert root.get("/counter") is not None
 
 

@@ -8,7 +8,8 @@ from kvstore import protocol
 from kvstore.node.raise_after_restore import RaiseAfterRestore
 from kvstore.protocol import MAX_RAISED_KEYS, leases
 from kvstore.protocol.frames import Refusal
-from kvstore.state_machine.numbering import raised_revision
+from kvstore.protocol.history import version_bodies
+from kvstore.state_machine.numbering import EPOCH_MICROSECONDS, estimated_revision
 from raft.core.entries import HardState
 from raft.core.membership import Configuration
 from raft.state_machine import restore_all
@@ -16,7 +17,9 @@ from raft.storage import MemoryStorage
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 from tests.kvstore.state_machine.machine_log import Log
 
-NOW = 1_800_000_000_000_000  # microseconds
+NOW = 1_800_000_000_000_000  # microseconds, to which releases 0.3 and 0.4 raised
+TICKS = 6_431_040_000_000  # the same time
+YEAR = 365 * 86_400 * 1_000_000
 SECOND = 1_000_000
 ALL = protocol.range_body(b"\0", b"\0")
 
@@ -34,9 +37,15 @@ def restored(log):
     return copy_of(copy)
 
 
-def raised(log, microseconds=NOW):
+def raised(log, microseconds=NOW, bump=0):
     log = restored(log)
-    log.apply(*RaiseAfterRestore(log.machine, lambda: microseconds / 1e6).due_commands(0.0))
+    log.apply(*RaiseAfterRestore(log.machine, lambda: microseconds / 1e6, bump).due_commands(0.0))
+    return log
+
+
+def raised_by_0_4(log):
+    log = restored(log)
+    log.apply(leases.raise_restored_body(NOW))
     return log
 
 
@@ -73,17 +82,17 @@ def test_no_number_comes_twice_however_often_a_file_is_restored():
             cluster.put(b"/busy")
         highest = max(given_out(cluster, b"%d" % turn))
         cluster = raised(cluster if turn == 3 else first_file, NOW + turn * SECOND)
-        assert highest < min(given_out(cluster, b"b" if turn != 3 else b"c")) < 2**53
+        assert highest < min(given_out(cluster, b"b" if turn != 3 else b"c")) < 10**14
 
 
 def test_a_store_of_any_size_is_raised_and_its_past_is_compacted():
     old = Log()
     old.apply(*(protocol.put_body(0, 0, 0, b"/%d" % number, b"") for number in range(MAX_RAISED_KEYS + 1)))
     log = raised(old)
-    assert log.machine.revision == NOW and log.machine.status()["keys"] == MAX_RAISED_KEYS + 1
+    assert log.machine.revision == TICKS and log.machine.status()["keys"] == MAX_RAISED_KEYS + 1
     for start in (2, old.machine.revision + 1, old.machine.revision + 10**9):
         answer = log.ask(protocol.watch_history_body(b"/", b"0", start_revision=start))
-        assert (answer[0], answer[2]) == (protocol.COMPACTED, NOW)
+        assert (answer[0], answer[2]) == (protocol.COMPACTED, TICKS)
 
 
 def test_contenders_that_outlive_the_cluster_keep_their_order_and_get_new_tokens():
@@ -94,7 +103,7 @@ def test_contenders_that_outlive_the_cluster_keep_their_order_and_get_new_tokens
     old.put(b"/service/host", lease=0xA)
     log = raised(old)
     waiter, holder, other = log.ask(ALL)[4]
-    assert NOW < holder[2] < waiter[2] < log.machine.revision
+    assert TICKS < holder[2] < waiter[2] < log.machine.revision
     assert (holder[:2], holder[5], other) == ([b"/lock/b", b"who"], 0xB, old.ask(ALL)[4][2])
     assert copy_of(log).machine.digest() == log.machine.digest()
     assert log.apply(leases.revoke_body(0, 0, 0, 0xA))[0][2] == 2
@@ -111,17 +120,53 @@ def test_a_snapshot_that_is_being_taken_is_not_disturbed_by_the_raise():
     assert b"".join(slices) == before
 
 
+def test_revisions_have_14_digits_for_three_decades():
+    assert 10**13 < raised(Log(), EPOCH_MICROSECONDS + 31 * YEAR).machine.revision < 10**14
+
+
+def test_a_store_with_16_digits_keeps_its_height_however_often_its_file_is_restored():
+    file = raised_by_0_4(Log())
+    assert [raised(file, NOW + turn * SECOND).machine.revision for turn in (1, 2)] == [
+        NOW + SECOND,
+        NOW + 2 * SECOND,
+    ]
+    assert NOW + 500 <= raised(file, bump=500).machine.revision < NOW + 510
+
+
+@pytest.mark.parametrize("version", [0, 3, 4])
+@pytest.mark.parametrize("options", [{"microseconds": NOW + SECOND}, {"microseconds": 0}, {"bump": 10**13}])
+def test_an_earlier_moment_goes_above_a_later_cluster_that_it_is_told_of(version, options):
+    earlier = Log()
+    if version:
+        earlier.apply(*version_bodies(version, NOW // 1000 - 5000))
+    later = raised_by_0_4(earlier)
+    later.apply(*version_bodies(4, NOW // 1000))
+    earlier.machine.replace_clusters([("0" * 16, later.machine.origin)])  # as an export from an archive does
+    revision = raised(copy_of(earlier), **options).machine.revision
+    # Data without times knows the later cluster's unit, but not its exact height.
+    assert revision > (later.machine.revision if version or options != {"microseconds": 0} else 10**15)
+
+
+def test_a_fixed_raise_asks_no_clock_and_raises_ids_too(caplog):
+    old = Log()
+    before = max(given_out(old, b"a"))
+    with caplog.at_level(logging.WARNING):
+        after = given_out(raised(old, microseconds=0, bump=1000), b"b")
+    assert all(before + 1000 <= each < before + 1020 for each in after) and not caplog.text
+
+
 @pytest.mark.parametrize("clock", [0, NOW - 86_400 * SECOND, 10 * NOW, -SECOND])
-def test_a_wrong_clock_still_raises_and_is_reported(clock, caplog):
-    lost = raised(Log())
+@pytest.mark.parametrize(("restore", "below"), [(raised, 10**14), (raised_by_0_4, 2**53)])
+def test_a_wrong_clock_still_raises_and_is_reported(clock, restore, below, caplog):
+    lost = restore(Log())
     with caplog.at_level(logging.WARNING):
         log = raised(lost, clock)
-    assert NOW + 2**32 <= log.machine.revision < 2**53
+    assert lost.machine.revision + 2**32 <= log.machine.revision < below
     assert "clock is wrong" in caplog.text
 
 
 def test_a_clock_that_is_behind_raises_a_second_restore_above_the_first():
-    assert raised_revision(60 * SECOND, NOW) >= raised_revision(0, NOW) + 60_000
+    assert estimated_revision(60 * SECOND, NOW) >= estimated_revision(0, NOW) + 60_000
 
 
 def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_told_to_wait():
@@ -155,6 +200,6 @@ def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_tol
                 assert result[0] == protocol.OK
                 revisions.append(result[1])
     assert refusals == {protocol.NO_LEADER, protocol.NOT_LEADER}
-    assert revisions and min(revisions) > 10**15
+    assert revisions and min(revisions) > 10**12
     cluster.run(0.5)
     assert len({cluster.status(name)["revision"] for name in cluster.names}) == 1
