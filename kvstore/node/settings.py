@@ -21,6 +21,7 @@ from kvstore.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_clu
 from kvstore.node import seed_settings
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
+from kvstore.protocol_codes import MAX_BUMP, MIN_BUMP
 from kvstore.state_machine.compaction_policy import HistoryPolicy
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS
 from raft.core.raft_config import MEBIBYTE, RaftConfig
@@ -408,7 +409,7 @@ _SETTINGS = (
     _Setting("no_founding", _flag, "true or false", False, False),
     _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
     _Setting("allow_empty_source", _flag, "true or false", False, False),
-    _Setting("bump_revision", _whole_number(0, 1 << 52), "a number of revisions, or 0", 0, False),
+    _Setting("bump_revision", _whole_number(MIN_BUMP, MAX_BUMP), f"at least {MIN_BUMP}", 0, False),
     _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
     _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),
     _Setting("advertise_client", _reachable, endpoints.EXPECTED, "", False),

@@ -64,7 +64,7 @@ class Site(ProcessCluster):
         return Client(self.endpoints, timeout_seconds=WAIT_SECONDS)
 
     def token(self):
-        with self.client() as client, client.lock("/lock") as lock:
+        with self.client() as client, client.lock("/token") as lock:
             return lock.token
 
     def archive(self, directory):
@@ -139,19 +139,19 @@ def test_a_fixed_raise_holds_by_the_flag_and_by_the_setting(site, tmp_path):
     file, archive = tmp_path / "file", tmp_path / "archive"
     site.assent.run("snapshot", "save", file)
     first = site.archive(archive)
-    site.restore(file, "--bump-revision=1000")
-    assert 1000 < site.token() < 1100
-    site.arguments += ["--bump-revision", "5000"]
-    site.restore(archive, "--bump-revision=2000")
-    assert 2000 < site.archive(archive) < 2100
+    site.restore(file, "--bump-revision=1000000")
+    assert site.token() // 1000 == 1000
+    site.arguments += ["--bump-revision", "5000000"]
+    site.restore(archive, "--bump-revision=2000000")
+    assert site.archive(archive) // 1000 == 2000
     site.restore_from(archive)
-    assert 7000 < site.archive(archive) < 7200
+    assert site.archive(archive) // 1000 == 7000
     site.restore(archive, "--rev", first)
-    assert 12000 < site.token() < 12300
+    assert site.token() // 1000 == 12000
     site.terminate("n1")
     site.assent.run("cluster", "recover", site.data_directory("n1"), "--yes")
     site.start("n1")
-    assert 17000 < site.token() < 17400
+    assert site.token() // 1000 == 17000
 
 
 def test_no_token_falls_after_a_restore_by_the_last_release(site, tmp_path):
@@ -175,7 +175,7 @@ def test_no_token_falls_after_a_restore_by_the_last_release(site, tmp_path):
     ):
         restore(*words)
         assert highest < (highest := site.token())
-    with pytest.raises(AssertionError, match="digits"):
+    with pytest.raises(AssertionError, match="16 digits"):
         site.serves_a_rounding_client()
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from kvstore.cli.transfer.etcd_access import Access
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.to_etcd import MARGIN
+from tests.etcd.rounding_client import watch_and_compare
 from tests.harness.waiting import wait_for
 from tests.kubernetes.api_server import ApiServer, Caller, FrontedCluster, Refused
 from tests.kubernetes.campaign import config_map
@@ -133,6 +134,7 @@ class Life:
             return url
 
         told = self._switch(move)
+        watch_and_compare(url)
         assert "/locks/" in etcdctl(url, "role", "get", "locks")
         assert "locks" in etcdctl(url, "user", "get", "app")
         return f"prepared in {seconds:.1f} s; {told}"

@@ -21,7 +21,7 @@ from kvstore.cli.admin.wal import BACKUP, inspect
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Address, Duration
 from kvstore.cli.progress import Progress
-from kvstore.protocol_codes import ETCD
+from kvstore.protocol_codes import ETCD, MAX_BUMP, MIN_BUMP
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -216,8 +216,8 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
 )
 @click.option(
     "--bump-revision",
-    type=click.IntRange(0, 1 << 52),
-    default=0,
+    type=click.IntRange(MIN_BUMP, MAX_BUMP),
+    callback=lambda _context, _option, value: value or 0,
     metavar="N",
     help="Raise the revision by N and not by the clock, for clients that keep revisions in 32 bits. N must "
     "exceed the number of writes since FILE was saved. Give the same N for all members.",

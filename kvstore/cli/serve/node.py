@@ -25,7 +25,7 @@ _FLAGS = (
     ("--voters", "N", "How many nodes have a vote. Others are learners.  [default: as many as now]"),
     ("--restore-from", "ARCHIVE", "If a cluster is founded, begin with the newest state of this archive."),
     ("--encryption-key", "FILE", "The key of that archive, if it is encrypted."),
-    ("--bump-revision", "N", "After a restore, raise the revision by N.  [default: 0, by the clock]"),
+    ("--bump-revision", "N", "After a restore, raise the revision by N.  [default: by the clock]"),
     ("--cluster", "n1=ENDPOINT,…", "All members of a new cluster and their peer endpoints."),
     ("--join", "ENDPOINTS", "For a node to be added: client endpoints of the existing cluster."),
     ("--peer", _ENDPOINT, "Where other nodes connect.  [default: as in --cluster]"),
