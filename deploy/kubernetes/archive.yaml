@@ -7,7 +7,7 @@
 # of this cluster. Add --from-literal=ASSENT_ENCRYPTION_KEY=/encryption/encryption.key above, and run:
 #   kubectl create secret generic assent-encryption --from-file=encryption.key
 #
-# `make manifests` has made this file from the chart in deploy/helm (4de5eba308f4).
+# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
 ---
 apiVersion: apps/v1
 kind: Deployment

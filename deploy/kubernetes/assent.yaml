@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (4de5eba308f4).
+# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
 ---
 apiVersion: v1
 kind: Service

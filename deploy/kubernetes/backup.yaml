@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (4de5eba308f4).
+# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

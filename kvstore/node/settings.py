@@ -8,17 +8,34 @@ from __future__ import annotations
 
 import difflib
 import hashlib
-import os
 import tomllib
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import NamedTuple
 
-from kvstore.durations import parse_duration
-from kvstore.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_cluster_keys
 from kvstore.node import seed_settings
+from kvstore.node.setting_parsers import (
+    MAX_CLUSTER_NODES,
+    parse_address,
+    parse_cluster,
+    parse_directory,
+    parse_endpoint,
+    parse_endpoints,
+    parse_file,
+    parse_flag,
+    parse_hosts,
+    parse_key_file,
+    parse_milliseconds,
+    parse_name,
+    parse_one_of,
+    parse_optional_file,
+    parse_proxies,
+    parse_reachable,
+    parse_seconds,
+    parse_text,
+    parse_whole_number,
+)
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
 from kvstore.protocol_codes import MAX_BUMP, MIN_BUMP
@@ -27,11 +44,8 @@ from kvstore.state_machine.leases import LEAST_TTL_SECONDS
 from raft.core.raft_config import MEBIBYTE, RaftConfig
 
 ENVIRONMENT_PREFIX = "ASSENT_"
-MAX_CLUSTER_NODES = 9
 MAX_PRIORITY = 1000
 
-_TRUE = frozenset({"1", "true", "yes", "on"})
-_FALSE = frozenset({"0", "false", "no", "off"})
 _LOG_LEVELS = ("debug", "info", "warning", "error")
 
 
@@ -191,188 +205,6 @@ def derive_cluster_id(cluster: Mapping[str, str], token: str = "") -> int:
     return int.from_bytes(digest[:8], "big") >> 1
 
 
-# ---- parsers of single values; the text of a ValueError says what is wrong ----
-
-
-def _name(value: object) -> str:
-    if not node_names.is_name(text := _text(value)):
-        raise ValueError(f"{text!r} is not a name")
-    return text
-
-
-def _path(value: object) -> Path:
-    text = _text(value)
-    if not text or "\0" in text:
-        raise ValueError(f"{text!r} is not a path")
-    path = Path(text).expanduser()
-    with suppress(PermissionError):  # the node reports this at its start, with a remedy
-        if path.exists() and not path.is_dir():
-            raise ValueError(f"{text!r} exists and is not a directory")
-    return path
-
-
-def _endpoint(value: object) -> str:
-    text = endpoints.with_scheme(_text(value))
-    try:
-        endpoints.parse_endpoint(text)
-    except ValueError as error:
-        raise ValueError(f"{text!r} {error}") from None
-    return text
-
-
-def _reachable(value: object) -> str:
-    if endpoints.parse_endpoint(text := _endpoint(value)).is_wildcard:
-        raise ValueError(f"{text!r} is an endpoint to which nobody can connect")
-    return text
-
-
-def _address(value: object) -> str:
-    text = _text(value)
-    try:
-        endpoints.parse_endpoint(f"tcp://{text}")
-    except ValueError as error:
-        raise ValueError(f"{text!r} {error}") from None
-    return text
-
-
-def _file(value: object) -> Path:
-    if may_be_key(_text(value)):
-        raise ValueError(f"a file {NAME_NEEDED}")
-    path = Path(_text(value)).expanduser()
-    if not path.is_file():
-        raise ValueError(f"there is no file {str(path)!r}")
-    return path
-
-
-def _optional_file(value: object) -> Path | None:
-    return None if value == "" else _file(value)
-
-
-def _key_file(value: object) -> Path:
-    path = os.path.expanduser(_text(value))  # as it was given, so that a key in its place is recognised
-    try:
-        read_cluster_keys(path)
-    except KeyFileUnusable as error:
-        raise ValueError(str(error)) from None
-    return Path(path)
-
-
-def _whole_number(least: int, most: int) -> Callable[[object], int]:
-    def parse(value: object) -> int:
-        if isinstance(value, bool) or not isinstance(value, int | str):
-            raise ValueError(f"{value!r} is not a whole number")
-        try:
-            number = int(value)
-        except ValueError:
-            raise ValueError(f"{value!r} is not a whole number") from None
-        if not least <= number <= most:
-            raise ValueError(f"{number} is out of range")
-        return number
-
-    return parse
-
-
-def _seconds(least: int) -> Callable[[object], int]:
-    def parse(value: object) -> int:
-        with suppress(ValueError):  # a number, or what is refused below
-            value = parse_duration(_text(value))
-        return _whole_number(least, 10**9)(value)
-
-    return parse
-
-
-_milliseconds = _whole_number(5, 60_000)
-
-
-def _flag(value: object) -> bool:
-    if isinstance(value, bool):
-        return value
-    text = _text(value).lower()
-    if text not in _TRUE | _FALSE:
-        raise ValueError(f"{text!r} is neither true nor false")
-    return text in _TRUE
-
-
-def _one_of(*choices: str) -> Callable[[object], str]:
-    def parse(value: object) -> str:
-        text = _text(value)
-        if text not in choices:
-            raise ValueError(f"{text!r} is not known")
-        return text
-
-    return parse
-
-
-def _endpoints(value: object) -> tuple[str, ...]:
-    words = value if isinstance(value, list) else [part.strip() for part in _text(value).split(",")]
-    if not words:
-        raise ValueError("names no endpoint")
-    return tuple(_endpoint(word) for word in words)
-
-
-def _hosts(value: object) -> tuple[str, ...]:
-    words = value if isinstance(value, list) else [part.strip() for part in _text(value).split(",")]
-    for word in words:
-        try:
-            endpoints.parse_endpoint(f"tcp://{_text(word)}:1")
-        except ValueError:
-            raise ValueError(f"{word!r} is no name of a host") from None
-    return tuple(words)
-
-
-def _cluster(value: object) -> dict[str, str]:
-    pairs = list(_cluster_pairs(value))
-    if not 1 <= len(pairs) <= MAX_CLUSTER_NODES:
-        raise ValueError(f"{len(pairs)} nodes")
-    cluster: dict[str, str] = {}
-    owners: dict[str, str] = {}
-    for name, given in pairs:
-        if not node_names.is_name(name):
-            raise ValueError(f"{name!r} is not a name")
-        if name in cluster:
-            raise ValueError(f"the name {name!r} is there twice")
-        endpoint = _endpoint(given)
-        if endpoints.parse_endpoint(endpoint).is_wildcard:
-            raise ValueError(f"{name} has {endpoint!r}, to which no other node can connect")
-        if endpoint in owners:
-            raise ValueError(f"{owners[endpoint]} and {name} have the same endpoint {endpoint!r}")
-        cluster[name] = endpoint
-        owners[endpoint] = name
-    return cluster
-
-
-def parse_cluster(text: str) -> dict[str, str]:
-    """Parses "n1=ENDPOINT,n2=…" into peer endpoints by name. Raises ValueError."""
-    return _cluster(text)
-
-
-def _cluster_pairs(value: object) -> Iterable[tuple[str, str]]:
-    if isinstance(value, dict):
-        for name, endpoint in value.items():
-            if isinstance(endpoint, dict):  # TOML reads `a.b = …` as a table `a` with `b` in it
-                yield from ((f"{name}.{rest}", found) for rest, found in _cluster_pairs(endpoint))
-            else:
-                yield name, _text(endpoint)
-        return
-    text = _text(value)
-    for part in text.split(",") if text else ():
-        name, equals, endpoint = part.strip().partition("=")
-        if not equals:
-            raise ValueError(f"{part.strip()!r} has no '='")
-        yield name, endpoint
-
-
-def _proxies(value: object) -> tuple[str, ...]:
-    parts = value if isinstance(value, list) else filter(None, _text(value).split(","))
-    return tuple(proxies.parse_proxy(_text(part)) for part in parts)
-
-
-def _text(value: object) -> str:
-    if not isinstance(value, str):
-        raise ValueError(f"{value!r} is not text")
-    return value
-
-
 class _Setting(NamedTuple):
     """One row of the table below. `default` None: there is no default."""
 
@@ -399,62 +231,76 @@ _MILLISECONDS_EXPECTED = "a whole number of milliseconds, 5 to 60000"
 _ELECTION_EXPECTED = f"a whole number of milliseconds, at most {MOST_ELECTION_MS}"
 _SETTINGS = (
     _Setting("seeds", seed_settings.parse_seeds, seed_settings.SEEDS_EXPECTED, (), False),  # changes defaults
-    _Setting("name", _name, node_names.EXPECTED, None, True),
-    _Setting("data_dir", _path, "the path of a directory of this node's own", None, True),
-    _Setting("cluster", _cluster, f"1 to {MAX_CLUSTER_NODES} nodes as n1=tcp://host:port,n2=…", None, False),
-    _Setting("join", _endpoints, f"client endpoints, separated by commas: {endpoints.EXPECTED}", (), False),
+    _Setting("name", parse_name, node_names.EXPECTED, None, True),
+    _Setting("data_dir", parse_directory, "the path of a directory of this node's own", None, True),
+    _Setting(
+        "cluster", parse_cluster, f"1 to {MAX_CLUSTER_NODES} nodes as n1=tcp://host:port,n2=…", None, False
+    ),
+    _Setting(
+        "join", parse_endpoints, f"client endpoints, separated by commas: {endpoints.EXPECTED}", (), False
+    ),
     _Setting("founders", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED, (), False),
-    _Setting("voters", _whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
-    _Setting("no_repair", _flag, "true or false", False, False),
-    _Setting("no_founding", _flag, "true or false", False, False),
+    _Setting("voters", parse_whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
+    _Setting("no_repair", parse_flag, "true or false", False, False),
+    _Setting("no_founding", parse_flag, "true or false", False, False),
     _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
-    _Setting("allow_empty_source", _flag, "true or false", False, False),
-    _Setting("bump_revision", _whole_number(MIN_BUMP, MAX_BUMP), f"at least {MIN_BUMP}", 0, False),
-    _Setting("encryption_key", _optional_file, "the key file of an encrypted --restore-from", None, False),
-    _Setting("advertise_peer", _reachable, endpoints.EXPECTED, "", False),
-    _Setting("advertise_client", _reachable, endpoints.EXPECTED, "", False),
-    _Setting("advertise_watch", _reachable, endpoints.EXPECTED, "", False),
-    _Setting("peer", _endpoint, endpoints.EXPECTED, None, False),
-    _Setting("client", _endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7001", False),
-    _Setting("watch", _endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7201", False),
-    _Setting("cluster_token", _text, "any text, the same on every node", "", False),
-    _Setting("heartbeat_interval_ms", _milliseconds, _MILLISECONDS_EXPECTED, 50, False),
-    _Setting("election_timeout_ms", _milliseconds, _ELECTION_EXPECTED, 400, False),
+    _Setting("allow_empty_source", parse_flag, "true or false", False, False),
+    _Setting("bump_revision", parse_whole_number(MIN_BUMP, MAX_BUMP), f"at least {MIN_BUMP}", 0, False),
+    _Setting(
+        "encryption_key", parse_optional_file, "the key file of an encrypted --restore-from", None, False
+    ),
+    _Setting("advertise_peer", parse_reachable, endpoints.EXPECTED, "", False),
+    _Setting("advertise_client", parse_reachable, endpoints.EXPECTED, "", False),
+    _Setting("advertise_watch", parse_reachable, endpoints.EXPECTED, "", False),
+    _Setting("peer", parse_endpoint, endpoints.EXPECTED, None, False),
+    _Setting("client", parse_endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7001", False),
+    _Setting("watch", parse_endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7201", False),
+    _Setting("cluster_token", parse_text, "any text, the same on every node", "", False),
+    _Setting("heartbeat_interval_ms", parse_milliseconds, _MILLISECONDS_EXPECTED, 50, False),
+    _Setting("election_timeout_ms", parse_milliseconds, _ELECTION_EXPECTED, 400, False),
     _Setting(
         "priority",
-        _whole_number(0, MAX_PRIORITY),
+        parse_whole_number(0, MAX_PRIORITY),
         f"a whole number, 0 (never leads) to {MAX_PRIORITY}",
         1,
         False,
     ),
-    _Setting("spare_after_seconds", _seconds(10), f"{_SECONDS_EXPECTED}, at least 10", 600, False),
+    _Setting("spare_after_seconds", parse_seconds(10), f"{_SECONDS_EXPECTED}, at least 10", 600, False),
     _Setting(
-        "snapshot_interval_entries", _whole_number(1, 10**9), "a whole number, at least 1", 100_000, False
+        "snapshot_interval_entries",
+        parse_whole_number(1, 10**9),
+        "a whole number, at least 1",
+        100_000,
+        False,
     ),
-    _Setting("trailing_entries", _whole_number(0, 10**9), "a whole number, at least 0", 10_000, False),
-    _Setting("disk_reserve_mib", _whole_number(0, 1 << 20), "a whole number of MiB", 64, False),
-    _Setting("max_log_mib", _whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
-    _Setting("history_revisions", _whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False),
-    _Setting("history_mib", _whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
-    _Setting("history_seconds", _seconds(0), f"{_SECONDS_EXPECTED}; 0: no bound", 0, False),
-    _Setting("memory_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
-    _Setting("quota_mib", _whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
-    _Setting("keys", _key_file, "the key file of the cluster, which is the same on every node", None, False),
-    _Setting("gateway_processes", _whole_number(0, 64), "a whole number, 0 to 64", 0, False),
-    _Setting("etcd", _address, "host:port (port 1 to 65535)", "", False),
-    _Setting("etcd_tls_cert", _file, "a certificate in PEM format", None, False),
-    _Setting("etcd_tls_key", _file, "the key of the certificate, in PEM format", None, False),
-    _Setting("etcd_tls_client_ca", _file, "a certificate in PEM format", None, False),
-    _Setting("http", _address, "host:port (port 1 to 65535)", "", False),
-    _Setting("http_hosts", _hosts, "names of hosts, separated by commas", (), False),
-    _Setting("http_tls_cert", _file, "a certificate in PEM format", None, False),
-    _Setting("http_tls_key", _file, "the key of the certificate, in PEM format", None, False),
-    _Setting("http_proxy", _proxies, proxies.EXPECTED, (), False),
-    _Setting("http_edit", _flag, "true or false", False, False),
-    _Setting("http_public", _flag, "true or false", False, False),
-    _Setting("log_format", _one_of("text", "json"), "text or json", "text", False),
-    _Setting("log_level", _one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS), "info", False),
-    _Setting("insecure", _flag, "true or false", False, False),
+    _Setting("trailing_entries", parse_whole_number(0, 10**9), "a whole number, at least 0", 10_000, False),
+    _Setting("disk_reserve_mib", parse_whole_number(0, 1 << 20), "a whole number of MiB", 64, False),
+    _Setting("max_log_mib", parse_whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
+    _Setting(
+        "history_revisions", parse_whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False
+    ),
+    _Setting("history_mib", parse_whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
+    _Setting("history_seconds", parse_seconds(0), f"{_SECONDS_EXPECTED}; 0: no bound", 0, False),
+    _Setting("memory_mib", parse_whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
+    _Setting("quota_mib", parse_whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
+    _Setting(
+        "keys", parse_key_file, "the key file of the cluster, which is the same on every node", None, False
+    ),
+    _Setting("gateway_processes", parse_whole_number(0, 64), "a whole number, 0 to 64", 0, False),
+    _Setting("etcd", parse_address, "host:port (port 1 to 65535)", "", False),
+    _Setting("etcd_tls_cert", parse_file, "a certificate in PEM format", None, False),
+    _Setting("etcd_tls_key", parse_file, "the key of the certificate, in PEM format", None, False),
+    _Setting("etcd_tls_client_ca", parse_file, "a certificate in PEM format", None, False),
+    _Setting("http", parse_address, "host:port (port 1 to 65535)", "", False),
+    _Setting("http_hosts", parse_hosts, "names of hosts, separated by commas", (), False),
+    _Setting("http_tls_cert", parse_file, "a certificate in PEM format", None, False),
+    _Setting("http_tls_key", parse_file, "the key of the certificate, in PEM format", None, False),
+    _Setting("http_proxy", parse_proxies, proxies.EXPECTED, (), False),
+    _Setting("http_edit", parse_flag, "true or false", False, False),
+    _Setting("http_public", parse_flag, "true or false", False, False),
+    _Setting("log_format", parse_one_of("text", "json"), "text or json", "text", False),
+    _Setting("log_level", parse_one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS), "info", False),
+    _Setting("insecure", parse_flag, "true or false", False, False),
 )
 SETTING_NAMES = tuple(setting.name for setting in _SETTINGS)
 VARIABLES = frozenset(setting.variable for setting in _SETTINGS)
