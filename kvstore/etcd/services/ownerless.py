@@ -4,7 +4,8 @@ Such a lease was moved from etcd, or granted by root or before clients had to lo
 front's user renew it, but not end it. The front makes up for that, so that the rules for logged commands stay
 the same in all releases: it asks the cluster for the user's rights, and then revokes the lease as root.
 
-A key that gets the lease between these two steps ends with it, as it would if the lease had expired.
+The user's calls wait behind its others, so it decides how long they take. Therefore root looks at the keys
+last. A key that gets the lease between that look and the revocation ends with it, as at an expiry.
 """
 
 from __future__ import annotations
@@ -29,20 +30,30 @@ async def revoke(front: Front, lease: int, caller: Caller) -> LeaseRevoked:
     as_root = Caller(caller.timeout_seconds, address=caller.address, user=0)
     try:
         async with asyncio.timeout(caller.wait_seconds or LEADER_SECONDS):
-            # This is denied if the lease is another user's.
-            await front.ask(lease_calls.lease_info_call(lease, "linearizable", keys=False), caller)
-            call = lease_calls.lease_info_call(lease, "linearizable", keys=True)
-            info: LeaseInfo = await front.ask(call, as_root)
-            await _check_writable(front, info.keys, caller)
+            checked: set[bytes] = set()
+            keys = await _keys_of(front, lease, as_root)
+            while True:
+                # This is denied if the lease is another user's.
+                await front.ask(lease_calls.lease_info_call(lease, "linearizable", keys=False), caller)
+                await _check_writable(front, sorted(keys - checked), caller)
+                checked |= keys
+                keys = await _keys_of(front, lease, as_root)
+                if keys <= checked:
+                    break
     except TimeoutError:
         raise Refusal(*NO_LEADER) from None
+    revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease), as_root)
+    log.info("event=lease_revoked who=%r lease=%d address=%s", caller.user_name, lease, caller.address)
+    return revoked
+
+
+async def _keys_of(front: Front, lease: int, as_root: Caller) -> set[bytes]:
+    info: LeaseInfo = await front.ask(lease_calls.lease_info_call(lease, "linearizable", keys=True), as_root)
     if len(info.keys) < info.key_count:  # their names do not fit into an answer
         raise Refusal(*DENIED)
     if info.ttl_seconds is None:  # it has run out, and its id may be granted to anybody at any moment
         raise LeaseNotFound("requested lease not found")
-    revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease), as_root)
-    log.info("event=lease_revoked who=%r lease=%d address=%s", caller.user_name, lease, caller.address)
-    return revoked
+    return set(info.keys)
 
 
 async def _check_writable(front: Front, keys: list[bytes], caller: Caller) -> None:

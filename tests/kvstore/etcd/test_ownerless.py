@@ -10,6 +10,7 @@ import pytest
 from kvstore.etcd.errors import DENIED
 from kvstore.etcd.proto.admin import AuthEnableRequest
 from kvstore.etcd.proto.messages import LeaseRevokeRequest
+from kvstore.etcd.services import ownerless
 from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 from tests.kvstore.etcd.called_front import CalledFront, with_front
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
@@ -60,5 +61,26 @@ def test_keys_that_the_node_does_not_name_keep_it(monkeypatch):
     async def scenario(front: CalledFront) -> None:
         await prepare(front, ["a", "b"])
         assert await front.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=7)) == DENIED
+
+    with_front(scenario)
+
+
+@pytest.mark.parametrize(("key", "is_kept"), [("b", True), ("c", False)])
+def test_a_key_that_gets_the_lease_during_the_check_is_checked_too(monkeypatch, key, is_kept):
+    check = ownerless._check_writable
+
+    async def slow_check(front, *rest) -> None:
+        await check(front, *rest)
+        await front.client.put(key, "v", lease=7)
+
+    monkeypatch.setattr(ownerless, "_check_writable", slow_check)
+
+    async def scenario(front: CalledFront) -> None:
+        await prepare(front, ["a"])
+        if is_kept:
+            assert await front.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=7)) == DENIED
+        else:
+            await front.call("Lease/LeaseRevoke", LeaseRevokeRequest(ID=7))
+        assert (await front.front.client.leases()).ids == [7] * is_kept
 
     with_front(scenario)
