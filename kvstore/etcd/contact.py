@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from time import monotonic
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -34,6 +34,7 @@ MOVE_BEATS: Final = 4  # a lagging watch without progress for this many beats mo
 STALLED_BEATS: Final = 10  # after this many, its stream ends if the client requires a leader
 # A restore raises the revision to the time, which runs at least ten times as fast. Few clusters do.
 SUSPECT_REVISIONS_PER_SECOND: Final = 10_000
+SUSPECT_SILENCE_SECONDS: Final = 5.0  # a fixed raise is no leap after a long outage
 
 
 def revision_call(consistency: Consistency = "linearizable") -> Call:
@@ -52,8 +53,10 @@ class Contact:
         # The revision after a restore, or 0. A second restore of one file may keep the id of the cluster,
         # while its term and its users go back.
         self.raised_to = 0
+        self.went_back: assent.RevisionWentBack | None = None  # as by a second restore with a fixed raise
         self._client = client
         self._origin: int | None = None  # of the front's cluster
+        self._is_origin_in_doubt = False
         self._silent_beats = 0  # since a majority has answered
         self._revision = 0  # the highest that a majority had answered with at the last beat
         self._guards: set[asyncio.Timeout] = set()
@@ -112,23 +115,30 @@ class Contact:
         known, known_at = 0, float("-inf")
         while True:
             asked_at = monotonic()
-            with suppress(assent.AssentError):  # the beats count how long that lasts
+            try:
                 revision = (await self._client.lowlevel.ask(revision_call(), LEADER_SECONDS)).revision
                 self.confirm()
-                is_leap = revision - known > SUSPECT_REVISIONS_PER_SECOND * (monotonic() - known_at)
-                if revision < known or await self._has_new_origin(revision, is_leap):
+                if await self._has_new_origin(revision, known, monotonic() - known_at):
                     self.raised_to = revision
                 known, known_at = revision, asked_at
+            except assent.RevisionWentBack as error:
+                self.went_back = error
+            except assent.AssentError:
+                pass  # the beats count how long that lasts
             await asyncio.sleep(BEAT_SECONDS)
 
-    async def _has_new_origin(self, revision: int, is_leap: bool) -> bool:
-        """Tells a restore from a burst of writes."""
-        if self._origin is not None and not is_leap:
+    async def _has_new_origin(self, revision: int, known: int, seconds: float) -> bool:
+        """Tells a restore from a burst of writes or an outage, in the `seconds` since the `known` one."""
+        is_leap = revision - known > SUSPECT_REVISIONS_PER_SECOND * seconds
+        self._is_origin_in_doubt |= is_leap or seconds > SUSPECT_SILENCE_SECONDS
+        if self._origin and not self._is_origin_in_doubt:
             return False
         status = await self._client.status(timeout_seconds=LEADER_SECONDS)
-        if self._origin is None and status.revision >= revision:  # a node that lags may lack its raise
-            self._origin = status.origin
-        return self._origin not in (None, status.origin)
+        if status.revision < revision:  # a node that lags may lack its raise
+            return False
+        former, self._origin, self._is_origin_in_doubt = self._origin, status.origin, False
+        # A cluster gets its origin only some time after it was founded or upgraded.
+        return former not in (None, status.origin) and (former != 0 or is_leap)
 
     def _beat(self) -> None:
         self._silent_beats += 1

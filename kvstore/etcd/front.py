@@ -203,6 +203,7 @@ class Front:
         """Another cluster, with this revision, has replaced the front's. Ends all watches as compacted."""
         self._successor_revision = revision
         self._has_retired.set()
+        self.own_writes.forget_above(revision)
         self.client.lowlevel.watches.close(assent.Compacted("the cluster was restored", revision))
 
     async def successor_revision(self) -> int:

@@ -41,6 +41,11 @@ class OwnWrites:
         if revision > row[WRITTEN_REVISION]:
             row[WRITTEN_REVISION] = revision
 
+    def forget_above(self, revision: int) -> None:
+        """After a restore to a lower revision, no node would ever seem to have the lost writes."""
+        row = self._traffic.row
+        row[WRITTEN_REVISION] = min(row[WRITTEN_REVISION], revision)
+
     async def close(self) -> None:
         for task in self._repeating:
             task.cancel()

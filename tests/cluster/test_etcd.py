@@ -107,3 +107,28 @@ def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
             assert front.returncode != exit_codes.OK and said.count("event=cluster_replaced") == 3
         finally:
             front.kill()
+
+
+def test_a_proxy_ends_if_a_second_fixed_raise_keeps_the_id_and_lowers_the_revision(tmp_path):
+    (port,) = free_ports(1)
+    file, cluster = tmp_path / "file", ProcessCluster(tmp_path, size=1)
+
+    def replace_cluster() -> None:
+        cluster.stop()
+        shutil.rmtree(cluster.data_directory("n1"))
+        restore(file, cluster, "n1", "--bump-revision=1000000")
+        cluster.start("n1")
+
+    words = ["etcd", f"--listen=127.0.0.1:{port}", f"--endpoints={cluster.endpoints[0]}"]
+    with cluster:
+        save(cluster, file)
+        replace_cluster()
+        with subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as front:
+            try:
+                for _ in range(20):
+                    wait_for(partial(put_once, f"http://127.0.0.1:{port}", b"b", b"1", 5.0))
+                replace_cluster()
+                said = front.communicate(timeout=WAIT_SECONDS)[1].decode()
+                assert front.returncode != exit_codes.OK and "which clients have seen" in said
+            finally:
+                front.kill()

@@ -183,8 +183,8 @@ async def _serve(
 async def _serve_cluster(invocation: Invocation, server: Server) -> None:
     """Returns when a restored cluster has taken the place of the front's.
 
-    Raises ClusterMismatch for a cluster that is behind the former one: clients would miss its changes, and
-    notice nothing.
+    Raises ClusterMismatch or RevisionWentBack for a cluster that is behind the former one: clients would miss
+    its changes, and notice nothing.
     """
     from kvstore.etcd.contact import BEAT_SECONDS
 
@@ -193,17 +193,21 @@ async def _serve_cluster(invocation: Invocation, server: Server) -> None:
     revision = 0
     while not revision:
         await asyncio.sleep(BEAT_SECONDS)
-        mismatch = front.contact.other_cluster()
-        revision = front.contact.raised_to if mismatch is None else await _revision_of(invocation, mismatch)
+        mismatch, went_back = front.contact.other_cluster(), front.contact.went_back
+        if mismatch is not None:
+            revision = await _revision_of(invocation, mismatch)
+        else:
+            revision = front.contact.raised_to if went_back is None else went_back.found_revision
     front.retire(revision)
     await asyncio.sleep(_FAREWELL_SECONDS)
-    if mismatch is not None and revision < front.revision:
+    error = went_back or (mismatch if revision < front.revision else None)
+    if error is not None:
         log.error(
             "event=cluster_replaced revision=%d is below %d, which clients have seen: restart them, and then "
             "this proxy",
-            *(revision, front.revision),
+            *(revision, max(front.revision, went_back.known_revision if went_back else 0)),
         )
-        raise mismatch
+        raise error
     log.warning(
         "event=cluster_replaced revision=%d watches end as compacted, and clients connect again", revision
     )

@@ -155,3 +155,18 @@ def test_without_a_leader_a_get_waits_for_its_node_until_its_deadline():
         assert (await reading).kvs[0].value == b"new"
 
     beside_a_node_that_lags(scenario)
+
+
+def test_writes_that_a_restore_has_lost_do_not_make_later_gets_need_a_leader():
+    traffic = CallCounters()  # a proxy keeps it from one cluster to the next
+
+    async def scenario(first: CalledFront) -> None:
+        revision = (await first.front.client.put("a", "old")).revision
+        async with another(first, traffic=traffic) as former:
+            former.front.own_writes.note(revision + 1000)
+            former.front.retire(revision)
+        async with another(first, traffic=traffic) as front:
+            front.cluster.lead(None)
+            assert (await front.call("KV/Range", GET, 2)).kvs[0].value == b"old"
+
+    with_front(scenario)
