@@ -157,3 +157,9 @@ def test_an_answer_that_is_not_of_the_gateway_is_explained(answer, said):
         pool.submit(serve)
         with pytest.raises(EtcdFailed, match=said):
             Gateway(f"127.0.0.1:{listener.getsockname()[1]}", Access(), 5).ask("lease/leases")
+
+
+def test_a_password_in_the_address_is_refused_and_not_shown():
+    with pytest.raises(EtcdFailed, match="--etcd-user") as refusal:
+        etcd_gateway.connected(f"http://root:{PASSWORD}@127.0.0.1:1", Access(), 1)
+    assert PASSWORD not in str(refusal.value)

@@ -46,6 +46,8 @@ class NoAnswer(EtcdFailed):
 
 def connected(endpoints: str, access: Access, timeout_seconds: float) -> Gateway:
     """Returns a client of the first that answers, of endpoints with commas between them."""
+    if "@" in endpoints:  # messages and a web proxy would show it
+        raise EtcdFailed("etcd's address cannot have a user or password: give --etcd-user NAME:PASSWORD")
     if "," not in endpoints:  # then a refusal by Assent comes first, which has an exit code of its own
         return Gateway(endpoints.strip(), access, timeout_seconds)
     failures = []
