@@ -85,10 +85,11 @@ def archive_at(source: Path | str) -> Place | None:
 
 
 def etcd_database_in(path: Path) -> Path | None:
-    """Returns where etcd keeps its keys, if `path` is its data directory or the `member` in that."""
+    """Returns where etcd keeps its keys, if `path` is its data directory or a directory on the way there."""
     if os.path.isdir(path / "member"):  # which only etcd's user may be able to enter
         return path / "member" / "snap" / "db"
-    return path / "snap" / "db" if os.path.isfile(path / "snap" / "db") else None
+    database = path / "db" if path.name == "snap" else path / "snap" / "db"
+    return database if os.path.isfile(database) else None
 
 
 def read_catalog(place: Place) -> Catalog:

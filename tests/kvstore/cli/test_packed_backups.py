@@ -130,7 +130,7 @@ def test_a_data_directory_of_etcd_is_taken_with_a_warning_unless_etcd_runs(tmp_p
     (database := tmp_path / "etcd" / "member" / "snap" / "db").parent.mkdir(parents=True)
     database.write_bytes(DATABASE)
     tar = saved(tmp_path, gzip.compress(tar_of({"member/wal/0.wal": bytes(99), "member/snap/db": DATABASE})))
-    for source in (tmp_path / "etcd", tmp_path / "etcd" / "member", tar):
+    for source in (tmp_path / "etcd", tmp_path / "etcd" / "member", database.parent, tar):
         result = restore(tmp_path, source)
         assert result.exit_code == 0 and "last writes may be missing" in result.stderr
         assert read_source(str(source), None).kind == "backup"
