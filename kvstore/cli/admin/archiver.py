@@ -71,7 +71,7 @@ def follow(invocation: Invocation, root: Place, options: Mapping[str, int | None
     from kvstore.archive.succession import Seat
     from kvstore.client import ClusterMismatch
 
-    tell_encryption(f"the archive {root.address} is", root.key_id)
+    tell_encryption(f"the archive {root.address} is", root.key_id, once=pace.once)
     root.write_every_seconds = pace.write_every or root.write_every_seconds
     seat = Seat.last_in(root)
     policy = _policy_of(seat.place, options)

@@ -5,6 +5,7 @@ Each function imports what it needs when it runs, so that other commands start q
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -39,11 +40,22 @@ def key_in(key_file: str) -> EncryptionKey | None:
     return EncryptionKey(read_encryption_key(key_file))
 
 
-def tell_encryption(what: str, key_id: str) -> None:
-    """A key whose setting got lost must show. It goes to standard error, since scripts read the other."""
+def tell_encryption(what: str, key_id: str, *, once: bool) -> None:
+    """A key whose setting got lost must show. It goes to standard error, since scripts read the other.
+
+    A job that runs `once` and discards its result wants to hear only of trouble: cron would mail this line.
+    """
     from kvstore.backup.encryption import how_encrypted
 
-    output.say(f"assent: {what} {how_encrypted(key_id)}")
+    if not (once and _is_result_discarded()):
+        output.say(f"assent: {what} {how_encrypted(key_id)}")
+
+
+def _is_result_discarded() -> bool:
+    try:
+        return os.path.samestat(os.fstat(sys.stdout.fileno()), os.stat(os.devnull))
+    except (OSError, ValueError, AttributeError):  # standard output is no file, or is closed
+        return False
 
 
 @click.command("new-key")

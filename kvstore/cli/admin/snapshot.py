@@ -70,7 +70,7 @@ def save(ctx: click.Context, file: Path | str, force: bool, key_file: str) -> No
         saved = _save(ctx.obj, path, key, overwrite=force)
     if str(file) != "-":
         _show_saved(ctx.obj, file, saved, key)
-    tell_encryption("the backup is", key.id if key else "")
+    tell_encryption("the backup is", key.id if key else "", once=True)
 
 
 @snapshot.command("schedule")
@@ -150,7 +150,7 @@ def _keep_snapshots(
         if isinstance(directory, Path)
         else SnapshotBucket(place_at(directory), rotation, key)
     ) as folder:
-        tell_encryption(f"the backups in {directory} are", key.id if key else "")
+        tell_encryption(f"the backups in {directory} are", key.id if key else "", once=once)
 
         def take() -> None:
             file, saved = folder.take(

@@ -2,6 +2,8 @@
 
 import base64
 import json
+import os
+from contextlib import redirect_stdout
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -12,6 +14,7 @@ from kvstore.archive.place import Directory
 from kvstore.archive.rotation import Rotation
 from kvstore.backup.encryption import EncryptionKey, Encryptor, WrongKey
 from kvstore.cli import cli, exit_codes
+from kvstore.cli.admin.backup_files import tell_encryption
 from kvstore.cli.admin.snapshot_folder import SnapshotBucket, SnapshotFolder
 from kvstore.key_files import write_encryption_key
 from tests.kvstore.cli.snapshot_source import Source
@@ -115,6 +118,15 @@ def test_saving_tells_whether_it_encrypts(tmp_path, is_encrypted):
         result = run("-w", "json", "snapshot", *words, *key)
         assert json.loads(result.stdout)["key_id"] == KEY.id * is_encrypted
         assert (f"encrypted with the key {KEY.id}" if is_encrypted else "not encrypted") in result.stderr
+
+
+def test_a_cron_job_that_discards_its_result_stays_silent(tmp_path, capsys):
+    with open(os.devnull, "w") as nowhere, redirect_stdout(nowhere):
+        for words in (("save", tmp_path / "file"), ("schedule", tmp_path, "--once")):
+            cli.main(["snapshot", *map(str, words)], obj=Source(), standalone_mode=False)
+        assert [*tmp_path.glob("assent-*")] and capsys.readouterr().err == ""
+        tell_encryption("the backups of a service are", "", once=False)
+    assert "not encrypted" in capsys.readouterr().err
 
 
 def test_a_new_key_is_neither_printed_nor_written_to_a_file_named_dash(tmp_path, monkeypatch):
