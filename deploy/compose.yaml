@@ -10,9 +10,10 @@ x-assent: &assent
   cap_drop: [ALL]
   healthcheck:  # so that `up --wait` returns when the cluster serves
     test: [CMD, assent, health]
-    interval: 5s
-    timeout: 10s
     start_period: 2m
+    start_interval: 2s
+    interval: 2m  # each check starts Python, so frequent ones would keep an idle machine busy
+    timeout: 10s
 
 x-node: &node
   <<: *assent
@@ -24,6 +25,7 @@ x-node: &node
 services:
   n1:
     <<: *node
+    build: {context: .., dockerfile: deploy/container/Dockerfile}  # if it is missing; all services use it
     hostname: n1
     volumes: ["n1:/data"]
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:2379:2379"]

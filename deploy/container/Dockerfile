@@ -2,17 +2,23 @@
 #   docker build --tag assent --file deploy/container/Dockerfile .
 
 FROM python:3.13-slim AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends tini
 WORKDIR /source
-COPY LICENSE README.md pyproject.toml setup.cfg setup.py ./
+COPY LICENSE README.md constraints.txt pyproject.toml setup.cfg setup.py ./
 COPY actors actors
 COPY raft raft
 COPY kvstore kvstore
 COPY assentd assentd
-RUN python -m venv /opt/assent && /opt/assent/bin/pip install --no-cache-dir '.[bcrypt,encryption,http,s3]'
+RUN python -m venv /opt/assent && \
+    /opt/assent/bin/pip install --no-cache-dir --constraint constraints.txt '.[bcrypt,encryption,http,s3]'
+COPY deploy/container/start.sh deploy/container/health.py /opt/assent/
+RUN chmod a+r /opt/assent/start.sh /opt/assent/health.py
 
 FROM python:3.13-slim
+COPY --from=build /usr/bin/tini /usr/bin/tini
 COPY --from=build /opt/assent /opt/assent
-RUN useradd --uid 10001 --no-create-home assent && install --directory --mode 0700 --owner assent /data
+# A new volume gets the mode of /data, so it works with any --user. The node's own files are private.
+RUN useradd --uid 10001 --no-create-home assent && install --directory --mode 1777 --owner assent /data
 USER 10001
 VOLUME /data
 ENV PATH=/opt/assent/bin:$PATH \
@@ -21,13 +27,9 @@ ENV PATH=/opt/assent/bin:$PATH \
     ASSENT_WATCH=tcp://0.0.0.0:7201 \
     ASSENT_HTTP=127.0.0.1:7301
 EXPOSE 7001 7101 7201 7301
-# The check asks its own container, so the name in a certificate does not matter.
-HEALTHCHECK --interval=10s --timeout=10s --start-period=1h --retries=6 CMD ["python", "-c", "\
-import http.client as web, os, ssl; \
-tls = ssl.create_default_context(); tls.check_hostname = False; tls.verify_mode = ssl.CERT_NONE; \
-address, has_tls = os.environ['ASSENT_HTTP'], os.environ.get('ASSENT_HTTP_TLS_CERT'); \
-asked = web.HTTPSConnection(address, timeout=9, context=tls) if has_tls else web.HTTPConnection(address, timeout=9); \
-asked.request('GET', '/livez'); \
-raise SystemExit(asked.getresponse().status != 200)"]
-ENTRYPOINT ["assent"]
+HEALTHCHECK --interval=10s --timeout=10s --start-period=1h --retries=6 \
+    CMD ["python", "-I", "-S", "/opt/assent/health.py"]
+# As process 1, Python would lose a SIGTERM that comes before its handler, and would reap no orphans.
+# With -s, tini also does this where another program is process 1.
+ENTRYPOINT ["tini", "-s", "--", "sh", "/opt/assent/start.sh"]
 CMD ["node"]
