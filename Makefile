@@ -247,10 +247,15 @@ campaign-kubernetes: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
 campaign-move: $(VENV)/.test $(VENV)/kubernetes/bin/kube-apiserver
 	$(BIN)/python -m tests.move --programs $(VENV)/kubernetes/bin
 
-## [STORIES=life] The Helm chart on Kubernetes' real control plane, and the Compose file;
+## [STORIES=life] The Helm chart on Kubernetes' real control plane;
 ## about 25 minutes; needs root, iproute2, micromamba and a clone with the whole history
 campaign-chart: $(VENV)/.test $(VENV)/chart/bin/helm
 	$(BIN)/python -m tests.chart --programs $(VENV)/chart/bin $(STORIES)
+
+## [STORIES=compose] The lines of the pages on a real Docker engine and under real systemd; about
+## half an hour; needs root on Debian, mmdebstrap, iproute2, micromamba, 10 GB and the whole history
+campaign-engines: $(VENV)/.test
+	$(BIN)/python -m tests.engines --cache $(VENV)/engines $(STORIES)
 
 ## Three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
 ## needs micromamba
@@ -332,7 +337,7 @@ $(VENV)/seaweed/bin/weed:
 
 $(VENV)/chart/bin/helm: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
-	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose etcd openssl 'seaweedfs>=4.18'
+	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd openssl 'seaweedfs>=4.18'
 
 $(VENV)/redis/.made: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server

@@ -1,5 +1,6 @@
 # The campaigns. Those that judge a speed are not here, because a shared runner has no steady one.
-# Nor is `make campaign NAME=move`, which takes its etcd from the machine's mirror of Debian, and a runner has none.
+# Nor are `make campaign NAME=move` and `make campaign NAME=engines`. They take etcd, Docker and systemd from the
+# machine's mirror of Debian, and a runner has none.
 name: Nightly
 
 on:

@@ -1,4 +1,4 @@
-"""`python -m tests.chart --programs DIR [STORY …]`: chart, manifests and Compose file at work.
+"""`python -m tests.chart --programs DIR [STORY …]`: the chart and the manifests at work.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
 """
@@ -13,13 +13,12 @@ from pathlib import Path
 
 from tests.chart import kubernetes_stories
 from tests.chart.control_plane import ControlPlane
-from tests.chart.docker_stories import Compose
 from tests.chart.engine import Engine
 from tests.chart.installation import Installation
 from tests.chart.machines import Machines
 from tests.etcd.steps import play
 
-ON_KUBERNETES = {
+STORIES = {
     "values": kubernetes_stories.values,
     "first": kubernetes_stories.first,
     "life": kubernetes_stories.Life,
@@ -29,28 +28,23 @@ ON_KUBERNETES = {
     "old-to-plain": kubernetes_stories.old_to_plain,
     "plain": kubernetes_stories.plain,
 }
-STORIES = [*ON_KUBERNETES, "compose"]
 # When the first process there ends, so do all others, with their networks and mounts.
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
 
 
 def play_all(stories, programs, directory):
     engine = Engine(directory, programs)
-    if "compose" in stories:
-        print("compose", flush=True)
-        play(Compose(engine, programs))
-    if names := [name for name in stories if name in ON_KUBERNETES]:
-        plane = ControlPlane(programs, directory / "plane", engine.logs)
-        machines = Machines(engine, plane)
-        for name in names:
-            print(name, flush=True)
-            installation = Installation(engine, plane, machines, name)
-            try:
-                play(ON_KUBERNETES[name](installation))
-            except Exception:
-                print(plane.attempt("kubectl get pods,pvc,jobs --output wide").stdout, flush=True)
-                raise
-            installation.remove()
+    plane = ControlPlane(programs, directory / "plane", engine.logs)
+    machines = Machines(engine, plane)
+    for name in stories:
+        print(name, flush=True)
+        installation = Installation(engine, plane, machines, name)
+        try:
+            play(STORIES[name](installation))
+        except Exception:
+            print(plane.attempt("kubectl get pods,pvc,jobs --output wide").stdout, flush=True)
+            raise
+        installation.remove()
 
 
 def main():

@@ -1,4 +1,4 @@
-"""The stand-in for a container engine: images, a network with a name server, and published ports.
+"""The stand-in for the container engine of a kubelet: images, a network with a name server, and ports.
 
 It must be root, in namespaces of its own for the network, mounts and processes. So nothing outlives it, and
 nothing that it starts reaches another machine. An image is the source of Assent at one commit, with the
@@ -11,7 +11,6 @@ import json
 import os
 import re
 import select
-import shutil
 import socket
 import subprocess
 import sys
@@ -63,9 +62,8 @@ class Image:
         self.variables = dict(re.findall(r"(\w+)=(\S+)", last["ENV"].replace("$PATH", "/usr/bin:/bin")))
         self.variables["PYTHONPATH"] = "/opt/assent/source"
         self.user = int(last["USER"])
-        self.volume = last["VOLUME"]
-        self.entry_point, self.arguments = json.loads(last["ENTRYPOINT"]), json.loads(last["CMD"])
-        self.health_check = json.loads(last["HEALTHCHECK"].partition(" CMD ")[2])
+        # The real entry point comes to this, too, as `make campaign NAME=engines` shows.
+        self.entry_point, self.arguments = ["assent"], json.loads(last["CMD"])
         shared = [path for path in {*SYSTEM, sys.prefix, sys.base_prefix} if os.path.exists(path)]
         self.mounts = [(str(directory), "/opt/assent", False), *((path, path, False) for path in shared)]
         self.mounts += [(f"/dev/{name}", f"/dev/{name}", True) for name in ("null", "urandom")]
@@ -203,10 +201,9 @@ class Engine:
         assert done.returncode == 0, f"{line}: {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout
 
-    def new_volume(self, name, user=0, group=0):
+    def new_volume(self, name):
         folder = self.directory / "volumes" / name
         folder.mkdir(parents=True)
-        shutil.chown(folder, user, group)
         return folder
 
 
