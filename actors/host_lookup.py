@@ -18,7 +18,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeVar
 
 LOOPBACK: Final = "127.0.0.1"  # what localhost means
 
@@ -31,6 +31,7 @@ MOST_HOSTS: Final = 64
 _NAMED: Final = re.compile(r"tcp://(?P<host>[A-Za-z0-9._-]+):(?P<port>[0-9]+)")
 
 Addresses = tuple[str, ...]
+Listener = TypeVar("Listener")
 
 
 def look_up(host: str) -> Addresses:
@@ -95,6 +96,18 @@ def bound_address(host: str) -> str:
     if host in _loopback_only and not is_loopback(address):
         raise OSError(f"{host} is {address} now, which other machines can reach")
     return address
+
+
+def listen_under(host: str, listen_at: Callable[[str], Listener]) -> Listener:
+    """Calls `listen_at` with the address of a host. For a wildcard, that is "::" where it can be had.
+
+    `listen_at` must let "::" accept IPv4, too. Blocks; raises OSError.
+    """
+    if host not in ("*", "0.0.0.0"):
+        return listen_at(bound_address(host.strip("[]")))
+    with suppress(OSError):  # the system has no IPv6 or forbids it, or another program has this port there
+        return listen_at("::")
+    return listen_at("0.0.0.0")
 
 
 def is_loopback(address: str) -> bool:

@@ -24,7 +24,7 @@ import zmq
 
 from actors.connection_permissions import KeyPair
 from actors.errors import EndpointUnusable, LibraryCannotStart, NoEncryption, UnusableLibrary
-from actors.host_lookup import bound_address, has_ipv6_address, network_interfaces
+from actors.host_lookup import has_ipv6_address, listen_under, network_interfaces
 from actors.libzmq_start_check import check_start
 from actors.transport import TransportLimits
 
@@ -248,8 +248,7 @@ def listen_at(host: str, port: int) -> posix.socket:
     libzmq would ask for the network interfaces before it binds an address. It aborts the process if that is
     forbidden, as with RestrictAddressFamilies= in a systemd unit.
     """
-    address = "" if host == "*" else bound_address(host.strip("[]"))
-    return listen(posix.AF_INET6 if ":" in address else posix.AF_INET, (address, port))
+    return listen_under(host, lambda at: listen(posix.AF_INET6 if ":" in at else posix.AF_INET, (at, port)))
 
 
 def listen(family: int, address: str | tuple[str, int]) -> posix.socket:

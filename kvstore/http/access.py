@@ -131,7 +131,7 @@ class Access:
         if not self._is_safe(request):
             raise Refusal(403, "unencrypted", UNENCRYPTED)
         given = await read_body(request, LOGIN_BYTES)
-        address = request.client.host if request.client else ""
+        address = request.client.host.removeprefix("::ffff:") if request.client else ""
         session = await self._sessions.log_in(given.get("user", str), given.get("password", str), address)
         self._sessions.end(self._token(request))
         return self._with_cookie(request, session)

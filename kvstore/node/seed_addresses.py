@@ -53,13 +53,7 @@ class SeedAddresses:
             time.sleep(0.01)
         towards = self._towards_seeds()
         self._own = towards or self._any_own(), bool(towards)
-        settings = replace(settings, advertise_peer=_endpoint(self._own[0], peer.port))
-        if ":" not in self._own[0]:
-            return settings
-        bound = {plane: getattr(settings, plane) for plane in ("peer", "client", "watch")}
-        return replace(
-            settings, **{plane: at.replace("//0.0.0.0:", "//[::]:") for plane, at in bound.items()}
-        )
+        return replace(settings, advertise_peer=_endpoint(self._own[0], peer.port))
 
     def has_moved(self) -> bool:
         """Whether the address that the node tells is gone, or was a guess that the seeds have since
@@ -105,6 +99,10 @@ class SeedAddresses:
         with suppress(OSError):
             found = [each for listed in psutil.net_if_addrs().values() for each in listed]
             addresses = [each.address for each in found if each.family == socket.AF_INET]
+            # An address with a "%" is of use on one link only.
+            addresses += [
+                each.address for each in found if each.family == socket.AF_INET6 and "%" not in each.address
+            ]
         return [*_without_loopback(addresses), LOOPBACK][0]
 
 

@@ -6,7 +6,7 @@ import errno
 import socket
 from typing import Final
 
-from actors.host_lookup import bound_address
+from actors.host_lookup import listen_under
 
 # Keepalive options, which connections inherit. They detect a vanished client machine after two minutes, even
 # if the client only watches. Not every system has them.
@@ -26,9 +26,16 @@ def bind(host: str, port: int, processes: int = 1) -> list[socket.socket]:
 
     Raises AddressUnusable.
     """
+    try:
+        return listen_under(host, lambda address: _bind_all(address, port, processes))
+    except OSError as error:
+        raise AddressUnusable(explain(host, port, error)) from None
+
+
+def _bind_all(numeric: str, port: int, processes: int) -> list[socket.socket]:
+    [(family, *_, address)] = socket.getaddrinfo(numeric, port, type=socket.SOCK_STREAM)
     sockets: list[socket.socket] = []
     try:
-        family, *_, address = _resolve(host, port)
         for _ in range(processes):
             # asyncio sets TCP_NODELAY only if the socket names its protocol.
             listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -45,17 +52,11 @@ def bind(host: str, port: int, processes: int = 1) -> list[socket.socket]:
             listener.bind(address)
             if processes > 1:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-    except OSError as error:
+    except OSError:
         for each in sockets:
             each.close()
-        raise AddressUnusable(explain(host, port, error)) from None
+        raise
     return sockets
-
-
-def _resolve(host: str, port: int) -> tuple[int, int, int, str, tuple[str, int]]:
-    address = "0.0.0.0" if host == "*" else bound_address(host.strip("[]"))
-    [found] = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)
-    return found  # type: ignore[return-value]
 
 
 def explain(host: str, port: int, error: OSError) -> str:

@@ -251,7 +251,7 @@ def test_peers_are_connected_by_ipv6_address_and_by_a_name_that_has_no_other(
 
 def test_a_port_is_bound_to_ipv6_only_if_its_host_has_no_ipv4_address(sockets: SocketWorld) -> None:
     """libzmq looks up what has no brackets, as if it were a name: `::1` has only an IPv6 address."""
-    hosts = {"localhost": "127.0.0.1", "*": "0.0.0.0", "[::1]": "[::1]", "::1": "[::1]"}
+    hosts = {"localhost": "127.0.0.1", "*": "[::]", "[::1]": "[::1]", "::1": "[::1]"}
     for host, bound in hosts.items():
         node = Node(sockets, "n1", endpoint=f"tcp://{host}:0")
         assert node.endpoint.rpartition(":")[0] == f"tcp://{bound}"

@@ -174,7 +174,7 @@ def test_a_listener_has_the_address_family_of_its_host(monkeypatch: pytest.Monke
     with name_server(monkeypatch) as server:
         server.addresses = {"six.test": ("::1",), "::1": ("::1",), "127.0.0.1": ("127.0.0.1",)}
         for host, bound in {
-            "*": "0.0.0.0",
+            "*": "::",
             "127.0.0.1": "127.0.0.1",
             "[::1]": "::1",
             "six.test": "::1",

@@ -232,7 +232,7 @@ async def _serve(
             serve(Protection(app.routes(), hosts), listener, stopping, certificate, proxies)
         )
         host, port, *_ = listener.getsockname()
-        host = {"0.0.0.0": "127.0.0.1", "::": "[::1]", "::1": "[::1]"}.get(host, host)
+        host = {"0.0.0.0": "127.0.0.1", "::": "127.0.0.1", "::1": "[::1]"}.get(host, host)
         scheme = "http" if certificate is None else "https"
         log.info("started pid=%d page=%s://%s:%d", os.getpid(), scheme, host, port)
         collect_and_freeze()

@@ -66,7 +66,7 @@ def address_text(address: object) -> str:
     """Writes the address of a socket as HOST:PORT. It is unknown if the other side has left already."""
     if not isinstance(address, tuple):
         return "unknown"
-    host, port, *_ = address
+    host, port = address[0].removeprefix("::ffff:"), address[1]  # so a wildcard's socket reports IPv4
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
