@@ -5,6 +5,10 @@ image: assent
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []  # names of secrets
 
+# The name of the StatefulSet, and the beginning of all other names. Empty: RELEASE-assent.
+# Never change it later: another name is another cluster, with new keys and volumes.
+fullnameOverride: ""
+
 # The number of nodes: 1, 3, 5, 7 or 9. A change restarts no node.
 voters: 3
 
@@ -24,7 +28,8 @@ storage:
 resources:
   requests: {cpu: 500m, memory: 512Mi}
 
-# How the nodes are kept apart: required, preferred or none.
+# How the nodes are kept apart: required, preferred or none. With required, a pod waits rather than share a
+# machine, and it takes at least three zones, over which the nodes are spread evenly.
 spread:
   machines: preferred
   zones: preferred
@@ -34,6 +39,21 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# Its fields replace those of the chart, which has 10001 as runAsUser, runAsGroup and fsGroup. "" removes a field.
+podSecurityContext: {}
+
+# Its nodeAffinity holds for all pods. Its other rules hold for the nodes, beside those of `spread`.
+affinity: {}
+
+# For the pods of the two Jobs alone, such as to keep a sidecar out that would never end.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
+
+# For all pods but those of the Jobs, in the form that a pod has.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Of the nodes and the archiver: an existing account, such as one whose role may use the archive's bucket.
 serviceAccountName: ""
@@ -42,6 +62,13 @@ serviceAccountName: ""
 service:
   type: ClusterIP
   annotations: {}
+  ipFamilyPolicy: ""  # empty: PreferDualStack, but a LoadBalancer has one family
+
+# Who may connect to the nodes, besides the chart's own pods. Both lists are written as a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: false
+  clients: []  # at the ports 7001, 7201 and 2379. Empty: all pods of the namespace
+  metrics: []  # at the port 7301. Empty: nobody
 
 # The port 2379 for clients of etcd. It needs tlsSecret or insecure.
 etcd:

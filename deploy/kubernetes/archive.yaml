@@ -7,7 +7,7 @@
 # of this cluster. Add --from-literal=ASSENT_ENCRYPTION_KEY=/encryption/encryption.key above, and run:
 #   kubectl create secret generic assent-encryption --from-file=encryption.key
 #
-# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
+# `make manifests` has made this file from the chart in deploy/helm (40b17c466687).
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -20,17 +20,19 @@ spec:
     matchLabels: {app: assent-archive}
   template:
     metadata:
-      labels: {app: assent-archive}
+      labels:
+        app: assent-archive
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false  # they would look like settings
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
       - name: archive
         image: "assent"
@@ -47,7 +49,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - name: ASSENT_ENDPOINTS
           value: tcp://assent-0.assent.$(NAMESPACE).svc:7001,tcp://assent-1.assent.$(NAMESPACE).svc:7001,tcp://assent-2.assent.$(NAMESPACE).svc:7001
-        - {name: ASSENT_KEYS, value: /keys/root.key}
+        - {name: ASSENT_KEYS, value: /keys/backup.key}
         - {name: TMPDIR, value: /scratch}  # each base backup passes through a file there
         resources:
           requests:
@@ -61,6 +63,9 @@ spec:
       - name: scratch
         emptyDir: {}
       - name: keys
-        secret: {secretName: "assent-keys", defaultMode: 0440}
+        secret:
+          secretName: assent-backup
+          items: [{key: backup.key, path: backup.key}]
+          defaultMode: 0440
       - name: encryption
         secret: {secretName: "assent-encryption", defaultMode: 0440, optional: true}

@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
+# `make manifests` has made this file from the chart in deploy/helm (40b17c466687).
 ---
 apiVersion: v1
 kind: Service
@@ -24,6 +24,7 @@ metadata:
   labels: {app: assent-client}
 spec:
   type: ClusterIP
+  ipFamilyPolicy: PreferDualStack
   selector: {app: assent}
   ports:
   - {name: client, port: 7001}
@@ -34,6 +35,7 @@ metadata:
   name: assent
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow  # without a leader no pod is ready, and each would block a drain
   selector:
     matchLabels: {app: assent}
 ---
@@ -52,7 +54,7 @@ kind: StatefulSet
 metadata:
   name: assent
   annotations:
-    assent/pod-digest: "5c090f9c0141a869"
+    assent/pod-digest: "0a02d5d6da599516"
 spec:
   serviceName: assent
   replicas: 3
@@ -62,28 +64,34 @@ spec:
     matchLabels: {app: assent}
   template:
     metadata:
-      labels: {app: assent}
+      labels:
+        app: assent
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false  # they would look like settings
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      topologySpreadConstraints:
-      - maxSkew: 1
-        topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: ScheduleAnyway
-        labelSelector:
-          matchLabels: {app: assent}
-      - maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
-        labelSelector:
-          matchLabels: {app: assent}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: assent
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: assent
+              topologyKey: topology.kubernetes.io/zone
+            weight: 25
       containers:
       - name: node
         image: "assent"
@@ -144,7 +152,9 @@ spec:
       - name: tmp
         emptyDir: {}
   volumeClaimTemplates:
-  - metadata:
+  - apiVersion: v1  # Kubernetes adds these two, and Argo CD would see a difference for good
+    kind: PersistentVolumeClaim
+    metadata:
       name: data
     spec:
       accessModes: [ReadWriteOnce]
@@ -164,6 +174,7 @@ rules:
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [assent]}
 - {apiGroups: [""], resources: [pods], verbs: [list]}
 - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["assent-keys"]}
+- {apiGroups: [""], resources: [secrets], verbs: [get, patch], resourceNames: ["assent-backup"]}
 - {apiGroups: [""], resources: [secrets], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -172,7 +183,8 @@ metadata:
   name: assent-jobs
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: assent-jobs}
 subjects:
-- {kind: ServiceAccount, name: assent-jobs}
+- kind: ServiceAccount
+  name: assent-jobs
 ---
 apiVersion: batch/v1
 kind: Job
@@ -183,18 +195,20 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     metadata:
-      labels: {app: assent-finish}
+      labels:
+        app: assent-finish
     spec:
       restartPolicy: Never
       serviceAccountName: assent-jobs
       enableServiceLinks: false  # they would look like settings
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
       - name: finish
         image: "assent"
@@ -209,6 +223,7 @@ spec:
         - assent
         - --voters=3
         - --secret=assent-keys
+        - --backup-secret=assent-backup
         env:
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
@@ -232,18 +247,20 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     metadata:
-      labels: {app: assent-prepare}
+      labels:
+        app: assent-prepare
     spec:
       restartPolicy: Never
       serviceAccountName: assent-jobs
       enableServiceLinks: false  # they would look like settings
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
       - name: prepare
         image: "assent"
@@ -258,7 +275,8 @@ spec:
         - assent
         - --voters=3
         - --secret=assent-keys
-        - --pod-digest=5c090f9c0141a869
+        - --backup-secret=assent-backup
+        - --pod-digest=0a02d5d6da599516
         - --make-secret
         env:
         - name: NAMESPACE

@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (e01ebe12f791).
+# `make manifests` has made this file from the chart in deploy/helm (40b17c466687).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -24,17 +24,19 @@ spec:
     matchLabels: {app: assent-backup}
   template:
     metadata:
-      labels: {app: assent-backup}
+      labels:
+        app: assent-backup
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false  # they would look like settings
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
       - name: backup
         image: "assent"
@@ -49,7 +51,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - name: ASSENT_ENDPOINTS
           value: tcp://assent-0.assent.$(NAMESPACE).svc:7001,tcp://assent-1.assent.$(NAMESPACE).svc:7001,tcp://assent-2.assent.$(NAMESPACE).svc:7001
-        - {name: ASSENT_KEYS, value: /keys/root.key}
+        - {name: ASSENT_KEYS, value: /keys/backup.key}
         - {name: TMPDIR, value: /backup}  # there each backup is restored on trial
         resources:
           requests:
@@ -62,4 +64,7 @@ spec:
       - name: backup
         persistentVolumeClaim: {claimName: assent-backup}
       - name: keys
-        secret: {secretName: "assent-keys", defaultMode: 0440}
+        secret:
+          secretName: assent-backup
+          items: [{key: backup.key, path: backup.key}]
+          defaultMode: 0440

@@ -11,7 +11,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from tests.chart import kubernetes_stories
+from tests.chart import kubernetes_stories, placing_stories, platform_stories
 from tests.chart.control_plane import ControlPlane
 from tests.chart.engine import Engine
 from tests.chart.installation import Installation
@@ -20,10 +20,13 @@ from tests.etcd.steps import play
 
 STORIES = {
     "values": kubernetes_stories.values,
+    "platforms": platform_stories.platforms,
+    "places": placing_stories.places,
     "first": kubernetes_stories.first,
     "life": kubernetes_stories.Life,
     "small": kubernetes_stories.small,
     "moment": kubernetes_stories.moment,
+    "upgrade": kubernetes_stories.From04,
     "old-to-helm": kubernetes_stories.old_to_helm,
     "old-to-plain": kubernetes_stories.old_to_plain,
     "plain": kubernetes_stories.plain,

@@ -43,13 +43,20 @@ class ControlPlane:
             "kube-controller-manager", *shared, "--controllers=*,-nodelifecycle",
             "--pvclaimbinder-sync-period=1s", f"--root-ca-file={self.authority}",
         )  # fmt: skip
-        self._start("kube-scheduler", *shared)
+        # The scheduler can miss that a claim got its volume, and would look again only after five minutes.
+        self._start("kube-scheduler", *shared, "--pod-max-in-unschedulable-pods-duration=10s")
         for machine, zone in ZONES.items():
-            labels = {"kubernetes.io/hostname": machine, "topology.kubernetes.io/zone": zone}
-            status = {"allocatable": {"cpu": "8", "memory": "32Gi", "pods": "110"}}
-            self.call(
-                "POST", "/api/v1/nodes", {"metadata": {"name": machine, "labels": labels}, "status": status}
-            )
+            self.add_machine(machine, zone)
+
+    def add_machine(self, name, zone, cores=8, pool=""):
+        """A machine of a pool takes only the pods that ask for that pool."""
+        labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone, "pool": pool}
+        machine = {
+            "metadata": {"name": name, "labels": {label: text for label, text in labels.items() if text}},
+            "spec": {"taints": [{"key": "pool", "effect": "NoSchedule"}] if pool else []},
+            "status": {"allocatable": {"cpu": str(cores), "memory": f"{4 * cores}Gi", "pods": "110"}},
+        }
+        self.call("POST", "/api/v1/nodes", machine)
 
     def _start(self, program, *words):
         with (self._logs / f"{program}.log").open("ab") as log:

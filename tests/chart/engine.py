@@ -46,6 +46,8 @@ class Image:
         source = directory / "source"
         source.mkdir(parents=True)
         parts = [*PACKAGES, DOCKERFILE]
+        if commit:  # until 0.4, the package assentd was a module
+            parts[parts.index("assentd")] = "assentd.py"
         packing = ["git", "archive", commit, *parts] if commit else ["tar", "c", *parts]
         packed = subprocess.run(packing, cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "x"], cwd=source, input=packed, check=True)

@@ -19,6 +19,7 @@ from tests.chart.installation import PAGE, example
 from tests.project.tree import ROOT
 
 RELEASE_0_3 = "93b8ddf7"
+RELEASE_0_4 = "4855bba3"
 UPGRADE = "helm upgrade assent deploy/helm --reuse-values"
 PATIENT = "--dial-timeout 60s --command-timeout 60s"  # a first login takes long on a busy machine
 ARCHIVE, MOMENT = f"s3://{BUCKET}/assent", f"s3://{BUCKET}/moment.backup"
@@ -39,8 +40,13 @@ WRONG_VALUES = {
     "settings.election_timeout_ms=100": "three times",
     "web.proxyNetworks={10.244/16}": "no network",
     "web.proxyNetworks={10.244.0.5/16}": "its first address",
-    "backups.every=1h30m": "every",
+    "backups.every=1.5h": "every",
     "archive.address=/archive": "address",
+    "podLabels.app=mine": "the label app",
+    "jobs.podLabels.app=mine": "the label app",
+    "fullnameOverride=Blue": "fullnameOverride",
+    "affinity.nodeAfinity.a=b": "nodeAfinity",
+    "networkPolicy.enabled=true,prometheus.monitor=true": "networkPolicy.metrics",
 }
 
 
@@ -248,7 +254,7 @@ class Life:
         own.await_voters(3)
         assert not set(uids) & set(own.uids())
         assert own.get("secrets assent-keys assent-user-shop assent-user-root") == keys
-        assert self._users() == ["ann", "later", "root", "shop"]
+        assert self._users() == ["ann", "chart_backup", "later", "root", "shop"]
         return own.check_writes()
 
     def _users(self):
@@ -305,7 +311,7 @@ class Life:
             f"{len(lost)} of {len(before)} writes are lost"
         )
         own.run(UPGRADE)
-        assert self._users() == ["ann", "later", "root", "shop"]
+        assert self._users() == ["ann", "chart_backup", "later", "root", "shop"]
         own.await_doctor()  # which also waits for the archive of the new cluster
         seconds = max(lost.values()) - min(lost.values()) if lost else 0
         return (
@@ -359,7 +365,9 @@ def moment(own):
     given = f"--set archive.address={ARCHIVE},archive.secret=bucket,users.shop.write={{/shop}}"
 
     def the_storage_grows_without_a_restart():
-        own.run(f"helm install assent deploy/helm {given}")
+        own.run(
+            f"helm install assent deploy/helm {given} --wait"
+        )  # the last Job runs when all pods are ready
         own.await_voters(3)
         uids = own.uids()
         own.run("kubectl delete statefulset assent --cascade=orphan")
@@ -367,6 +375,13 @@ def moment(own):
         own.await_voters(3)
         assert own.uids() == uids
         return "for new volumes"
+
+    def the_restart_of_the_notes_forbids_an_empty_start():
+        export_moment(own, own.assent("put /state first").split()[1])
+        own.run(re.search(r"kubectl .* rollout restart .*", own.run("helm get notes assent --revision 1"))[0])
+        own.await_voters(3)
+        own.await_doctor()
+        return "and ends the alarm"
 
     def an_earlier_moment_is_restored():
         export_moment(own, own.assent("put /state good").split()[1])
@@ -383,7 +398,101 @@ def moment(own):
 
     with bucket(own, "bucket"):
         yield the_storage_grows_without_a_restart
+        yield the_restart_of_the_notes_forbids_an_empty_start
         yield an_earlier_moment_is_restored
+
+
+class From04:
+    """Chart and image of 0.4 with keys of the operator, then the upgrade, a rotation and a restore."""
+
+    def __init__(self, own):
+        self.own, self._keys = own, own.engine.user_folder / own.namespace
+
+    def __iter__(self):
+        with bucket(self.own, "bucket"):
+            yield self.an_upgrade_reuses_the_values
+            yield self.each_pod_has_only_its_key
+            yield self.backups_go_on_through_a_rotation
+            yield self.and_after_a_restore_from_before_their_user
+
+    def an_upgrade_reuses_the_values(self):
+        own, old = self.own, self.own.engine.directory / "images/0.4"
+        own.engine.images["assent:0.4"] = Image(old, RELEASE_0_4)
+        subprocess.run(
+            f"git archive {RELEASE_0_4} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
+        )
+        own.engine.on_own_machine(f"mkdir {self._keys} && cd {self._keys} && assent keys new")
+        own.run(f"kubectl create secret generic own --from-file={self._keys}")
+        own.run(
+            f"helm install assent {old}/deploy/helm --set image=assent:0.4,existingSecret=own "
+            f"--set archive.address={ARCHIVE},archive.secret=bucket,backups.enabled=true,backups.every=20s "
+            "--set web.enabled=true,web.host=example.com,web.proxyNetworks={10.244.0.0/16} "
+            "--set users.shop.write={/shop},spread.machines=required"
+        )
+        own.start_writer(writer_pod(), "assent:0.4")
+        own.await_voters(3)
+        export_moment(own, own.assent("put /state old").split()[1])
+        own.run(f"{UPGRADE} --set image=assent --wait")
+        own.await_voters(3)
+        own.await_doctor()
+        written = own.check_writes()
+        own.run("kubectl delete pod writer --wait=false")
+        return written
+
+    def each_pod_has_only_its_key(self):
+        for name, file in (("web", "root.key"), ("archive", "backup.key"), ("backup", "backup.key")):
+            assert self.own.pod(f"assent-{name}").container.run(["ls", "/keys"]).stdout.split() == [file]
+        done = self.own.pod("assent-archive").container.run(["assent", "put", "/a", "b"])
+        assert done.returncode and "chart_backup" in done.stderr, done.stderr
+        return self._await_backups()
+
+    def _await_backups(self):
+        own, backup = self.own, self.own.pod("assent-backup")
+        revision = own.assent("put /probe now").split()[1]
+        archiver = own.pod("assent-archive").container
+        export = ["assent", "snapshot", "export", ARCHIVE, f"/scratch/{revision}", "--rev", revision]
+        wait_long_for(f"revision {revision} in the archive", lambda: archiver.run(export).returncode == 0)
+        wait_long_for(
+            f"a backup of revision {revision}", lambda: f"revision {revision}" in backup.log.read_text()
+        )
+        return "both kinds of backups go on"
+
+    def _renew_secrets(self):
+        for name in ("0", "1", "2", "web", "archive", "backup"):
+            self.own.pod(f"assent-{name}").renew_secrets()
+
+    def backups_go_on_through_a_rotation(self):
+        own, uids = self.own, self.own.uids()
+        logs = [own.pod(f"assent-{number}").log for number in range(3)]
+        store = (
+            example(PAGE, "--dry-run=client")
+            .replace("assent-keys", "own")
+            .replace("=cluster.key", f"={self._keys}/cluster.key")
+        )
+        make, _, apply = store.replace("=root.key", f"={self._keys}/root.key").splitlines()[0].partition("|")
+        for step in (1, 2, 3):
+            own.engine.on_own_machine(f"cd {self._keys} && assent keys rotate cluster.key root.key")
+            own.run(apply, own.run(make))
+            self._renew_secrets()
+            wait_long_for(
+                "keys_changed",
+                lambda step=step: all(log.read_text().count("keys_changed") >= step for log in logs),
+            )
+            own.run(UPGRADE)
+            self._renew_secrets()
+        assert own.uids() == uids
+        return self._await_backups()
+
+    def and_after_a_restore_from_before_their_user(self):
+        own = self.own
+        own.run("helm uninstall assent --wait --keep-history")
+        own.run("kubectl delete pvc --selector app=assent")
+        values = own.run("helm get values assent --output json")
+        own.run(f"helm install assent deploy/helm --replace --values - --set restoreFrom={MOMENT}", values)
+        own.await_voters(3)
+        assert own.assent("get /state") == "old\n"
+        self._renew_secrets()
+        return self._await_backups()
 
 
 def _from_0_3(own, commands):

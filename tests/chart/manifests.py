@@ -20,7 +20,7 @@ FILES = {
     "assent.yaml": (
         "Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.",
         ("services", "nodes", "jobs"),
-        "archive.secret=assent-archive",
+        "archive.secret=assent-archive,backups.enabled=true",  # so the Jobs make the key of the other two
     ),
     "archive.yaml": (
         """The continuous backup of the nodes of assent.yaml, to object storage. Make its secret first. With
@@ -57,6 +57,7 @@ def rendered(helm, file):
     # Without Helm, hooks are ordinary objects.
     text = re.sub(r"(?m)^(# Source: .*| +helm\.sh/hook.*|)\n", "", text)
     text = re.sub(r"(?m)^  annotations:.*\n(?!    )", "", text)
+    text = re.sub(r"(?m)^  namespace: .*\n", "", text)  # the files fit every namespace
     return "".join(f"# {line}\n" for line in about.splitlines()) + f"#\n{origin()}\n{text}"
 
 

@@ -192,6 +192,11 @@ class Pod:
                     value = expanded(each.get("value", ""), found)
                 case {"fieldRef": {"fieldPath": path}}:
                     value = self._described["metadata"][path.removeprefix("metadata.")]
+                case {"secretKeyRef": source}:
+                    data = self._data("secrets", source["name"], source["optional"])
+                    if source["key"] not in data:
+                        continue
+                    value = data[source["key"]].decode()
                 case source:
                     source = source["configMapKeyRef"]
                     value = self._data("configmaps", source["name"])[source["key"]].decode()
@@ -201,7 +206,13 @@ class Pod:
     def _files(self, volume):
         """Returns None for a volume that the pod fills itself."""
         if secret := volume.get("secret"):
-            return self._data("secrets", secret["secretName"], secret.get("optional"))
+            data = self._data("secrets", secret["secretName"], secret.get("optional"))
+            paths = {each["key"]: each["path"] for each in secret.get("items", ())} or {
+                key: key for key in data
+            }
+            if paths.keys() - data.keys():
+                raise Missing
+            return {path: data[key] for key, path in paths.items()}
         if "projected" in volume:  # the admission of service accounts has added it
             path = f"{self._objects}/serviceaccounts/{self._spec['serviceAccountName']}/token"
             token = self._plane.call("POST", path, {"spec": {}})
@@ -220,15 +231,27 @@ class Pod:
             folder = self._engine.directory / "volumes" / claim["spec"]["volumeName"]
         else:
             folder = self._engine.new_volume(f"{self.uid}.{volume['name']}")
-        for name, content in (files or {}).items():
-            (folder / "..data").mkdir(exist_ok=True)
-            (folder / "..data" / name).write_bytes(content)
-            (folder / "..data" / name).chmod(volume.get("secret", {}).get("defaultMode", 0o644) | 0o440)
-            shutil.chown(folder / "..data" / name, 0, group)
-            os.symlink(f"..data/{name}", folder / name)
+        self._write(folder, volume, files or {})
         shutil.chown(folder, 0, group)
         folder.chmod(0o2775)
         return folder
+
+    def _write(self, folder, volume, files):
+        for name, content in files.items():
+            (folder / "..data").mkdir(exist_ok=True)
+            (next_file := folder / "..next").write_bytes(content)
+            next_file.chmod(volume.get("secret", {}).get("defaultMode", 0o644) | 0o440)
+            shutil.chown(next_file, 0, self._spec["securityContext"]["fsGroup"])
+            next_file.rename(folder / "..data" / name)
+            if not (folder / name).is_symlink():
+                os.symlink(f"..data/{name}", folder / name)
+
+    def renew_secrets(self):
+        """A kubelet does this by itself, within about a minute."""
+        for volume in self._spec["volumes"]:
+            if "secret" in volume:
+                folder = self._engine.directory / "volumes" / f"{self.uid}.{volume['name']}"
+                self._write(folder, volume, self._files(volume))
 
 
 def _now():

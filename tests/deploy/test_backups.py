@@ -61,7 +61,7 @@ def variables_of(container, places):
 def test_the_pod_of_kubernetes(key: Path, tmp_path: Path) -> None:
     _, deployment = yaml.safe_load_all(MANIFEST)
     [container] = deployment["spec"]["template"]["spec"]["containers"]
-    places = {"/keys/root.key": str(key), "/backup": str(tmp_path)}
+    places = {"/keys/backup.key": str(key), "/backup": str(tmp_path)}
     environment = variables_of(container, places)
     saves_a_backup([places.get(word, word) for word in container["args"]], environment, tmp_path)
 
@@ -85,6 +85,6 @@ def test_the_archiver_of_systemd(key, tmp_path):
 def test_the_archiver_of_kubernetes(key, tmp_path):
     deployment = yaml.safe_load((ROOT / "deploy/kubernetes/archive.yaml").read_text(encoding="utf-8"))
     [container] = deployment["spec"]["template"]["spec"]["containers"]
-    places = {"/keys/root.key": str(key), "/scratch": str(tmp_path), "$(ARCHIVE)": str(tmp_path)}
+    places = {"/keys/backup.key": str(key), "/scratch": str(tmp_path), "$(ARCHIVE)": str(tmp_path)}
     environment = variables_of(container, places)
     saves_an_archive([places.get(word, word) for word in container["args"]], environment, tmp_path)

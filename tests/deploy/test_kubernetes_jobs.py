@@ -18,6 +18,7 @@ from tests.harness.encrypted_cluster import KeyedCluster
 from tests.kvstore.http.served_site import CERTIFICATES
 
 USERS = {"shop": {"write": ["/shop"], "readPrefix": ["shared"]}}
+BACKUP = "--backup-secret=backup"
 
 
 @pytest.fixture
@@ -180,6 +181,87 @@ def test_root_gets_the_password_of_a_secret_and_a_user_that_exists_is_left_alone
     assert finish(users) == 0
     assert is_right("sesame", root.users.show("root").password) and not root.users.show("root").keys
     assert root.users.show("shop") == before and api.secrets.keys() == {"keys", "word"}
+
+
+def backup_keys(api, folder):
+    return read_client_keys(saved(api, "backup", "backup.key", folder))
+
+
+def public_keys_for_backups(root):
+    return [key.public_key for key in root.users.show("chart_backup").keys]
+
+
+@pytest.mark.full
+def test_the_key_for_backups_exists_before_the_pods_and_only_reads(api, root, tmp_path):
+    assert job("prepare", BACKUP) == 0
+    made = backup_keys(api, tmp_path)
+    api.failures = {"PATCH": [403]}
+    assert job("finish", BACKUP) == 1 and job("finish", BACKUP) == 0
+    assert backup_keys(api, tmp_path) == made
+    root.put("any", "1")
+    with Client(keys=made, timeout_seconds=60) as backup:
+        assert backup.get("any")
+        with pytest.raises(PermissionDenied):
+            backup.put("any", "2")
+
+
+@pytest.mark.full
+def test_an_empty_archive_is_allowed_only_from_an_installation_until_the_cluster_serves(api, root):
+    def allowed_after(step):
+        assert job(step, BACKUP) == 0
+        return api.secrets["backup"]["allow-empty-source"]
+
+    assert allowed_after("prepare") == b"true"
+    api.replicas = 1
+    assert allowed_after("prepare") == b"true"  # an upgrade mends an installation that has failed
+    assert allowed_after("finish") == b"false"
+    assert allowed_after("prepare") == b"false"  # no pod is ready, as after the loss of all volumes
+    api.replicas = 0
+    assert allowed_after("prepare") == b"true"
+
+
+@pytest.mark.full
+def test_a_running_cluster_knows_the_key_for_backups_before_its_pods_change(api, root, tmp_path):
+    api.replicas, api.ready = 1, [0]
+    assert job("prepare", BACKUP) == 0
+    assert public_keys_for_backups(root) == [backup_keys(api, tmp_path).pair.public]
+    assert api.secrets["backup"]["allow-empty-source"] == b"false"
+
+
+@pytest.mark.full
+def test_a_key_for_backups_that_was_removed_lost_or_damaged_is_replaced(api, root, tmp_path):
+    seen = []
+    for mishap in (
+        lambda: None,
+        lambda: root.users.remove("chart_backup"),  # also what a restore of an older backup does
+        lambda: api.secrets.pop("backup"),
+        lambda: api.secrets["backup"].update({"backup.key": b"damaged"}),
+    ):
+        mishap()
+        assert job("finish", BACKUP) == 0
+        public = backup_keys(api, tmp_path).pair.public
+        assert public not in seen and public_keys_for_backups(root) == [public]
+        seen.append(public)
+
+
+@pytest.mark.full
+def test_the_key_file_for_backups_follows_a_rotation(api, root, tmp_path):
+    assert job("finish", BACKUP) == 0
+    before = backup_keys(api, tmp_path)
+    files = [saved(api, "keys", name, tmp_path) for name in ("cluster.key", "root.key")]
+    assert cli.run(["keys", "rotate", *map(str, files)]) == 0
+    api.secrets["keys"] = {file.name: file.read_bytes() for file in files}
+    assert job("finish", BACKUP) == 0
+    after = backup_keys(api, tmp_path)
+    assert after.pair == before.pair and after.cluster_keys == read_cluster_keys(files[0]).known
+    assert after.cluster_keys != before.cluster_keys
+
+
+@pytest.mark.full
+def test_the_user_for_backups_does_not_make_a_new_cluster_look_old(api, root):
+    api.secrets["assent-user-shop"] = {"shop.key": b"of an earlier cluster"}
+    assert job("finish", BACKUP, f"--users={json.dumps(USERS)}") == 0
+    assert root.users.show("shop").keys
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from kvstore.cli import cli
+from kvstore.cli.admin.backup_secret import KEY_FILE
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.settings import SETTING_NAMES, VARIABLES, NodeSettings, load_settings
 from tests.chart import manifests
@@ -90,6 +91,45 @@ def test_the_schema_knows_each_value_and_no_other() -> None:
     compare(yaml.safe_load((manifests.CHART / "values.yaml").read_text(encoding="utf-8")), SCHEMA)
 
 
+def test_the_schema_requires_no_value_that_0_4_lacks() -> None:
+    """An upgrade with --reuse-values has the defaults of the chart that is installed."""
+    new = {"fullnameOverride", "podLabels", "podSecurityContext", "affinity", "jobs", "networkPolicy"}
+    new |= {"extraVolumes", "extraVolumeMounts"}
+    assert SCHEMA["properties"].keys() - set(SCHEMA["required"]) >= new
+
+
+@pytest.mark.parametrize("name", ["archive.yaml", "backup.yaml"])
+def test_a_pod_for_backups_has_only_the_key_that_the_jobs_make_for_it(name: str) -> None:
+    *_, deployment = yaml.safe_load_all((manifests.PLAIN / name).read_text(encoding="utf-8"))
+    pod = deployment["spec"]["template"]["spec"]
+    secrets = {each["secret"]["secretName"]: each["secret"] for each in pod["volumes"] if "secret" in each}
+    assert secrets.keys() <= {"assent-backup", "assent-encryption"}
+    assert secrets["assent-backup"]["items"] == [{"key": KEY_FILE, "path": KEY_FILE}]
+    assert environment_of(pod["containers"][0], name)["ASSENT_KEYS"] == f"/keys/{KEY_FILE}"
+
+
+def test_nodes_avoid_each_other_by_terms_that_need_no_zone() -> None:
+    pod = SET["spec"]["template"]["spec"]
+    machine, zone = pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    assert machine["podAffinityTerm"]["topologyKey"] == "kubernetes.io/hostname"
+    assert machine["weight"] > zone["weight"] and "topologySpreadConstraints" not in pod
+
+
+def test_pods_without_a_leader_block_no_drain() -> None:
+    assert NAMED["PodDisruptionBudget", "assent"]["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
+
+
+def test_each_object_of_the_chart_names_its_namespace_and_no_plain_one_does() -> None:
+    for file in (manifests.CHART / "templates").glob("*.yaml"):
+        text = file.read_text(encoding="utf-8")
+        assert len(re.findall(r"(?m)^kind:", text)) == len(
+            re.findall(r"\n  name: .*\n  namespace:", text)
+        ) - (
+            file.name == "jobs.yaml"  # the subject of its RoleBinding
+        )
+    assert not any("namespace" in each["metadata"] for each in OBJECTS)
+
+
 def test_each_setting_is_checked_by_the_schema_or_decided_by_the_chart() -> None:
     """A node ignores a variable that it does not know, so nothing else would notice a mistyped name."""
     schema = SCHEMA["properties"]["settings"]
@@ -157,7 +197,11 @@ def test_pods_find_each_other_before_they_are_ready() -> None:
 
 def test_what_kubernetes_cannot_change_is_as_in_the_manifest_of_0_3() -> None:
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
-    assert SET["spec"]["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+    added = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+    }  # Kubernetes adds these where they are missing
+    assert SET["spec"]["volumeClaimTemplates"] == [added | {"metadata": {"name": "data"}, "spec": claim}]
     assert SET["spec"]["selector"] == {"matchLabels": {"app": "assent"}}
     assert SET["spec"]["serviceName"] == "assent"
 
@@ -167,6 +211,7 @@ def test_a_job_runs_a_command_that_exists(job: str) -> None:
     [container] = NAMED["Job", job]["spec"]["template"]["spec"]["containers"]
     given = parse(container["args"])
     assert (given["name"], given["voters"], given["secret"]) == ("assent", 3, "assent-keys")
+    assert given["backup_secret"] == "assent-backup"
 
 
 def test_the_services_of_compose_are_one_cluster_at_ports_of_loopback() -> None:

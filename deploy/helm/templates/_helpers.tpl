@@ -1,14 +1,24 @@
+{{/*
+With --reuse-values, Helm takes the defaults of the installed chart. So each value that 0.4 lacks may be missing.
+*/}}
+
 {{/* The name of the StatefulSet, and the beginning of all others. Kubernetes appends up to 15 characters. */}}
 {{- define "assent.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-assent" .Release.Name) (contains "assent" .Release.Name) -}}
+{{- $name = .Values.fullnameOverride | default $name -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,47}$" $name) -}}
-{{- fail (printf "%s must begin with a letter, and have at most 48 of a-z, 0-9 and -. Choose another name for the release." $name) -}}
+{{- fail (printf "%s must begin with a letter, and have at most 48 of a-z, 0-9 and -. Choose another name for the release, or another fullnameOverride." $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end }}
 
 {{- define "assent.keysSecret" -}}
 {{- .Values.existingSecret | default (printf "%s-keys" (include "assent.name" .)) -}}
+{{- end }}
+
+{{/* The Jobs keep this secret. It is empty if no pod makes backups. */}}
+{{- define "assent.backupSecret" -}}
+{{- if or .Values.archive.address .Values.backups.enabled }}{{ include "assent.name" . }}-backup{{ end -}}
 {{- end }}
 
 {{- define "assent.restoreFrom" -}}
@@ -33,25 +43,47 @@
 {{ include "assent.namespace" . }}
 - name: ASSENT_ENDPOINTS
   value: {{ include "assent.endpoints" . }}
-- {name: ASSENT_KEYS, value: /keys/root.key}
 {{- end }}
 
+{{/* Takes the chart's context, the label `app`, and further podLabels and podAnnotations. */}}
 {{- define "assent.podMetadata" -}}
-{{- with .Values.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
+{{- $values := (index . 0).Values -}}
+{{- $more := index . 2 | default dict -}}
+labels:
+  {{- mergeOverwrite (dict) ($values.podLabels | default dict) ($more.podLabels | default dict) (dict "app" (index . 1)) | toYaml | nindent 2 }}
+{{- with mergeOverwrite (dict) $values.podAnnotations ($more.podAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* "" removes a field. So does null, but some tools drop a null on its way to this template. */}}
+{{- define "assent.podSecurityContext" -}}
+{{- $fields := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- range $field, $value := .Values.podSecurityContext -}}
+{{- if or (kindIs "invalid" $value) (eq (toString $value) "") -}}
+{{- $_ := unset $fields $field -}}
+{{- else -}}
+{{- $_ := set $fields $field $value -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $fields -}}
+{{- end }}
+
+{{/* For all pods but the nodes. A rule that keeps nodes apart would leave no machine for a Job. */}}
+{{- define "assent.otherPod" -}}
+{{ include "assent.pod" . }}
+{{- with (.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity:
+    {{- toYaml . | nindent 4 }}
 {{- end }}
 {{- end }}
 
 {{- define "assent.pod" -}}
 enableServiceLinks: false  # they would look like settings
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+  {{- include "assent.podSecurityContext" . | nindent 2 }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
 {{- range . }}
@@ -80,9 +112,20 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{- define "assent.keysVolume" -}}
+{{- define "assent.backupKeyVolume" -}}
 - name: keys
-  secret: {secretName: {{ include "assent.keysSecret" . | quote }}, defaultMode: 0440}
+  secret:
+    secretName: {{ include "assent.backupSecret" . }}
+    items: [{key: backup.key, path: backup.key}]
+    defaultMode: 0440
+{{- end }}
+
+{{- define "assent.extraVolumes" -}}
+{{- with .Values.extraVolumes }}{{ toYaml . | nindent 6 }}{{ end -}}
+{{- end }}
+
+{{- define "assent.extraVolumeMounts" -}}
+{{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end -}}
 {{- end }}
 
 {{/* It is optional, so that a node starts without it. The archiver and a restore then say what is missing. */}}
@@ -138,6 +181,12 @@ securityContext:
 {{- $election := int (.Values.settings.election_timeout_ms | default 400) -}}
 {{- if lt $election (mul 3 $heartbeat) -}}
 {{- fail (printf "settings.election_timeout_ms is %d, and must be at least three times heartbeat_interval_ms, which is %d." $election $heartbeat) -}}
+{{- end -}}
+{{- if or (.Values.podLabels).app ((.Values.jobs).podLabels).app -}}
+{{- fail "podLabels cannot have the label app, because the chart finds its pods by it. Choose another label." -}}
+{{- end -}}
+{{- if and (.Values.networkPolicy).enabled .Values.prometheus.monitor (not (.Values.networkPolicy).metrics) -}}
+{{- fail "the NetworkPolicy would keep Prometheus out. Name its pods or its namespace in networkPolicy.metrics." -}}
 {{- end -}}
 {{- if hasKey .Values.users "root" -}}
 {{- fail "root is no first user: it has root.key, and with etcd.enabled a password." -}}

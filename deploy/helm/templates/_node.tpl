@@ -3,28 +3,58 @@
 {{- include "assent.nodePod" . | fromYaml | toJson | sha256sum | trunc 16 -}}
 {{- end }}
 
+{{/*
+The given affinity, and the terms that keep the nodes apart. A soft topologySpreadConstraint would not do: the
+scheduler gives no points to a machine that lacks its label. A shared machine weighs more than a shared zone.
+*/}}
+{{- define "assent.nodeAffinity" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $apart := $affinity.podAntiAffinity | default dict -}}
+{{- $nodes := dict "matchLabels" (dict "app" (include "assent.name" .)) -}}
+{{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes -}}
+{{- $zone := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $nodes -}}
+{{- $terms := dict "required" list "preferred" list -}}
+{{- if eq .Values.spread.machines "required" -}}
+{{- $_ := set $terms "required" (list $machine) -}}
+{{- else if eq .Values.spread.machines "preferred" -}}
+{{- $_ := set $terms "preferred" (list (dict "weight" 100 "podAffinityTerm" $machine)) -}}
+{{- end -}}
+{{- if eq .Values.spread.zones "preferred" -}}
+{{- $_ := set $terms "preferred" (append $terms.preferred (dict "weight" 25 "podAffinityTerm" $zone)) -}}
+{{- end -}}
+{{- range $wish, $own := $terms -}}
+{{- $field := printf "%sDuringSchedulingIgnoredDuringExecution" $wish -}}
+{{- with concat (get $apart $field | default list) $own -}}
+{{- $_ := set $affinity "podAntiAffinity" (set $apart $field .) -}}
+{{- end -}}
+{{- end -}}
+{{- with $affinity }}{{ toYaml . }}{{ end -}}
+{{- end }}
+
 {{- define "assent.nodePod" }}
 {{- $name := include "assent.name" . }}
 {{- $etcd := .Values.etcd }}
     metadata:
-      labels: {app: {{ $name }}}
-      {{- include "assent.podMetadata" . }}
+      {{- include "assent.podMetadata" (list . $name dict) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
       {{- include "assent.pod" . | nindent 6 }}
+      {{- with include "assent.nodeAffinity" . }}
+      affinity:
+        {{- . | nindent 8 }}
+      {{- end }}
+      {{- if eq .Values.spread.zones "required" }}
+      # Five nodes may share three zones. With fewer zones, each takes one node, so none gets a majority.
       topologySpreadConstraints:
-      {{- range $kind, $label := dict "machines" "kubernetes.io/hostname" "zones" "topology.kubernetes.io/zone" }}
-      {{- $wish := get $.Values.spread $kind }}
-      {{- if ne $wish "none" }}
       - maxSkew: 1
-        topologyKey: {{ $label }}
-        whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq $wish "required") }}
+        minDomains: 3
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: DoNotSchedule
         labelSelector:
           matchLabels: {app: {{ $name }}}
-      {{- end }}
       {{- end }}
       containers:
       - name: node
@@ -62,7 +92,13 @@
         {{- end }}
         {{- with include "assent.restoreFrom" . }}
         - {name: ASSENT_RESTORE_FROM, value: {{ quote . }}}
-        - {name: ASSENT_ALLOW_EMPTY_SOURCE, value: {{ not $.Values.restoreFrom | quote }}}
+        {{- if $.Values.restoreFrom }}
+        - {name: ASSENT_ALLOW_EMPTY_SOURCE, value: "false"}
+        {{- else }}
+        # The Jobs allow it from an installation until the cluster first serves.
+        - name: ASSENT_ALLOW_EMPTY_SOURCE
+          valueFrom: {secretKeyRef: {name: {{ include "assent.backupSecret" $ }}, key: allow-empty-source, optional: true}}
+        {{- end }}
         {{- end }}
         {{- if .Values.archive.encryptionSecret }}
         - {name: ASSENT_ENCRYPTION_KEY, value: /encryption/encryption.key}
@@ -103,8 +139,10 @@
         {{- if and $etcd.enabled $etcd.tlsSecret }}
         - {name: tls, mountPath: /tls, readOnly: true}
         {{- end }}
+        {{- include "assent.extraVolumeMounts" . }}
       volumes:
-      {{- include "assent.keysVolume" . | nindent 6 }}
+      - name: keys
+        secret: {secretName: {{ include "assent.keysSecret" . | quote }}, defaultMode: 0440}
       {{- include "assent.encryptionVolume" . | nindent 6 }}
       - name: tmp
         emptyDir: {}
@@ -116,4 +154,5 @@
       - name: data
         emptyDir: {}
       {{- end }}
+      {{- include "assent.extraVolumes" . }}
 {{- end }}

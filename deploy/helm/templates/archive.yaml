@@ -4,6 +4,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 spec:
   replicas: 1
@@ -11,14 +12,13 @@ spec:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
-      {{- include "assent.podMetadata" . }}
+      {{- include "assent.podMetadata" (list . $name dict) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      {{- include "assent.pod" . | nindent 6 }}
+      {{- include "assent.otherPod" . | nindent 6 }}
       containers:
       - name: archive
         {{- include "assent.container" . | nindent 8 }}
@@ -29,6 +29,7 @@ spec:
         {{- end }}
         env:
         {{- include "assent.clientVariables" . | nindent 8 }}
+        - {name: ASSENT_KEYS, value: /keys/backup.key}
         - {name: TMPDIR, value: /scratch}  # each base backup passes through a file there
         {{- if .Values.archive.encryptionSecret }}
         - {name: ASSENT_ENCRYPTION_KEY, value: /encryption/encryption.key}
@@ -39,9 +40,11 @@ spec:
         - {name: scratch, mountPath: /scratch}
         - {name: keys, mountPath: /keys, readOnly: true}
         - {name: encryption, mountPath: /encryption, readOnly: true}
+        {{- include "assent.extraVolumeMounts" . }}
       volumes:
       - name: scratch
         emptyDir: {}
-      {{- include "assent.keysVolume" . | nindent 6 }}
+      {{- include "assent.backupKeyVolume" . | nindent 6 }}
       {{- include "assent.encryptionVolume" . | nindent 6 }}
+      {{- include "assent.extraVolumes" . }}
 {{- end }}

@@ -3,7 +3,7 @@
 {{- if .Values.etcd.enabled }}
 {{- $_ := set $users "root" (dict "admin" true "password" true "passwordSecret" .Values.etcd.rootPasswordSecret) }}
 {{- end }}
-{{- $userSecrets := list }}
+{{- $userSecrets := list (include "assent.backupSecret" .) | compact }}
 {{- range $user, $_ := $users }}
 {{- $userSecrets = append $userSecrets (printf "%s-user-%s" $name $user) }}
 {{- end }}
@@ -17,12 +17,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}-jobs
+  namespace: {{ $.Release.Namespace | quote }}
   {{- include "assent.rightsOfJobs" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-jobs
+  namespace: {{ $.Release.Namespace | quote }}
   {{- include "assent.rightsOfJobs" . }}
 rules:
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}]}
@@ -39,16 +41,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-jobs
+  namespace: {{ $.Release.Namespace | quote }}
   {{- include "assent.rightsOfJobs" . }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-jobs}
 subjects:
-- {kind: ServiceAccount, name: {{ $name }}-jobs}
+- kind: ServiceAccount
+  name: {{ $name }}-jobs
+  namespace: {{ $.Release.Namespace | quote }}
 {{- range $step, $when := dict "prepare" "pre" "finish" "post" }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-{{ $step }}
+  namespace: {{ $.Release.Namespace | quote }}
   annotations:
     helm.sh/hook: {{ $when }}-install,{{ $when }}-upgrade,{{ $when }}-rollback
     helm.sh/hook-delete-policy: before-hook-creation
@@ -58,12 +64,11 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     metadata:
-      labels: {app: {{ $name }}-{{ $step }}}
-      {{- include "assent.podMetadata" $ }}
+      {{- include "assent.podMetadata" (list $ (printf "%s-%s" $name $step) $.Values.jobs) | nindent 6 }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}-jobs
-      {{- include "assent.pod" $ | nindent 6 }}
+      {{- include "assent.otherPod" $ | nindent 6 }}
       containers:
       - name: {{ $step }}
         {{- include "assent.container" $ | nindent 8 }}
@@ -73,6 +78,9 @@ spec:
         - {{ $name }}
         - --voters={{ $.Values.voters }}
         - --secret={{ include "assent.keysSecret" $ }}
+        {{- with include "assent.backupSecret" $ }}
+        - --backup-secret={{ . }}
+        {{- end }}
         {{- if eq $step "prepare" }}
         - --pod-digest={{ include "assent.podDigest" $ }}
         {{- if not $.Values.existingSecret }}

@@ -6,6 +6,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 data:
   founders: {{ range $number := until (int .Values.voters) }}{{ if $number }},{{ end }}{{ $name }}-{{ $number }}{{ end }}
@@ -14,8 +15,12 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version }}
+  unhealthyPodEvictionPolicy: AlwaysAllow  # without a leader no pod is ready, and each would block a drain
+  {{- end }}
   selector:
     matchLabels: {app: {{ $name }}}
 ---
@@ -23,6 +28,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   annotations:
     assent/pod-digest: {{ include "assent.podDigest" . | quote }}
 spec:
@@ -36,7 +42,9 @@ spec:
     {{- include "assent.nodePod" . }}
   {{- if .Values.storage.persistent }}
   volumeClaimTemplates:
-  - metadata:
+  - apiVersion: v1  # Kubernetes adds these two, and Argo CD would see a difference for good
+    kind: PersistentVolumeClaim
+    metadata:
       name: data
     spec:
       accessModes: [ReadWriteOnce]

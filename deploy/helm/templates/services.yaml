@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 spec:
   clusterIP: None
@@ -21,6 +22,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-client
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}-client}
   {{- with .Values.service.annotations }}
   annotations:
@@ -28,6 +30,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- /* Some load balancers give no address at all if they are asked for two families. */}}
+  {{- with .Values.service.ipFamilyPolicy | default (ternary "" "PreferDualStack" (eq .Values.service.type "LoadBalancer")) }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {app: {{ $name }}}
   ports:
   - {name: client, port: 7001}

@@ -6,6 +6,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 spec:
   replicas: 1
@@ -13,11 +14,10 @@ spec:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
-      {{- include "assent.podMetadata" . }}
+      {{- include "assent.podMetadata" (list . $name dict) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
-      {{- include "assent.pod" . | nindent 6 }}
+      {{- include "assent.otherPod" . | nindent 6 }}
       containers:
       - name: web
         {{- include "assent.container" . | nindent 8 }}
@@ -31,6 +31,7 @@ spec:
         {{- end }}
         env:
         {{- include "assent.clientVariables" . | nindent 8 }}
+        - {name: ASSENT_KEYS, value: /keys/root.key}  # only root may act for the users who log in
         ports:
         - {name: http, containerPort: 7301}
         readinessProbe:  # the page is needed most while the nodes are not ready
@@ -46,15 +47,23 @@ spec:
           {{- toYaml $web.resources | nindent 10 }}
         volumeMounts:
         - {name: keys, mountPath: /keys, readOnly: true}
+        {{- include "assent.extraVolumeMounts" . }}
       volumes:
-      {{- include "assent.keysVolume" . | nindent 6 }}
+      - name: keys
+        secret:
+          secretName: {{ include "assent.keysSecret" . | quote }}
+          items: [{key: root.key, path: root.key}]
+          defaultMode: 0440
+      {{- include "assent.extraVolumes" . }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: {{ $name }}}
   ports:
   - {name: http, port: 7301}
@@ -63,6 +72,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
   annotations:
     {{- /* The largest value takes 10 MiB as JSON, and nginx takes 1 MiB by default. */}}

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import click
 
 from kvstore.cli import Group, exit_codes
+from kvstore.cli.admin.backup_secret import BackupSecret
 from kvstore.cli.admin.first_users import FirstUser, make_first_users, parse_users
 from kvstore.cli.admin.keys import CLUSTER_FILE, ROOT_FILE
 from kvstore.cli.admin.kubernetes_api import Kubernetes, KubernetesUnavailable
@@ -45,6 +46,9 @@ def _shared_options(wait_seconds: int) -> Callable[[Callable[..., None]], Callab
         click.argument("name"),
         click.option("--voters", type=POSITIVE, required=True, help="The number of pods after the change."),
         click.option("--secret", required=True, help=f"The secret with {CLUSTER_FILE} and {ROOT_FILE}."),
+        click.option(
+            "--backup-secret", default="", help="The secret to keep for the pods that make backups."
+        ),
         click.option(
             "--wait",
             "wait_seconds",
@@ -84,6 +88,7 @@ def prepare(
     name: str,
     voters: int,
     secret: str,
+    backup_secret: str,
     wait_seconds: float,
     make_secret: bool,
     pod_digest: str,
@@ -99,13 +104,20 @@ def prepare(
     if make_secret:
         patiently(partial(_make_keys, api, secret, invocation.endpoints, ready))
     root = patiently(partial(_root_in, api, secret, invocation.endpoints))
+    backups = BackupSecret(api, backup_secret, root)
+    is_made = backup_secret and patiently(partial(backups.make, may_be_empty=not ready))
     if running is None:
+        if backup_secret:
+            patiently(backups.allow_empty_source)
         return
     pods = [f"{name}-{number}" for number in range(running["spec"]["replicas"])]
     if pod_digest and running["metadata"].get("annotations", {}).get(DIGEST) != pod_digest:
         _check_restart(pods[:voters], ready)
-    if len(pods) > voters:
-        with ClusterClients(root).client(root.endpoints, invocation.timeout_seconds) as client:
+    with ClusterClients(root).client(root.endpoints, invocation.timeout_seconds) as client:
+        if is_made and ready:  # the last Job may run only after all nodes have restarted
+            with suppress(AssentError, KubernetesUnavailable):
+                backups.admit(client)
+        if len(pods) > voters:
             _shrink(client, pods, voters, ready, wait_seconds)
 
 
@@ -120,12 +132,18 @@ def _users(_: click.Context, __: click.Parameter, text: str) -> list[FirstUser]:
 @click.option("--users", default="{}", callback=_users, metavar="JSON", help="The chart's value `users`.")
 @_shared_options(wait_seconds=900)
 def finish(
-    invocation: Invocation, name: str, voters: int, secret: str, wait_seconds: float, users: list[FirstUser]
+    invocation: Invocation,
+    name: str,
+    voters: int,
+    secret: str,
+    backup_secret: str,
+    wait_seconds: float,
+    users: list[FirstUser],
 ) -> None:
     """Finish a change of the pods.
 
     Waits until the cluster serves, and tells it the number of voters. Makes the first users that were never
-    made, and stores the key file of each in the secret NAME-user-USER.
+    made, and stores the key file of each in the secret NAME-user-USER. Lets the key for backups read.
     """
     api, patiently = Kubernetes(), partial(_patiently, wait_seconds)
     root = patiently(partial(_root_in, api, secret, invocation.endpoints, missing=NotYet))
@@ -134,6 +152,8 @@ def finish(
         click.echo(f"The cluster serves. Its number of voters is set to {voters}.")
         if users:
             patiently(partial(make_first_users, client, root, api, f"{name}-user-", users))
+        if backup_secret:  # last, because the first users know a new cluster by its lack of users
+            patiently(partial(BackupSecret(api, backup_secret, root).admit, client))
 
 
 def _patiently(wait_seconds: float, step: Callable[[], Result]) -> Result:
