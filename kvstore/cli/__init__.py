@@ -286,7 +286,9 @@ def run(arguments: Sequence[str] | None = None) -> int:
         code = cli.main(args=arguments, prog_name="assent", standalone_mode=False)
         return _written(code if isinstance(code, int) else 0)
     except click.ClickException as error:
-        error.show()
+        from kvstore.cli.output import show_error
+
+        show_error(error)
         return error.exit_code
     except (click.Abort, KeyboardInterrupt):
         return 130

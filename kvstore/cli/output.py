@@ -7,6 +7,7 @@ otherwise.
 
 from __future__ import annotations
 
+import io
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ import click
 
 from kvstore.cli import escapes
 from kvstore.errors import AssentError
+from kvstore.process import journal
 
 
 class OutputFailed(AssentError):
@@ -60,6 +62,22 @@ def write_lines(data: bytes) -> None:
 def say(message: str) -> None:
     """Writes one line to standard error. The message may have names and values in it."""
     click.echo(escapes.in_one_line(message), err=True)
+
+
+def warn(message: str) -> None:
+    """Says one line that the journal of systemd keeps as a warning."""
+    line = escapes.in_one_line(message)
+    click.echo(journal.marked(line, journal.WARNING) if journal.reads_standard_error() else line, err=True)
+
+
+def show_error(error: click.ClickException) -> None:
+    """Says why the command ends. The journal of systemd keeps that as an error."""
+    if not journal.reads_standard_error():
+        error.show()
+        return
+    shown = io.StringIO()
+    error.show(shown)
+    click.echo(journal.marked(shown.getvalue().rstrip("\n"), journal.ERROR), err=True)
 
 
 def write_raw(data: bytes) -> None:

@@ -1,7 +1,7 @@
 """Formats the log lines of a node: as text with key=value pairs, or as JSON.
 
-Knows the logging module and nothing else of the system. Callers write messages as key=value pairs; the JSON
-format splits them into fields again.
+Knows the logging module and the journal, and nothing else of the system. Callers write messages as key=value
+pairs; the JSON format splits them into fields again.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ import select
 import sys
 import time
 from typing import TextIO
+
+from kvstore.process import journal
 
 _PAIR = re.compile(r"(\w+)=(\"[^\"]*\"|\S+)")
 
@@ -65,6 +67,11 @@ class NonBlockingHandler(logging.StreamHandler[TextIO]):
     def __init__(self) -> None:
         super().__init__()
         self._dropped = 0
+        self._is_journal = journal.reads_standard_error()
+
+    def format(self, record: logging.LogRecord) -> str:
+        text = super().format(record)
+        return journal.marked(text, _priority(record.levelno)) if self._is_journal else text
 
     def emit(self, record: logging.LogRecord) -> None:
         if not _has_room(self.stream):
@@ -75,6 +82,7 @@ class NonBlockingHandler(logging.StreamHandler[TextIO]):
             fields = {
                 "name": "assent.log",
                 "levelname": "WARNING",
+                "levelno": logging.WARNING,
                 "msg": f"event=lines_dropped count={dropped}",
             }
             super().emit(logging.makeLogRecord(fields))
@@ -102,6 +110,14 @@ def configure(node: str, level: str, format_name: str) -> None:
     handler = NonBlockingHandler()
     handler.setFormatter(JsonFormatter(node) if format_name == "json" else KeyValueFormatter(node))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
+
+
+def _priority(level: int) -> int:
+    if level >= logging.ERROR:
+        return journal.ERROR
+    if level >= logging.WARNING:
+        return journal.WARNING
+    return journal.INFO if level >= logging.INFO else journal.DEBUG
 
 
 def _timestamp(record: logging.LogRecord) -> str:

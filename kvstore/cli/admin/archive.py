@@ -116,7 +116,7 @@ def replaying(place: Place) -> Iterator[tuple[Line, Progress]]:
 
 
 def warn(text: str) -> None:
-    output.say(f"assent: {text}")
+    output.warn(f"assent: {text}")
 
 
 def facts_of(moment: restore.Moment) -> dict[str, object]:

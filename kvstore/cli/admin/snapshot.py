@@ -183,8 +183,8 @@ def _repeat(take: Callable[[], None], every_seconds: int) -> int:
                 pause_seconds = min(FIRST_RETRY_SECONDS << failures, every_seconds)
                 failures += 1
                 next_at = time.monotonic() + pause_seconds
-                click.echo(f"assent: {exit_codes.message_of(error)}", err=True)
-                click.echo(f"assent: the next try is in {pause_seconds} s", err=True)
+                archive.warn(exit_codes.message_of(error))
+                archive.warn(f"the next try is in {pause_seconds} s")
             time.sleep(max(0.0, next_at - time.monotonic()))
     except KeyboardInterrupt:
         return code
