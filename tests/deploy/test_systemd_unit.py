@@ -53,6 +53,13 @@ def test_systemd_takes_every_line(tmp_path: Path) -> None:
     assert complaints(unit) != []
 
 
+def test_no_line_has_a_specifier_that_systemd_247_lacks() -> None:
+    """It drops such a line and starts the unit all the same, for example without its encryption key."""
+    for file in (*FILES.glob("*.service"), ROOT / "docs/deployment.md"):
+        settings = re.findall(r"^[A-Z]\w+=.*", file.read_text(encoding="utf-8"), re.MULTILINE)
+        assert not [line for line in settings if re.search("%[AdDMqyY]", line)], file
+
+
 def test_the_node_may_do_little_beside_its_work() -> None:
     assert not any("@resources" in value for value in values("SystemCallFilter")), "ZeroMQ would abort"
     assert values("DynamicUser") == ["yes"] and values("CapabilityBoundingSet") == [""]
@@ -80,3 +87,20 @@ def test_the_settings_fit_each_of_three_machines(tmp_path: Path) -> None:
     node = load_settings(flags, written)
     assert node.seeds == tuple(f"tcp://10.0.0.{number}:7101" for number in "123")
     assert (node.name, node.peer) == (socket.gethostname().partition(".")[0], "tcp://0.0.0.0:7101")
+    assert node.no_founding, "a reader with a cluster elsewhere would get an empty one"
+
+
+def test_the_settings_for_a_restore_allow_it_and_never_an_empty_cluster(tmp_path: Path) -> None:
+    written = {}
+    for file in values("EnvironmentFile"):
+        text = (FILES / Path(file).name).read_text(encoding="utf-8")
+        written.update(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
+    write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
+    node = load_settings({"data_dir": str(tmp_path / "data"), "keys": str(tmp_path / "cluster.key")}, written)
+    assert node.restore_from and not node.no_founding and not node.allow_empty_source
+
+
+def test_the_node_waits_for_the_real_place_of_its_data() -> None:
+    """systemd itself waits only for /var/lib/assent, which is a link."""
+    [mounts], [state] = values("RequiresMountsFor"), values("StateDirectory")
+    assert f"/var/lib/private/{state}" in mounts.split()

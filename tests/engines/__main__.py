@@ -8,9 +8,10 @@ import os
 import shutil
 import sys
 import traceback
+from functools import partial
 from pathlib import Path
 
-from tests.engines import docker_stories, memory_story
+from tests.engines import docker_stories, memory_story, roots, systemd_stories
 from tests.engines.lab import started
 from tests.etcd.steps import play
 
@@ -20,6 +21,11 @@ STORIES = {
     "compose": docker_stories.Compose,
     "last-release": docker_stories.from_the_last_release,
     "memory": memory_story.Memory,
+    **{
+        f"{name}-{version}": partial(story, root)
+        for version, root in (("247", roots.SYSTEMD_247), ("257", roots.SYSTEMD_257))
+        for name, story in systemd_stories.STORIES.items()
+    },
 }
 PROGRAMS = ("mmdebstrap", "micromamba", "unshare", "nsenter", "pivot_root", "ip", "git")
 

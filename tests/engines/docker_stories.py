@@ -118,7 +118,7 @@ class Image:
         shell.run(""". venv/bin/activate && cd "$(mktemp --directory)"
             assent keys new --endpoints tcp://10.1.0.1:7001 && ip address replace 10.1.0.1/32 dev lo
             install -D ~/assent/deploy/systemd/node.env /etc/assent/node.env
-            sed --in-place 's/^ASSENT_SEEDS=.*/ASSENT_SEEDS=10.1.0.1/' /etc/assent/node.env""")
+            sed --in-place '/^ASSENT_SEEDS/s/=.*/=10.1.0.1/; /^ASSENT_NO_FOUNDING/d' /etc/assent/node.env""")
         shell.run(block(PAGE, "--network host"))
         shell.run("assent --keys root.key --timeout 120 put /greeting hello")
         wait_for_health(shell, "assent")

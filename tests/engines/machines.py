@@ -8,7 +8,7 @@ from tests.engines.shell import Shell
 OPTIONS = f"""--detach --tty --network machines --env container=docker --stop-signal RTMIN+3 \
   --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt seccomp=unconfined --cgroupns private \
   --tmpfs /run --tmpfs /tmp:exec --volume /wheels:/wheels:ro --volume {REPOSITORY}:{REPOSITORY}:ro \
-  --volume ssh:$HOME/.ssh"""
+  --volume ssh:$HOME/.ssh --volume share:/mnt/backups"""
 # Newer versions of systemd need cgroups of version 2, whichever the engine uses.
 BOOT = """umount --recursive /sys/fs/cgroup && mount --types cgroup2 none /sys/fs/cgroup
   mount --make-rshared / && exec /sbin/init"""
