@@ -221,7 +221,8 @@ def test_a_value_is_downloaded_whole_and_exact(page, tmp_path):
         shown.call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
         text_of(shown, "[download]")
         shown.run("document.querySelector('[download]').click()")
-        wait_for((tmp_path / name).exists)
+        # Chromium first makes an empty file, and then renames the whole download to it.
+        wait_for(lambda file=tmp_path / name: file.exists() and file.stat().st_size)
         assert (tmp_path / name).read_bytes() == value
 
 
