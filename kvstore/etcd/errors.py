@@ -45,6 +45,10 @@ TOO_LARGE: Final = INVALID_ARGUMENT, "etcdserver: request is too large"
 KEY_NOT_FOUND: Final = INVALID_ARGUMENT, "etcdserver: key not found"
 UNFINISHED: Final = DEADLINE_EXCEEDED, "the rest of the request did not come"  # a text of our own
 TOO_MANY_REQUESTS: Final = RESOURCE_EXHAUSTED, "etcdserver: too many requests"
+NO_MEMORY: Final = (
+    RESOURCE_EXHAUSTED,
+    "etcdserver: too many requests: the memory has no room for this answer. Try again, or ask for fewer keys",
+)
 NO_SPACE: Final = RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
 CORRUPT: Final = DATA_LOSS, "etcdserver: corrupt cluster"
 COMPACTED: Final = OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import hashlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, nullcontext, suppress
@@ -21,14 +22,16 @@ from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.own_writes import OwnWrites
+from kvstore.etcd.pages import FLOOR_BYTES, PLENTY_BYTES, Pages
 from kvstore.etcd.password_checks import PasswordChecks
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
-from kvstore.etcd.turns import Turns
+from kvstore.etcd.turns import Share, Turns
 from kvstore.etcd.unread import LOOK_SECONDS, MAX_ANSWER_BYTES, Unread
 from kvstore.etcd.watch_counts import WatchCounts
+from kvstore.process.headroom import Headroom
 from kvstore.process.passwords import PasswordThreads
-from kvstore.protocol_codes import MAX_INTEGER, READ
+from kvstore.protocol_codes import MAX_INTEGER, MAX_RANGE_REPLY_BYTES, READ
 
 # The newest release of etcd whose calls and fields are all served. Programs refuse old servers by it, and
 # choose features: decision 0028 says which.
@@ -90,10 +93,14 @@ class Front:
         client.lowlevel.links.reads_near = True
         self.logins = Logins(client, needs_login=needs_login)
         self.contact = Contact(client)
-        self.turns = Turns(client)
+        self.headroom = Headroom(FLOOR_BYTES, gc.collect)  # cancelled calls leave cycles that hold pages
+        self.turns = Turns(client, self.headroom.admits)
         self.taps = Taps(client, self.contact)
         self.readers = Readers()
         self.unread = Unread()
+        self.pages = Pages(self.headroom, lambda: self.unread.answer_bytes.total())
+        client.lowlevel.watches.has_room = self.pages.has_room_for_history
+        self.hashing = asyncio.Lock()  # held while the whole store is read for a checksum
         self.lists = Lists()
         self.watch_counts = WatchCounts()
         self.passwords = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS))
@@ -151,9 +158,14 @@ class Front:
     async def _tidy(self) -> None:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            self.unread.look(self.client.lowlevel.watches)
+            self.unread.look(self.client.lowlevel.watches, self.has_plenty_of_memory)
             self.taps.sweep()
-            self.lists.sweep()
+            self.lists.sweep(self.has_plenty_of_memory)
+            self.pages.admit()
+            self.headroom.tidy()
+
+    def has_plenty_of_memory(self, more_bytes: int = 0) -> bool:
+        return self.headroom.has(PLENTY_BYTES + more_bytes)
 
     def limits(self) -> list[tuple[str, int, int, str, int]]:
         """For each limit of this front: its name, what is used, what may be, who holds most, and how much."""
@@ -334,6 +346,11 @@ class Front:
         """Like ask(), for a read that may wait behind other large ones: it has the client's whole deadline,
         as long as a leader is in reach."""
         share = self.turns.of(caller)
+        size_bytes = (not caller.pages_since and share.page_bytes) or MAX_RANGE_REPLY_BYTES
+        async with self.pages.room(size_bytes, caller.pages_since, caller.timeout_seconds):
+            return await self._read_page(share, call, caller)
+
+    async def _read_page(self, share: Share, call: Call, caller: Caller) -> assent.RangeResult:
         if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
             page: assent.RangeResult = await self.own_writes.ask(
                 share, call, caller.wait_seconds, share.page_bytes
@@ -343,7 +360,7 @@ class Front:
                 page = await share.ask(call, caller.timeout_seconds, share.page_bytes)
         if call.kind == READ:
             self.contact.confirm()
-        share.page_bytes = sum(map(len, map(_value_of, page.items))) + RECORD_BYTES * len(page.items)
+        share.page_bytes = sum(map(len, map(_value_of, page.items))) + RECORD_BYTES * (len(page.items) or 1)
         if share.page_bytes > PART_BYTES:
             await self.turns.give_way()
         return page

@@ -7,6 +7,7 @@ all.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain
 from operator import attrgetter
 from time import monotonic
@@ -71,7 +72,10 @@ class Lists:
         if question in self._kept:
             self._size_bytes -= self._kept.pop(question).size_bytes
 
-    def sweep(self) -> None:
+    def sweep(self, has_memory: Callable[[], bool] = lambda: True) -> None:
+        if self._kept and not has_memory():
+            self._kept.clear()
+            self._size_bytes = 0
         while self._kept:
             question, oldest = next(iter(self._kept.items()))
             if self._size_bytes <= MAX_BYTES and monotonic() < oldest.until:

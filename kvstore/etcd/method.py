@@ -30,6 +30,7 @@ class Caller:
     user_name: str = ""  # empty if nobody has to log in
     password_hash: bytes = b""  # that its token was checked with; empty if it has none
     guard: asyncio.Timeout | None = None  # ends a stream that requires a leader: see Contact
+    pages_since: float = 0.0  # when it asked for a second page; 0: it has not
 
     @property
     def wait_seconds(self) -> float | None:

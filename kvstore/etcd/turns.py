@@ -24,6 +24,7 @@ from kvstore.protocol_codes import WRITE
 
 # Windows are counted in units: one for each call, and one for this many bytes of its request or answer.
 UNIT_BYTES: Final = 16 << 10
+LARGE_BYTES: Final = 64 << 10
 WINDOW_ALONE: Final = 2048
 WINDOW_SHARED: Final = 64
 MOMENT_SECONDS: Final = 0.05
@@ -40,7 +41,11 @@ Callback = Callable[[Call], None]
 class Turns:
     """Owned by the front."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(
+        self, client: AsyncClient, has_memory: Callable[[int], bool] = lambda size_bytes: True
+    ) -> None:
+        """`has_memory` tells whether a large answer of a read may be kept. If not, it is read again later."""
+        self.has_memory = has_memory
         self.send = client.lowlevel.submit
         self.timeout_seconds = client.lowlevel.timeout_seconds
         self.callers = Callers(client)
@@ -136,6 +141,9 @@ class Share:
     def _on_end(self, call: Call) -> None:
         callback, token, units = call.token
         self._units -= units
+        is_large = type(call.value) is bytes and len(call.value) >= LARGE_BYTES and call.kind != WRITE
+        if is_large and not self._turns.has_memory(len(call.value)):
+            call.value, call.error = None, Overloaded("the memory has no room for the answer")
         if call.error is None:
             self._answered += 1
             self._pause_seconds = FIRST_PAUSE_SECONDS

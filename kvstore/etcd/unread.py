@@ -2,14 +2,14 @@
 
 Each watch and each connection has a bound of its own, but there may be thousands. Whoever holds most gives
 way first. Dropped events are read from the history later, and a client whose connection is ended makes a new
-one.
+one. While the memory is short, both happen much sooner.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Final, Protocol
 
@@ -23,6 +23,7 @@ MAX_EVENT_BYTES: Final = 32 << 20  # in the queues of watches that lag
 MAX_ANSWER_BYTES: Final = 128 << 20  # beyond this, connections are ended that take nothing
 STUCK_LOOKS: Final = 20
 MAX_MOVING_BYTES: Final = 512 << 20  # and beyond this, also those that are slow
+SHORT_BYTES: Final = 4 << 20  # of events and answers, while the memory is short
 
 
 class Reader(Protocol):
@@ -47,24 +48,20 @@ class Unread:
         self.answer_bytes: Counter[str] = Counter()  # by holder, at the last look
         self._queued: dict[Watch, int] = {}  # the watches with a queue at the last look, and where it ended
 
-    def look(self, watches: Watches) -> None:
-        self._rewind_watches(watches)
-        self._end_connections()
+    def look(self, watches: Watches, has_memory: Callable[[], bool]) -> None:
+        lagging = self._lagging(watches)
+        event_bytes = sum(map(_bytes_of, lagging))
+        is_short = event_bytes + self.answer_bytes.total() > SHORT_BYTES and not has_memory()
+        _rewind(watches, lagging, event_bytes - (SHORT_BYTES if is_short else MAX_EVENT_BYTES))
+        self._end_connections(0 if is_short else MAX_ANSWER_BYTES)
 
-    def _rewind_watches(self, watches: Watches) -> None:
+    def _lagging(self, watches: Watches) -> list[Watch]:
         """Watches that keep up do not count: those of one range share their batches."""
         before = self._queued
         self._queued = {watch: watch.next_revision for watch in filter(_queue_of, watches.active())}
-        lagging = [watch for watch in self._queued if watch.queue[0].revision < before.get(watch, 0)]
-        excess_bytes = sum(map(_bytes_of, lagging)) - MAX_EVENT_BYTES
-        for watch in sorted(lagging, key=_bytes_of, reverse=True) if excess_bytes > 0 else ():
-            excess_bytes -= watch.queued_bytes
-            watches.rewind(watch)
-            excess_bytes += watch.queued_bytes
-            if excess_bytes <= 0:
-                break
+        return [watch for watch in self._queued if watch.queue[0].revision < before.get(watch, 0)]
 
-    def _end_connections(self) -> None:
+    def _end_connections(self, stuck_bytes: int) -> None:
         unread = {reader: reader.unread_bytes() for reader in filter(_is_backed_up, self.readers)}
         held = self.answer_bytes = Counter()
         for reader, size_bytes in unread.items():
@@ -72,13 +69,22 @@ class Unread:
             reader.stuck_looks += 1
         total_bytes = held.total()
         for reader in sorted(unread, key=lambda each: (held[each.holder], unread[each]), reverse=True):
-            if total_bytes > (MAX_ANSWER_BYTES if reader.stuck_looks > STUCK_LOOKS else MAX_MOVING_BYTES):
+            if total_bytes > (stuck_bytes if reader.stuck_looks > STUCK_LOOKS else MAX_MOVING_BYTES):
                 told = reader.holder, unread[reader], total_bytes
                 log.warning(
                     "event=unread_dropped caller=%r bytes=%d of_all=%d its connection is ended", *told
                 )
                 total_bytes -= unread[reader]
                 reader.abort()
+
+
+def _rewind(watches: Watches, lagging: list[Watch], excess_bytes: int) -> None:
+    for watch in sorted(lagging, key=_bytes_of, reverse=True) if excess_bytes > 0 else ():
+        excess_bytes -= watch.queued_bytes
+        watches.rewind(watch)
+        excess_bytes += watch.queued_bytes
+        if excess_bytes <= 0:
+            break
 
 
 _queue_of, _bytes_of, _is_backed_up = map(attrgetter, ("queue", "queued_bytes", "is_backed_up"))

@@ -43,6 +43,7 @@ from kvstore.gateway.permission_queries import OPERATION, READS_ALL, Permissions
 from kvstore.gateway.refusals import (
     CAUSES,
     FOR_ROOT,
+    NO_MEMORY,
     NO_TURN,
     NO_USERS,
     READ_TIMED_OUT,
@@ -668,9 +669,11 @@ class GatewayActor(Actor):
         if frame is None:
             return  # its deadline passed, and the client was told so
         first, caller = frame.first_request_id + offset, frame.caller
-        if len(results) < LARGE_REPLY_BYTES or self._unread_replies.admit(
-            caller, first + size - 1, len(results), self.now()
-        ):
+        is_large = len(results) >= LARGE_REPLY_BYTES
+        if is_large and not frame.is_write and not self._overview.sources.has_memory_for(len(results)):
+            self.counters["refused_overloaded"] += size
+            self._send_refusal(frame.connection, first, size, NO_MEMORY, frame.kind)
+        elif not is_large or self._unread_replies.admit(caller, first + size - 1, len(results), self.now()):
             reply = protocol.encode_results(first, size, results)
             self.send_frame(CLIENT_PORT, frame.connection, reply)
             self._meter.answered[frame.kind] += size

@@ -63,6 +63,7 @@ class Sources:
     time_text: Callable[[int], str] = str  # of milliseconds since 1970; the gateway knows no calendar
     certificate_expiries: Callable[[], Mapping[str, float]] = dict  # Unix times, by file
     memory: Callable[[], tuple[int, int, int, int]] | None = None  # the arguments of MemoryJudge.judge()
+    has_memory_for: Callable[[int], bool] = lambda size_bytes: True  # a large answer
 
 
 class Overview:

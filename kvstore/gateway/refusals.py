@@ -47,6 +47,7 @@ NO_TURN: Final = Cause(
     protocol.OVERLOADED, "this client or its user writes more than its fair share: try again later"
 )
 UNCONFIRMED: Final = "large answers were not confirmed"
+NO_MEMORY: Final = Cause(protocol.OVERLOADED, "the memory has no room for this answer: try again later")
 WRITE_AT_STOP: Final = Cause(protocol.OUTCOME_UNKNOWN, "the node is stopping")
 
 

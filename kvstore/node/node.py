@@ -72,6 +72,7 @@ from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
 from kvstore.node.vitals import process_vitals
 from kvstore.process import logs
+from kvstore.process.headroom import NODE_FLOOR_BYTES, Headroom
 from kvstore.process.memory import (
     freeze,
     keep_freed_memory,
@@ -347,11 +348,16 @@ def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGa
     if gauge is not None:
         applier.read_memory = gauge.read
 
+        # Not by --memory-mib: a store that has outgrown that can still be listed and saved.
+        headroom = Headroom(NODE_FLOOR_BYTES)
+
         def memory() -> tuple[int, int, int, int]:
+            headroom.tidy()
             now = gauge.read()
             return now.own_bytes, now.free_bytes, applier.stored_bytes(), now.others_bytes
 
         sources.memory = memory
+        sources.has_memory_for = headroom.admits
     if isinstance(transport, ZeroMqTransport):
         sources.address_of = partial(transport.address_of, CLIENT_PORT)
         sources.is_open = partial(transport.is_open, CLIENT_PORT)

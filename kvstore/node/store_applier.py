@@ -34,7 +34,7 @@ from kvstore.protocol.limits import Bound
 from kvstore.protocol.users import Right
 from kvstore.protocol.watch import encode_users_note
 from kvstore.protocol_codes import LIMIT_TEXT, USERS_TOPIC
-from kvstore.state_machine.query_budget import QueryBudget, admitted
+from kvstore.state_machine.query_budget import TOO_MUCH_AT_ONCE, QueryBudget, admitted
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus
@@ -139,11 +139,11 @@ class StoreApplier(ApplierActor):
 
     def _begin_brief(self, bodies: list[bytes]) -> list[bytes | LongAnswer]:
         """Answers the quick reads. Each of the others begins anew when its owner's turn has come."""
-        budget = QueryBudget(is_brief=True)
-        answers = self._store.begin_query(bodies, budget)
-        if GeneratorType in map(type, answers):
+        answers = self._store.begin_query(bodies, QueryBudget(is_brief=True))
+        if set(map(type, answers)) != {bytes}:
+            budget = QueryBudget()
             for place, answer in enumerate(answers):
-                if type(answer) is GeneratorType:
+                if type(answer) is GeneratorType or answer is TOO_MUCH_AT_ONCE:
                     answers[place] = admitted(self._read_later(bodies[place]), budget)
         return answers
 

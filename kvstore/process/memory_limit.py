@@ -84,6 +84,14 @@ class MemoryGauge:
         return self._last
 
 
+def is_kept_in_memory(directory: str) -> bool:
+    """Tells whether the files in a directory count against the limit of memory, as those of tmpfs do."""
+    path = Path(directory).resolve()
+    mounts = [each for each in psutil.disk_partitions(all=True) if path.is_relative_to(each.mountpoint)]
+    nearest = max(reversed(mounts), key=lambda each: len(each.mountpoint), default=None)
+    return nearest is not None and nearest.fstype in ("tmpfs", "ramfs")
+
+
 def _groups(root: Path) -> Iterator[tuple[Path, _Layout]]:
     """The group of this process, and all above it. A container may see its own group as the top."""
     try:

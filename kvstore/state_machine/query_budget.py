@@ -18,7 +18,8 @@ SMALL_RANGE_KEYS: Final = 64  # a range up to this size is small
 SMALL_QUERY_KEYS: Final = 2048  # in addition to QUERY_KEYS, and for small ranges only
 QUERY_BYTES: Final = 4 << 20  # of results that are not small; small ranges may go on to twice as much
 SMALL_RESULT_BYTES: Final = 8192  # a result up to this size is given even beyond MAX_QUERY_BYTES
-# Instead of QUERY_KEYS and QUERY_BYTES, for a call that is to answer only what is quick.
+# Instead of QUERY_KEYS and QUERY_BYTES, for a call that is to answer only what is quick. The results
+# of such a call have QUERY_BYTES at most, since they are all in memory at once.
 BRIEF_KEYS: Final = 256
 BRIEF_BYTES: Final = 256 << 10
 
@@ -28,11 +29,12 @@ TOO_MUCH_AT_ONCE: Final[LongAnswer] = iter(())  # an answer that ends without a 
 class QueryBudget:
     """What the reads of one call may still cost. Owned by that call and its long answers."""
 
-    __slots__ = ("_most_bytes", "keys_left", "size_bytes", "small_keys_left")
+    __slots__ = ("_ceiling_bytes", "_most_bytes", "keys_left", "size_bytes", "small_keys_left")
 
     def __init__(self, *, is_brief: bool = False) -> None:
         self.keys_left = BRIEF_KEYS if is_brief else QUERY_KEYS
         self._most_bytes = BRIEF_BYTES if is_brief else QUERY_BYTES
+        self._ceiling_bytes = min(QUERY_BYTES, MAX_QUERY_BYTES) if is_brief else MAX_QUERY_BYTES
         self.small_keys_left = SMALL_QUERY_KEYS  # for small ranges, which large ones cannot use up
         self.size_bytes = 0  # of the results that are not small
 
@@ -58,7 +60,7 @@ class QueryBudget:
         size = len(result)
         if size <= SMALL_RESULT_BYTES:
             return True
-        if self.size_bytes and self.size_bytes + size > MAX_QUERY_BYTES:
+        if self.size_bytes and self.size_bytes + size > self._ceiling_bytes:
             return False
         self.size_bytes += size
         return True

@@ -34,6 +34,8 @@ SERVICE = ("kvstore.protocol_codes", "kvstore.durations", "kvstore.errors", "kvs
 # What clients need of their machine.
 MACHINE = ("kvstore.client_lease_clock", "kvstore.default_endpoints", "kvstore.key_files")
 FRONT = (
+    "kvstore.process.headroom",
+    "kvstore.process.memory_limit",
     "kvstore.protocol_codes",
     "kvstore.protocol.clients",
     "kvstore.protocol.limits",

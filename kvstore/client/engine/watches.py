@@ -60,6 +60,10 @@ class Watches:
         self._watches: dict[Watch, None] = {}  # an ordered set of those that have not ended
         self._subscribers = Subscribers(core.links, wire)
         self._answers: list[tuple[Watch, int, Call]] = []  # pages of history, to be taken by on_time()
+        self._asked = 0  # calls whose answers on_time() has not taken yet
+        self._put_off: dict[Watch, tuple[int, Call]] = {}  # pages that wait for room, and their attempts
+        # Tells whether the memory has room for a page of history, beside so many that are under way.
+        self.has_room: Callable[[int], bool] = lambda pages: True
         self._tick_at: float | None = None
         # Called with a revision of the users and one of the store, before the events up to the latter. Only
         # root may set it. Not all nodes tell this, and a message may be lost.
@@ -214,6 +218,7 @@ class Watches:
     def _leave(self, watch: Watch) -> None:
         """Takes a watch off its node, and drops the state that belongs to that node's stream."""
         watch.attempt += 1
+        self._put_off.pop(watch, None)
         watch.buffer.clear()
         watch.buffered_bytes = 0
         subscriber, watch.subscriber = watch.subscriber, None
@@ -263,6 +268,9 @@ class Watches:
             leaderless_since = watch.leaderless_since.get(watch.subscriber.link.endpoint, now)
             if not watch.next_revision and now - leaderless_since < LEADER_WAIT_SECONDS:
                 call.kind = protocol.READ  # "from now on": a node that lags would name a past revision
+            if watch.next_revision and (self._put_off or not self.has_room(self._asked)):
+                self._put_off[watch] = watch.attempt, call
+                return
         self._ask(watch, call, now)
 
     def _ask(self, watch: Watch, call: Call, now: float) -> None:
@@ -275,8 +283,16 @@ class Watches:
         call.callback = lambda answered: self._answers.append((watch, attempt, answered))
         try:
             self._core.submit(call, now)
+            self._asked += 1
         except errors.AssentError as error:
             self._end(watch, error)
+
+    def _ask_put_off(self, now: float) -> None:
+        while self._put_off and self.has_room(self._asked):
+            watch = next(iter(self._put_off))
+            attempt, call = self._put_off.pop(watch)
+            if watch.attempt == attempt:
+                self._ask(watch, call, now)
 
     def _on_history(self, watch: Watch, call: Call, now: float) -> None:
         assert watch.subscriber is not None, f"history answered while {watch.phase.value}"
@@ -552,11 +568,13 @@ class Watches:
             self.on_lost(self._core.ended_channels.pop(), now)
         while self._answers:
             answers, self._answers = self._answers, []
+            self._asked -= len(answers)
             for watch, attempt, call in answers:
                 if watch.attempt == attempt and watch.phase is Phase.HISTORY:
                     self._on_history(watch, call, now)
                 elif watch.attempt == attempt and watch.phase is Phase.SUBSCRIBING:
                     self._on_rights(watch, call)
+        self._ask_put_off(now)
         if self._tick_at is not None and now >= self._tick_at:
             self._tick(now)
 

@@ -161,6 +161,9 @@ def save_steps(
         raise
     except AssentError as error:
         raise SnapshotBroken(endpoint, read_bytes, opened.size_bytes, error) from error
+    except Exception:  # of the sink or of `on_progress`. A node has few streams, so this one is given back
+        yield from _close(endpoint, nonce)
+        raise
     yield from _close(endpoint, nonce)
     return SavedSnapshot(
         opened.cluster_id,

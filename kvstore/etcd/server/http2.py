@@ -565,7 +565,7 @@ class Http2Protocol(Connection):
 
     def _flush(self) -> None:
         self._is_flush_due = False
-        while not self._is_full and (data := self._http2.take()):
+        while not (self._is_full or self.transport.is_closing()) and (data := self._http2.take()):
             self._traffic.row[SENT_BYTES] += len(data)
             self.transport.write(data)
             self.stuck_looks = 0

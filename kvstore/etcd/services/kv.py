@@ -26,7 +26,7 @@ from kvstore.client.results import (
     decode_put,
     decode_range,
 )
-from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, TOO_LARGE, Refusal
+from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, NO_MEMORY, TOO_LARGE, Refusal
 from kvstore.etcd.front import (
     ASK_AGAIN_SECONDS,
     OVERLOAD_SECONDS,
@@ -45,6 +45,7 @@ from kvstore.etcd.proto.messages import (
 )
 from kvstore.etcd.services import repeated
 from kvstore.etcd.services.checks import check_key, check_put
+from kvstore.process.headroom import COPIES
 from kvstore.protocol.leases import queue_of
 from kvstore.protocol_codes import MAX_INTEGER, MAX_RANGE_REPLY_BYTES
 
@@ -152,7 +153,7 @@ async def _read_by_key(
     """Reads a range page by page. Keeps the answer as encoded bytes, and only one page as records.
 
     Anything beyond LONG_ANSWER_BYTES is only counted, and read again while it is sent: a gRPC message
-    begins with its size.
+    begins with its size. If memory is scarce, that holds for all of a range with several pages.
     """
     kvs: list[bytes] = []
     held = counted = count = 0
@@ -161,13 +162,18 @@ async def _read_by_key(
         parts = record_parts(page.items)
         count, page.items = count + len(page.items), []
         size = sum(map(len, parts))
+        if unheld is None and rest is not None and not front.has_plenty_of_memory():
+            unheld = RangeRequest()
+            unheld.__dict__.update(request.__dict__, revision=rest.revision)
+            kvs, held, counted = [], 0, held
         if unheld is not None:
             counted += size
-            continue
-        kvs += parts
-        held += size
-        if held > LONG_ANSWER_BYTES:
-            unheld = rest
+        else:
+            kvs += parts
+            held += size
+            if held > LONG_ANSWER_BYTES:
+                unheld = rest
+        parts.clear()  # the next page may have to wait
     if unheld is None:
         if held <= MAX_RANGE_REPLY_BYTES:
             repeated.note(front, request, count, held)
@@ -183,7 +189,8 @@ async def _read_again(
     for part in _taken(held):
         yield part
     async for page, _ in _pages(front, unheld, caller, has_begun=True):
-        for part in record_parts(page.items):
+        parts, page.items = record_parts(page.items), []
+        for part in _taken(parts):
             yield part
     yield last
 
@@ -233,6 +240,7 @@ async def next_page(front: Front, request: RangeRequest, caller: Caller, *, has_
     while the node lags behind."""
     passing = (client.Overloaded, client.FutureRevision) if has_begun else (client.Overloaded,)
     until = monotonic() + (caller.timeout_seconds or OVERLOAD_SECONDS)
+    caller.pages_since = caller.pages_since or monotonic()
     while True:
         try:
             return await front.ask_page(first_page(request, uncounted=True), caller)
@@ -298,12 +306,23 @@ def range_options(request: RangeRequest) -> dict[str, Any]:
 
 
 async def read_whole(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
-    """Reads a range of any size into memory."""
+    """Reads a range of any size into memory. Raises Refusal if it does not fit."""
     if request.sort_target:
         return await _read_sorted(front, request, caller)
+    return await _collect(front, request, caller)
+
+
+async def _collect(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+    """Refuses a range of several pages unless the memory has room for the copies that encoding it makes."""
     items: list[client.KeyValue] = []
-    async for found, _ in _pages(front, request, caller):
+    size_bytes = 0
+    async for found, rest in _pages(front, request, caller):
         items += found.items
+        size_bytes += sum(len(item.key) + len(item.value) for item in found.items)
+        if rest is not None and not front.has_plenty_of_memory(COPIES * size_bytes):
+            items.clear()  # the refusal refers to this frame
+            found.items = []
+            raise Refusal(*NO_MEMORY)
     found.items = items
     return found
 
@@ -314,14 +333,14 @@ async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> R
         found = await front.ask_page(first_page(request), caller)
         if not found.more or 0 < request.limit <= len(found.items):
             return found
+        found.items = []
     except client.TooLarge:
         pass
     by_key = RangeRequest()
     by_key.__dict__.update(request.__dict__, limit=0, sort_target=0, sort_order=0)
     by_key.keys_only = request.keys_only and request.sort_target != SortTarget.VALUE
-    items: list[client.KeyValue] = []
-    async for found, _ in _pages(front, by_key, caller):
-        items += found.items
+    found = await _collect(front, by_key, caller)
+    items = found.items
     # Equal records stay in the order of their keys, also in a descending order.
     items.sort(
         key=attrgetter(_SORT_KEYS[request.sort_target]), reverse=request.sort_order == SortOrder.DESCEND

@@ -8,13 +8,20 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from hashlib import sha256
-from tempfile import TemporaryFile
+from tempfile import TemporaryFile, gettempdir
 from typing import Final
 from zlib import crc32
 
 from kvstore import client as assent
 from kvstore.client import NodeStatus
-from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, UNAVAILABLE, UNKNOWN, Refusal
+from kvstore.etcd.errors import (
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    RESOURCE_EXHAUSTED,
+    UNAVAILABLE,
+    UNKNOWN,
+    Refusal,
+)
 from kvstore.etcd.front import CLUSTER_VERSION, LEARNERS, VERSION, Front, member_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.admin import (
@@ -40,6 +47,7 @@ from kvstore.etcd.proto.admin import (
     StatusRequest,
     StatusResponse,
 )
+from kvstore.process.memory_limit import is_kept_in_memory
 
 NODE_SECONDS: Final = 1.0  # how long to wait for the front's own node before another node's status is used
 PART_BYTES: Final = 32 << 10  # of a snapshot
@@ -51,6 +59,10 @@ NO_QUOTA_BYTES: Final = 1 << 40  # shown for a store without a quota, since heal
 NOT_COMPACTED: Final = -1  # in place of a revision
 
 _ALARM_CHANGES: Final = (AlarmAction.ACTIVATE, AlarmAction.DEACTIVATE)
+_NO_ROOM_FOR_BACKUP: Final = (
+    "etcdserver: the backup does not fit into the proxy's TMPDIR, which is in memory. Give the node a TMPDIR "
+    "on a disk, or use `assent snapshot save`"
+)
 _RECORD: Final = b"%b %b %d %d %d %d\n"  # as it is hashed
 
 
@@ -150,9 +162,10 @@ async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, i
     """
     checksum, now = 1, 0  # clients take a hash of 0 for a failure
     pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
-    async for page in pages:
-        now = page.revision
-        checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
+    async with front.hashing:  # each one holds a page
+        async for page in pages:
+            now = page.revision
+            checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
     return now, checksum
 
 
@@ -166,9 +179,15 @@ async def snapshot(
 
     The backup waits in a temporary file, so a slow client does not hold up a node.
     """
+    is_in_memory = is_kept_in_memory(gettempdir())
+
+    def check_room(saved_bytes: int, size_bytes: int) -> None:
+        if is_in_memory and saved_bytes and not front.has_plenty_of_memory(size_bytes - saved_bytes):
+            raise Refusal(RESOURCE_EXHAUSTED, _NO_ROOM_FOR_BACKUP)
+
     with TemporaryFile() as file:
         try:
-            saved = await front.client_of(caller).cluster.save_snapshot(file)
+            saved = await front.client_of(caller).cluster.save_snapshot(file, on_progress=check_room)
         except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded, assent.SnapshotBroken) as error:
             raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # the text says what to do
         file.write(bytes(-saved.file_bytes % BLOCK_BYTES))

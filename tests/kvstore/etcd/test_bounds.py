@@ -90,11 +90,11 @@ def test_the_caller_that_holds_most_unread_answers_loses_connections_that_are_st
     for look in range(looks + 1):
         assert all(each.is_backed_up for each in bounds.readers), look
         moving.stuck_looks = 0
-        bounds._end_connections()
+        bounds._end_connections(unread.MAX_ANSWER_BYTES)
     assert [each.mib for each in bounds.readers if each.is_backed_up] == [30, 25, 20, 20, 20]
     bounds.readers += [Reader("user bob", 20) for _ in range(40)]
     quiet.stuck_looks = 0
-    bounds._end_connections()
+    bounds._end_connections(unread.MAX_ANSWER_BYTES)
     assert sum(each.unread_bytes() for each in bounds.readers if each.is_backed_up) <= unread.MAX_MOVING_BYTES
     assert quiet.is_backed_up
 

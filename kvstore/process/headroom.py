@@ -1,0 +1,67 @@
+"""Tells whether the memory has room for one more large answer.
+
+A node and its etcd proxy share one limit, and each has a Headroom that reads what all processes leave of it.
+So no process needs a share of its own, and none has to know the others.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from time import monotonic
+from typing import Final
+
+from kvstore.process.memory_limit import MemoryGauge
+
+# No large answer leaves a node with less free memory than this. It lasts for the reads that are under way.
+NODE_FLOOR_BYTES: Final = 24 << 20
+_RESERVE_BYTES: Final = 64 << 20  # with less, a node refuses puts
+COPIES: Final = 3  # of an answer, while it is received, decoded and encoded
+_FRESH_SECONDS: Final = 0.05  # other processes take memory, too
+_SETTLE_SECONDS: Final = 0.005  # until what was admitted shows in the system's figures
+_RETURN_SECONDS: Final = 0.25  # between two attempts to return memory
+_QUIET_SECONDS: Final = 1.0
+
+
+class Headroom:
+    """Reads the limits only when it is asked, so it costs an idle process nothing."""
+
+    def __init__(self, floor_bytes: int, collect: Callable[[], object] = lambda: None) -> None:
+        """`collect` frees what the process can spare. It is called when the reserve of a node is in use."""
+        self._floor_bytes = floor_bytes
+        self._collect = collect
+        self._gauge = MemoryGauge()
+        self._free_bytes = 0  # at the last reading, less what was admitted since
+        self._read_at = self._return_at = -inf
+        self._was_asked = False
+
+    def admits(self, size_bytes: int) -> bool:
+        """Tells whether an answer may go on, and counts it if so."""
+        if not self.has(self._floor_bytes):
+            return False
+        self._free_bytes -= COPIES * size_bytes
+        return True
+
+    def has(self, wanted_bytes: int) -> bool:
+        """Tells whether so much is free."""
+        now, self._was_asked = monotonic(), True
+        if now - self._read_at >= (_FRESH_SECONDS if self._free_bytes >= wanted_bytes else _SETTLE_SECONDS):
+            self._read(now)
+        return self._free_bytes >= wanted_bytes
+
+    def tidy(self) -> None:
+        """Looks once more after the last answer, whose memory the other processes may need."""
+        if self._was_asked and (now := monotonic()) >= max(self._read_at + _QUIET_SECONDS, self._return_at):
+            self._was_asked = False
+            self._read(now)
+
+    def _read(self, now: float) -> None:
+        self._free_bytes, self._read_at = self._gauge.read().free_bytes, now
+        if self._free_bytes < _RESERVE_BYTES and now >= self._return_at:
+            self._collect()
+            with suppress(AttributeError):  # glibc keeps freed memory for this process alone
+                ctypes.CDLL(None).malloc_trim(0)
+            self._free_bytes = self._gauge.read().free_bytes
+            self._return_at = now + max(_RETURN_SECONDS, 20 * (monotonic() - now))  # a large heap takes long

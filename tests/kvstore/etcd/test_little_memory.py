@@ -1,0 +1,169 @@
+"""A proxy whose memory is nearly used up: large reads take turns or are refused, and small calls go on."""
+
+import asyncio
+
+import pytest
+
+from kvstore.etcd import pages
+from kvstore.etcd.errors import NO_MEMORY, RESOURCE_EXHAUSTED, Refusal
+from kvstore.etcd.proto.admin import SnapshotRequest
+from kvstore.etcd.proto.messages import (
+    LeaseGrantRequest,
+    LeaseKeepAliveRequest,
+    RangeRequest,
+    RequestOp,
+    SortTarget,
+    TxnRequest,
+    WatchCreateRequest,
+    WatchRequest,
+)
+from kvstore.etcd.services import kv, maintenance
+from kvstore.etcd.unread import STUCK_LOOKS, Unread
+from kvstore.process import headroom
+from kvstore.process.memory_limit import Memory
+from tests.kvstore.etcd.called_front import with_front
+
+ALL = {"key": b"a", "range_end": b"b"}
+
+
+@pytest.fixture
+def free(monkeypatch):
+    """The MiB that every gauge shows."""
+    mib = [1000]
+    monkeypatch.setattr(headroom.MemoryGauge, "read", lambda _: Memory(0, mib[0] << 20))
+    monkeypatch.setattr(headroom, "_FRESH_SECONDS", 0)
+    monkeypatch.setattr(headroom, "_SETTLE_SECONDS", 0)
+    monkeypatch.setattr(kv, "PAGE_RECORDS", 2)
+    return mib
+
+
+async def filled(front, value=b"v"):
+    for number in range(5):
+        await front.front.client.put(b"a%d" % number, value)
+
+
+async def turns():
+    for _ in range(50):
+        await asyncio.sleep(0.001)
+
+
+def test_a_list_waits_for_memory_while_a_lease_is_renewed_and_then_has_one_revision(free):
+    async def scenario(front):
+        await filled(front)
+        lease = (await front.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))).ID
+        whole = await front.call("KV/Range", RangeRequest(**ALL))
+        free[0] = 20
+        listing = asyncio.ensure_future(front.call("KV/Range", RangeRequest(**ALL)))
+        renewing = front.converse("Lease/LeaseKeepAlive")
+        renewing.ask(LeaseKeepAliveRequest(ID=lease))
+        assert (await renewing.next()).TTL == 60
+        await turns()
+        assert not listing.done()
+        free[0] = 40
+        assert await listing == whole
+
+    with_front(scenario)
+
+
+def test_what_has_to_be_held_whole_is_refused_unless_it_has_one_page(free, monkeypatch):
+    async def scenario(front):
+        await filled(front, bytes(1 << 20))
+        free[0] = 100
+        by_value = RangeRequest(**ALL, sort_target=SortTarget.VALUE)
+        assert await front.refused("KV/Range", by_value) == NO_MEMORY
+        txn = TxnRequest(success=[RequestOp(request_range=RangeRequest(**ALL))])
+        assert await front.refused("KV/Txn", txn) == NO_MEMORY
+        by_value.range_end = b"a2"
+        assert len((await front.call("KV/Range", by_value)).kvs) == 2
+
+    with_front(scenario)
+
+
+def test_a_large_value_is_read_again_when_there_is_room(free):
+    async def scenario(front):
+        await filled(front, bytes(100_000))
+        free[0] = 20
+        reading = asyncio.ensure_future(front.call("KV/Range", RangeRequest(key=b"a1")))
+        assert not (await front.call("KV/Range", RangeRequest(key=b"small"))).kvs
+        await turns()
+        assert not reading.done()
+        free[0] = 40
+        assert len((await reading).kvs[0].value) == 100_000
+
+    with_front(scenario)
+
+
+def test_a_watch_catches_up_when_there_is_room(free):
+    async def scenario(front):
+        await filled(front)
+        free[0] = 20
+        stream, events = front.converse("Watch/Watch"), []
+        stream.ask(WatchRequest(create_request=WatchCreateRequest(**ALL, start_revision=1)))
+        while not front.front.client.lowlevel.watches._put_off:
+            await turns()
+        free[0] = 40
+        while len(events) < 5:
+            events += (await stream.next()).events
+        assert [each.kv.key for each in events] == [b"a%d" % number for number in range(5)]
+
+    with_front(scenario)
+
+
+def test_a_backup_is_refused_that_would_fill_the_memory_through_its_temporary_file(free, monkeypatch):
+    async def scenario(front):
+        async def save_snapshot(_, file, on_progress):
+            on_progress(1, 900 << 20)
+
+        monkeypatch.setattr(type(front.front.client.cluster), "save_snapshot", save_snapshot)
+        monkeypatch.setattr(maintenance, "is_kept_in_memory", lambda directory: True)
+        stream = front.converse("Maintenance/Snapshot")
+        stream.ask(SnapshotRequest())
+        code, text = await stream.refusal()
+        assert code == RESOURCE_EXHAUSTED and "TMPDIR" in text
+
+    with_front(scenario)
+
+
+def test_first_pages_go_first_then_the_oldest_range_and_a_wait_that_ends_leaves_nothing(free):
+    async def scenario():
+        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES), lambda: 0), []
+
+        async def read(name, since, seconds=60):
+            async with gate.room(4 << 20, since, seconds):
+                order.append(name)
+                await turns()
+
+        free[0] = 20
+        with pytest.raises(Refusal):
+            await read("late", 1, 0.001)
+        reads = {name: asyncio.ensure_future(read(name, at)) for name, at in zip("abcd", (9, 5, 0, 2))}
+        await turns()
+        free[0] = 33
+        gate.admit()
+        reads.pop("c").cancel()  # it has just got its turn
+        await asyncio.gather(*reads.values())
+        assert order == ["d", "b", "a"] and not gate._reading_bytes
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_memory", [True, False])
+def test_a_connection_that_is_stuck_is_ended_sooner_while_memory_is_short(has_memory):
+    class Reader:
+        holder, is_backed_up, stuck_looks = "", True, 0
+
+        def unread_bytes(self):
+            return 5 << 20
+
+        def abort(self):
+            self.is_backed_up = False
+
+    class NoWatches:
+        active = list
+
+    bounds = Unread()
+    [reader] = bounds.readers = [Reader()]
+    for _ in range(STUCK_LOOKS + 1):
+        assert reader.is_backed_up
+        bounds.look(NoWatches(), lambda: has_memory)
+    assert reader.is_backed_up == has_memory
