@@ -452,9 +452,11 @@ class From04:
         archiver = own.pod("assent-archive").container
         export = ["assent", "snapshot", "export", ARCHIVE, f"/scratch/{revision}", "--rev", revision]
         wait_long_for(f"revision {revision} in the archive", lambda: archiver.run(export).returncode == 0)
-        wait_long_for(
-            f"a backup of revision {revision}", lambda: f"revision {revision}" in backup.log.read_text()
-        )
+
+        def newest():
+            return max(map(int, re.findall(r"at revision (\d+)", backup.log.read_text())), default=0)
+
+        wait_long_for(f"a backup with revision {revision}", lambda: newest() >= int(revision))
         return "both kinds of backups go on"
 
     def _renew_secrets(self):
