@@ -10,6 +10,7 @@ from kvstore import protocol
 from kvstore.errors import DoubtfulTime, error_of_result
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.protocol import history
+from kvstore.state_machine.numbering import EPOCH_MICROSECONDS
 from tests.harness.memory_cluster import DATE, MemoryCluster
 
 HOUR, YEAR = 3600, 365 * 86_400
@@ -178,4 +179,4 @@ def test_the_raise_after_a_restore_takes_the_time_of_the_majority(monkeypatch):
     cluster.dates[Dated(3).leader()] = DATE - YEAR
     cluster.leader()
     cluster.run(0.5)
-    assert abs(await_raise[0].revision / 1000 - cluster.true_ms()) < 1000
+    assert abs((EPOCH_MICROSECONDS + 10 * await_raise[0].revision) / 1000 - cluster.true_ms()) < 1000
