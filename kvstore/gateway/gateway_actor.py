@@ -3,8 +3,8 @@
 Owns the client connections, the pending requests and their limits, and the hint to the leader. `intake.py`
 decides which requests wait, and `overview.py` tells who sends them. Knows frames
 and the clock, but neither terms nor log positions. It does not decode bodies, except while space is low: that
-is done by the state machine, once they are committed. It hears what other nodes announce, and
-`node_gateway.py` adds what a node tells them.
+is done by the state machine, once they are committed. `replies.py` sends the answers, `relay.py`
+carries channels to other nodes, and `gossip.py` speaks for this node to the others.
 
 If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
 puts that number as a mark before each body, and the state machine judges by it. Only root's bodies have none,
@@ -21,20 +21,22 @@ from functools import partial
 from itertools import groupby
 from typing import Any
 
-import msgpack
-
 from actors import Actor, Address
 from kvstore import protocol
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.callers import Callers
+from kvstore.gateway.cluster_version import VersionApplied, drop_older_log
+from kvstore.gateway.connections import Connections, Forwarded, OpenChannels, Returned
+from kvstore.gateway.gossip import Gossip, GossipSettings, Standing
 from kvstore.gateway.intake import Intake
 from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import MembershipRequests
-from kvstore.gateway.metrics import RequestMeter, series_of_status, total
-from kvstore.gateway.overview import HIDDEN_ALARMS, Overview, Sources, without_names
-from kvstore.gateway.peers import Announce, Peers, StorageRefused
+from kvstore.gateway.metrics import RequestMeter, total
+from kvstore.gateway.overview import Overview, Sources
+from kvstore.gateway.peers import Announce, Peers
 from kvstore.gateway.pending_requests import (
+    HANDOVER_TICKET,
     STORAGE_IDS_TICKET,
     PendingFrame,
     PendingFrames,
@@ -43,11 +45,9 @@ from kvstore.gateway.permission_queries import OPERATION, READS_ALL, Permissions
 from kvstore.gateway.refusals import (
     CAUSES,
     FOR_ROOT,
-    NO_MEMORY,
     NO_TURN,
     NO_USERS,
     READ_TIMED_OUT,
-    UNCONFIRMED,
     WRITE_AT_STOP,
     WRITE_TIMED_OUT,
     Cause,
@@ -55,16 +55,18 @@ from kvstore.gateway.refusals import (
     out_of_service,
     remedy_for,
 )
+from kvstore.gateway.relay import RELAYING_VERSION, Relay
+from kvstore.gateway.replies import OF_STORE, Replies
 from kvstore.gateway.session_names import SessionNames
 from kvstore.gateway.snapshot_requests import SnapshotRequests
-from kvstore.gateway.space_alarm import SpaceAlarm, SpaceNotice
-from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
+from kvstore.gateway.space_alarm import SpaceAlarm
+from kvstore.gateway.status_requests import StatusRequests
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
-from kvstore.protocol.command_decoding import NOT_RAISED_YET, error_result
+from kvstore.protocol.command_decoding import NOT_RAISED_YET
 from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
 from kvstore.protocol.users import user_tag_and_body, user_tag_of_body
-from kvstore.protocol_codes import CLIENTS, MARK
+from kvstore.protocol_codes import CHANNEL_BYTE, CLIENTS, MARK
 from raft import Configuration
 from raft.actor_messages import (
     Abandoned,
@@ -76,23 +78,19 @@ from raft.actor_messages import (
     MembershipChanged,
     NodeFenced,
     Propose,
-    QueryStatus,
     Read,
     Reason,
     Refused,
     RoleChanged,
-    SpaceChanged,
-    StateSize,
     StatusReport,
+    TransferLeadership,
 )
 
 log = logging.getLogger("assent.gateway")
 
-CLIENT_PORT = "client"
 SWEEP_SECONDS = 0.1
 _CHANGES = (protocol.WRITE, protocol.ADMIN)
 _ABOUT_NODE = (protocol.STATUS, protocol.METRICS)  # answered even by a node that serves nobody
-_OF_STORE = (protocol.WRITE, protocol.READ, protocol.STALE_READ)
 
 
 @dataclass(slots=True)
@@ -110,6 +108,7 @@ class GatewayActor(Actor):
 
     # These are made in on_start, when the node's name is known.
     membership: MembershipRequests
+    gossip: Gossip
     _intake: Intake
     _permissions: Permissions
     _snapshot_requests: SnapshotRequests
@@ -126,11 +125,14 @@ class GatewayActor(Actor):
         quota_bytes: int = 0,
         guard: UserGuard | None = None,
         sources: Sources | None = None,
+        incarnation: int = 0,
+        gossip: GossipSettings | None = None,
     ) -> None:
         """`about` and `vitals()` are fields for the status: constants, and figures of the process.
         `measure_loop()` returns series for METRICS.
 
         `guard` belongs to a transport whose clients have keys, and is told which keys are known.
+        `incarnation` is random for each start.
         """
         super().__init__()
         self._peers = Peers(self, announce, lambda node: self.membership.has_removed(node))
@@ -141,14 +143,33 @@ class GatewayActor(Actor):
         self._meter = RequestMeter()
         self._quota_bytes = quota_bytes
         self._pending = PendingFrames()
-        self._same_status: dict[int, list[int]] = {}  # further tickets for the answer to the first one
         sources = sources or Sources()
+        has_keys = guard is not None
+        self._connections = connections = Connections(self, sources, has_keys=has_keys)
         self._callers = Callers(
-            has_keys=guard is not None, address_of=sources.address_of, is_open=sources.is_open
+            has_keys=has_keys, address_of=connections.address_of, is_open=connections.is_open
         )
         self._overview = Overview(self._callers, self._pending, sources)
-        self._unread_replies = UnreadReplies(sources.is_open)
-        self._session_names: SessionNames | None = None  # None: writes have no authors
+        self.counters: Counter[str] = Counter()
+        self._replies = Replies(self, connections, self._overview, self._meter, self.counters, self._leader)
+        self._status_requests = StatusRequests(
+            self, self._pending, self._replies, self._overview, self._own_status, self._measured, self._answer
+        )
+        self._incarnation = incarnation
+        self._relay = Relay(
+            self,
+            connections,
+            self._callers,
+            incarnation=incarnation,
+            has_keys=has_keys,
+            relays_to=self._relays_to,
+            knows=lambda node: node in self._peers.audience(),
+            count_refused=self._replies.count_overloaded,
+        )
+        self._gossip_settings = gossip or GossipSettings()
+        # Without clocks, writes have no authors.
+        self._session_names = None if self._gossip_settings.clocks is None else SessionNames()
+        self._is_handing_over: bool | None = None  # None: the node was not told to stop
         self._guard = guard
         self._key_check = KeyCheck()
         self._audit = Audit() if guard is not None else None
@@ -159,7 +180,6 @@ class GatewayActor(Actor):
         self._due_at = 0.0  # the deadline that was set last
         self._fence: NodeFenced | None = None
         self._out_of_service: Cause | None = None  # None: clients are served
-        self.counters: Counter[str] = Counter()
         self._handlers = self._all_handlers()
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
@@ -168,11 +188,11 @@ class GatewayActor(Actor):
             Spent: self._on_spent,
             Refused: self._on_refused,
             Abandoned: self._on_abandoned,
-            StatusReport: self._on_status_report,
+            StatusReport: self._status_requests.on_report,
             RoleChanged: self._on_role_changed,
             MembershipChanged: self._on_membership_changed,
             NodeFenced: self._on_node_fenced,
-            SpaceChanged: self._on_space_changed,
+            VersionApplied: self._on_version_applied,
             ConfigurationChanged: self._on_configuration_changed,
             ChangeRefused: self._on_change_refused,
             LeadershipTransferred: self._on_leadership_transferred,
@@ -203,20 +223,42 @@ class GatewayActor(Actor):
             self._pending,
             self._overview,
             self._space_alarm,
-            refuse=self._refuse_overloaded,
+            refuse=self._replies.refuse_overloaded,
             count=lambda name, count: self.counters.update({name: count}),
             now=self.now,
         )
-        self._handlers[StateSize] = self._space_alarm.note_size
+        self.gossip = Gossip(
+            self,
+            self._gossip_settings,
+            storage_id=self._storage_id,
+            peers=self._peers,
+            membership=self.membership,
+            space_alarm=self._space_alarm,
+            overview=self._overview,
+            counters=self.counters,
+            standing=lambda: Standing(self._is_leader, self._leader_id, self._fence),
+            on_raise=self._forget_names,  # they may have had no effect so far
+        )
         self._snapshot_requests = SnapshotRequests(self.node, cluster_id, send=send, answer=answer)
-        self._handlers.update(self._snapshot_requests.handlers)
+        self._handlers.update(self._snapshot_requests.handlers | self.gossip.handlers)
         self.on_deadline()
+        self.membership.mends = self.gossip.member.mends
+
+    def may_stop(self) -> bool:
+        """A leader that is told to stop first transfers its leadership. That takes milliseconds, while an
+        election takes more than an election timeout."""
+        if self._is_handing_over is None:
+            others = self.membership.configuration.voters - {self.node}
+            self._is_handing_over = self._is_leader and bool(others)
+            if self._is_handing_over:
+                self.send_local("replication", TransferLeadership(HANDOVER_TICKET, None))
+        return not self._is_handing_over
 
     def on_stop(self) -> None:
         """Refuses all pending requests, so that no client has to notice the end by a lost connection."""
         for ticket, frame in self._pending.all():
             self._remove(ticket)
-            self._refuse(frame, WRITE_AT_STOP if frame.is_write else CAUSES[Reason.SHUTTING_DOWN])
+            self._replies.refuse(frame, WRITE_AT_STOP if frame.is_write else CAUSES[Reason.SHUTTING_DOWN])
 
     def on_deadline(self) -> None:
         now = self.now()
@@ -237,6 +279,9 @@ class GatewayActor(Actor):
             self._overview.paths.next_period()
         self._peers.sweep(now)
         self._space_alarm.sweep(self.membership.configuration.members, now)
+        self.gossip.tend(now)
+        self._relay.tend()
+        self._connections.keep_relays(self.gossip.other_members() - self._peers.silent(now).keys())
 
     def _schedule(self, now: float) -> None:
         due = min(self._tend_at, now + SWEEP_SECONDS) if self._pending else self._tend_at
@@ -261,7 +306,7 @@ class GatewayActor(Actor):
             kind, first, timeout_ms, bodies, confirmed_below = request
             caller = caller_of(connection) or self._callers.meet(connection)
             if confirmed_below:
-                self._unread_replies.confirm(connection, confirmed_below, now)
+                self._replies.unread.confirm(connection, confirmed_below, now)
             count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
             frame = PendingFrame(
                 connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
@@ -271,7 +316,7 @@ class GatewayActor(Actor):
                     self._take_ownerless_grant(frame, bodies[0], now)
                     continue
                 bodies = marked(bodies, caller.mark)
-            if kind not in _OF_STORE:
+            if kind not in OF_STORE:
                 self._take_other(frame, bodies, status_frames, now)
             elif self._users_revision:
                 if caller.mark or protocol.INTERNAL_BYTE not in payload:
@@ -279,20 +324,30 @@ class GatewayActor(Actor):
                 else:
                     self._take_for_users(frame, bodies, now)
             elif is_write and protocol.INTERNAL_BYTE in payload and has_marks(bodies):
-                self._refuse(frame, NO_USERS)
+                self._replies.refuse(frame, NO_USERS)
             else:
                 self._take(frame, bodies, now)
         if status_frames:
-            self._take_status_requests(status_frames)
+            self._status_requests.take(status_frames)
         self._meter.received_bytes += received_bytes
         self._pass_on(now)
         if not self._intake.is_idle or (self._due_at > now + SWEEP_SECONDS and self._pending):
             self._schedule(now)
+        if self._relay.watch_frames:
+            self._relay.hand_over()
 
     def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
-        """Takes a frame that is no request. `relay.py` looks for channels here, at no cost to requests."""
+        """Takes a frame that is no request. Channels are looked for here, at no cost to requests."""
+        if payload.startswith(CHANNEL_BYTE) and not self._connections.is_relayed(
+            connection
+        ):  # one hop at most
+            try:
+                self._relay.take(connection, payload)
+                return
+            except protocol.MalformedFrame as error:
+                reason = error.reason
         self.counters["malformed_client_frame"] += 1
-        self._send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
+        self._replies.send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
 
     def _take_other(
         self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
@@ -303,7 +358,7 @@ class GatewayActor(Actor):
             if frame.kind == protocol.STATUS:
                 status_frames.append(frame)
             else:
-                self._take_status_requests([frame])
+                self._status_requests.take([frame])
         elif frame.kind == CLIENTS:
             result = self._overview.answer(self.node, frame.caller, bodies[0], now)
             if result is not None:
@@ -367,15 +422,15 @@ class GatewayActor(Actor):
         """Refuses a frame that cannot succeed here, before it costs anything, or that would break a limit."""
         cause = self._out_of_service
         if cause is not None and not (is_listing and cause.code == protocol.FENCED):
-            self._refuse(frame, cause)
+            self._replies.refuse(frame, cause)
             return False
         if frame.is_write:
             if not self._is_leader:
                 reason = Reason.NO_LEADER if self._leader_id is None else Reason.NOT_LEADER
-                self._refuse(frame, CAUSES[reason])
+                self._replies.refuse(frame, CAUSES[reason])
                 return False
             if frame.expires_at <= now:
-                self._refuse(frame, CAUSES[Reason.EXPIRED])
+                self._replies.refuse(frame, CAUSES[Reason.EXPIRED])
                 return False
         return self._pending.has_room_for(frame) or self._admit_urgent(frame, bodies, now)
 
@@ -385,7 +440,7 @@ class GatewayActor(Actor):
         if is_urgent and self._pending.has_room_for(frame, is_urgent=True):
             return True
         fullest = max(self._pending.usage(), key=lambda each: each[1] / each[2])
-        self._refuse_overloaded(frame, limit_cause(self._overview.reached(*fullest, now)))
+        self._replies.refuse_overloaded(frame, limit_cause(self._overview.reached(*fullest, now)))
         return False
 
     def _take_admin_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
@@ -393,11 +448,11 @@ class GatewayActor(Actor):
         try:
             request = decode_admin(body)
         except protocol.MalformedFrame as error:
-            self._answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
+            self._replies.answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
             return
         is_listing = isinstance(request, ListMembers)
         if isinstance(request, Initialise) and mark:
-            self._answer_at_once(frame, protocol.PERMISSION_DENIED, FOR_ROOT)
+            self._replies.answer_at_once(frame, protocol.PERMISSION_DENIED, FOR_ROOT)
         elif isinstance(request, Initialise) or self._admit(frame, now, [body], is_listing=is_listing):
             ticket = self._pending.add(frame)
 
@@ -434,7 +489,7 @@ class GatewayActor(Actor):
         try:
             request = decode_snapshot_request(body)
         except protocol.MalformedFrame as error:
-            self._answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
+            self._replies.answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
             return
         if self._admit(frame, now, [body]):
             ticket = self._pending.add(frame)
@@ -443,27 +498,10 @@ class GatewayActor(Actor):
             begin = partial(self._snapshot_requests.ask, ticket, request, frame.caller.tenant.number)
             self._permissions.ask(ticket, mark, READS_ALL, begin, is_local=is_local)
 
-    def _answer_at_once(self, frame: PendingFrame, code: int, text: str) -> None:
-        reply = protocol.encode_results(frame.first_request_id, 1, error_result(code, text))
-        self._meter.answered[frame.kind] += 1
-        self._reply(frame.connection, reply)
-
-    def _take_status_requests(self, frames: list[PendingFrame]) -> None:
-        """Asks the other actors of this node for the status, and for METRICS also for their measurements.
-
-        Frames of one kind that arrived together get the same answer. Each new client asks for the status, and
-        thousands may come at once.
-        """
-        tickets: list[int] = []
-        for frame in frames:
-            if not self._pending.has_room_for(frame):
-                self._refuse(frame, CAUSES[Reason.OVERLOADED])
-            else:
-                tickets.append(self._pending.add(frame))
-        if not tickets:
-            return
+    def _own_status(self) -> dict[str, object]:
+        """Returns the gateway's fields of the status."""
         peers, membership = self._peers, self.membership
-        fields: dict[str, object] = {
+        return {
             **self._about,
             "lists_clients": True,
             **self._own_figures(),
@@ -475,17 +513,15 @@ class GatewayActor(Actor):
             "peer_endpoints": membership.peer_endpoints(),
             "is_joint": membership.is_joint,
             "storages_known": membership.knows_storages(),
+            "archive_keys": self._snapshot_requests.archive_keys,
             **peers.status(),
             **self._space_alarm.status(),
         }
-        metrics = self._measured() if frames[0].kind == protocol.METRICS else None
-        if len(tickets) > 1:
-            self._same_status[tickets[0]] = tickets[1:]
-        self.send_local("replication", QueryStatus(tickets[0], fields, metrics))
 
     def _own_figures(self) -> dict[str, object]:
         """The fields of the status that are about the process."""
-        return self._vitals()
+        own = {"watch_id": self._incarnation, "relayed": len(self._relay)}
+        return {**self._vitals(), **self.gossip.status(), **own}
 
     def _measured(self) -> dict[str, Any]:
         """Returns the measurements of the gateway and the loop."""
@@ -504,8 +540,14 @@ class GatewayActor(Actor):
             handler = self._handlers.get(type(message))
             if handler is not None:
                 handler(message)
+            elif type(message) is Forwarded:
+                self._connections.on_forwarded(sender.node, message, self.gossip.other_members)
+            elif type(message) is Returned:
+                self._relay.on_returned(sender.node, message)
+            elif type(message) is OpenChannels:
+                self._connections.on_open_channels(sender.node, message.numbers)
             else:
-                self._hear(sender.node, message)
+                self.gossip.hear(sender.node, message)
         if not self._is_leader and (stranded := self.membership.stranded()):
             # A change may have made this leader step down, and this batch may have said that it is done.
             self.membership.sweep(self.now())
@@ -514,17 +556,23 @@ class GatewayActor(Actor):
         if self._intake.turns.waiting or self._intake.batches:
             self._pass_on(self.now())
             self._schedule(self.now())
+        if self._connections.arrived:
+            self._connections.take_arrived()
 
-    def _hear(self, node: str, message: object) -> None:
-        """Takes a message from the gateway of another node."""
-        if type(message) is Announce:
-            if not self._peers.hear(node, message, self.now()):
-                self.counters["malformed_announcement"] += 1
-        elif type(message) is SpaceNotice:
-            if node in self.membership.configuration.members:
-                self._space_alarm.note(node, message, self.now())
-        elif type(message) is StorageRefused:
-            self._peers.note_refusal(node, message.known_storage_id, self.now())
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        self.gossip.receive_calls(batch)
+
+    def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
+        self.gossip.receive_refused(batch)
+
+    def peer_found(self, node: str) -> None:
+        self.gossip.peer_found(node)
+
+    def peer_lost(self, node: str) -> None:
+        self._relay.peer_lost(node)
+
+    def _relays_to(self, node: str) -> bool:
+        return self.gossip.version.known.get(node, 0) >= RELAYING_VERSION and self._out_of_service is None
 
     def _on_applied(self, message: Applied) -> None:
         if self._key_check.ticket and self._key_check.take_answer(message, self._users_revision):
@@ -568,6 +616,9 @@ class GatewayActor(Actor):
             self.send_local("replication", self._key_check.read(self._pending.take_ticket(), now))
 
     def _on_refused(self, message: Refused) -> None:
+        if HANDOVER_TICKET in message.tickets:
+            self._is_handing_over = False
+        self._forget_names()
         if message.leader_id is not None:
             self._leader_id = message.leader_id
         self._snapshot_requests.old_backups.forget(message.tickets)
@@ -578,29 +629,6 @@ class GatewayActor(Actor):
         for ticket in message.tickets:
             if ticket not in self.membership:  # `receive` decides on those, after the whole batch
                 self._refuse_ticket(ticket, Reason(message.reason))
-
-    def _on_status_report(self, message: StatusReport) -> None:
-        told = message.fields
-        if message.metrics is not None:
-            told = series_of_status(message.fields) | message.metrics
-        else:
-            told = told | {"archive_keys": self._snapshot_requests.archive_keys}
-        result = msgpack.packb((protocol.OK, told))
-        alarms: Any = message.fields.get("alarms", ())
-        has_names = (
-            message.metrics is not None
-            or told.get("nearly_full")
-            or told.get("archives")
-            or any(each[0] in HIDDEN_ALARMS for each in alarms)
-        )
-        for ticket in (message.ticket, *self._same_status.pop(message.ticket, ())):
-            frame = self._pending.get(ticket)
-            if has_names and frame is not None and not self._overview.sees_names(frame.caller):
-                self._answer(
-                    ticket, 0, 1, msgpack.packb((protocol.OK, without_names(told, frame.caller.user)))
-                )
-            else:
-                self._answer(ticket, 0, 1, result)
 
     # -- leader, members, space and fence --------------------------------------------------------------
 
@@ -614,6 +642,22 @@ class GatewayActor(Actor):
             for ticket, frame in self._pending.all():
                 if frame.waits:
                     self._refuse_ticket(ticket, reason)
+        self._forget_names()
+        self.gossip.on_role_changed(was_leader=was_leader)
+
+    def _leader(self) -> tuple[str | None, str | None]:
+        """Returns the leader's name and client endpoint, as far as they are known."""
+        return self._leader_id, self._peers.client_endpoint(self._leader_id)
+
+    def _on_version_applied(self, message: VersionApplied) -> None:
+        self._snapshot_requests.cluster_version = message.version
+        if message.is_in_log:
+            self.send_local("replication", drop_older_log(self._pending.take_ticket(), message.version))
+        self.gossip.on_version_applied(message.version)
+
+    def _forget_names(self) -> None:
+        if self._session_names is not None:
+            self._session_names.forget()
 
     def _on_membership_changed(self, message: MembershipChanged) -> None:
         now, membership = self.now(), self.membership
@@ -626,9 +670,7 @@ class GatewayActor(Actor):
         membership.sweep(now)
         self._start_or_end_service()
         self._schedule(now)
-
-    def _on_space_changed(self, message: SpaceChanged) -> None:
-        self._space_alarm.note(self.node, SpaceNotice(message.is_low, message.free_bytes), self.now())
+        self.gossip.on_membership_changed(message)
 
     def _on_node_fenced(self, message: NodeFenced) -> None:
         self._fence = message
@@ -646,7 +688,7 @@ class GatewayActor(Actor):
         for ticket, frame in self._pending.all():
             if frame.kind not in _ABOUT_NODE:
                 self._remove(ticket)
-                self._refuse(frame, CAUSES[Reason.OUTCOME_UNKNOWN] if frame.is_write else cause)
+                self._replies.refuse(frame, CAUSES[Reason.OUTCOME_UNKNOWN] if frame.is_write else cause)
 
     # -- changes of membership and leadership ----------------------------------------------------------
 
@@ -654,12 +696,17 @@ class GatewayActor(Actor):
         self.membership.on_changed(message)
 
     def _on_change_refused(self, message: ChangeRefused) -> None:
-        if message.ticket != STORAGE_IDS_TICKET:
+        if message.ticket == HANDOVER_TICKET:
+            self._is_handing_over = False
+        elif message.ticket != STORAGE_IDS_TICKET:
             self.membership.on_refused(message, self.now())
             self._schedule(self.now())
 
     def _on_leadership_transferred(self, message: LeadershipTransferred) -> None:
-        self.membership.on_transferred(message)
+        if message.ticket == HANDOVER_TICKET:
+            self._is_handing_over = False
+        else:
+            self.membership.on_transferred(message)
 
     # -- answers and refusals go out -------------------------------------------------------------------
 
@@ -668,36 +715,10 @@ class GatewayActor(Actor):
         frame = self._pending.get(ticket)
         if frame is None:
             return  # its deadline passed, and the client was told so
-        first, caller = frame.first_request_id + offset, frame.caller
-        is_large = len(results) >= LARGE_REPLY_BYTES
-        if is_large and not frame.is_write and not self._overview.sources.has_memory_for(len(results)):
-            self.counters["refused_overloaded"] += size
-            self._send_refusal(frame.connection, first, size, NO_MEMORY, frame.kind)
-        elif not is_large or self._unread_replies.admit(caller, first + size - 1, len(results), self.now()):
-            reply = protocol.encode_results(first, size, results)
-            self.send_frame(CLIENT_PORT, frame.connection, reply)
-            self._meter.answered[frame.kind] += size
-            self._meter.sent_bytes += len(reply)
-            caller.sent_bytes += len(reply)
-            if caller.tenant.throttle is not None and frame.kind in _OF_STORE:
-                caller.tenant.throttle.note_answer(len(results), self.now())
-        else:
-            self._refuse_unread(frame, first, size, len(results))
+        self._replies.answer(frame, offset, size, results)
         frame.remaining -= size
         if frame.remaining == 0:
             self._remove(ticket)
-
-    def _refuse_unread(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> None:
-        unread, text = self._unread_replies, UNCONFIRMED
-        if not unread.is_behind(frame.connection, size_bytes):
-            bound = self._overview.reached(
-                "unread_bytes", unread.total_bytes, unread.max_total_bytes, self.now()
-            )
-            text = limit_cause(bound).text
-        self.counters["refused_unconfirmed"] += count
-        frame.caller.refused += count
-        cause = Cause(protocol.OUTCOME_UNKNOWN if frame.is_write else protocol.OVERLOADED, text)
-        self._send_refusal(frame.connection, first, count, cause, frame.kind)
 
     def _remove(self, ticket: int) -> PendingFrame | None:
         """Removes and returns a frame that is answered or about to be refused; None if it is gone."""
@@ -707,7 +728,7 @@ class GatewayActor(Actor):
             self._meter.seconds[frame.kind].observe(now - frame.arrived_at)
             if frame.kind == protocol.WRITE:
                 self._intake.turns.finish(frame, now)
-            elif frame.kind not in _OF_STORE:
+            elif frame.kind not in OF_STORE:
                 self.membership.drop(ticket)
                 self._permissions.drop(ticket)
                 if self._audit is not None:
@@ -720,43 +741,19 @@ class GatewayActor(Actor):
             frame = self._remove(ticket)
             assert frame is not None
             if frame.waits:
-                self._refuse_overloaded(frame, NO_TURN)
+                self._replies.refuse_overloaded(frame, NO_TURN)
             else:
                 self.counters["expired"] += frame.remaining
-                self._refuse(frame, WRITE_TIMED_OUT if frame.is_write else READ_TIMED_OUT)
+                self._replies.refuse(frame, WRITE_TIMED_OUT if frame.is_write else READ_TIMED_OUT)
         if overdue:
             self._intake.turns.forget_refused()
-        if self._same_status and not self._pending:
-            self._same_status.clear()  # an answer is lost if a mailbox is full
+        if not self._pending:
+            self._status_requests.forget()  # an answer is lost if a mailbox is full
 
     def _refuse_ticket(self, ticket: int, reason: Reason) -> None:
         frame = self._remove(ticket)
         if frame is not None:
-            self._refuse(frame, CAUSES[reason])
-
-    def _refuse_overloaded(self, frame: PendingFrame, cause: Cause) -> None:
-        self.counters["refused_overloaded"] += frame.remaining
-        self._refuse(frame, cause)
-
-    def _refuse(self, frame: PendingFrame, cause: Cause) -> None:
-        """Refuses the requests of a frame that are not answered yet: the last `remaining` ones."""
-        if cause.code == protocol.OVERLOADED:
-            frame.caller.refused += frame.remaining
-        first = frame.first_request_id + frame.count - frame.remaining
-        self._send_refusal(frame.connection, first, frame.remaining, cause, frame.kind)
-
-    def _send_refusal(
-        self, connection: bytes, first_request_id: int, count: int, cause: Cause, kind: int
-    ) -> None:
-        leader = self._leader_id
-        endpoint = self._peers.client_endpoint(leader)
-        reply = protocol.encode_refused(first_request_id, count, cause.code, cause.text, leader, endpoint)
-        self._meter.refused[kind, cause.code] += count
-        self._reply(connection, reply)
-
-    def _reply(self, connection: bytes, reply: bytes) -> None:
-        self._meter.sent_bytes += len(reply)
-        self.send_frame(CLIENT_PORT, connection, reply)
+            self._replies.refuse(frame, CAUSES[reason])
 
 
 def marked(bodies: list[bytes], mark: bytes) -> list[bytes]:

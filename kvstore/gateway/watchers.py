@@ -57,6 +57,8 @@ class Watchers:
         limits_of: Callable[[bytes], tuple[str, ...]],
         user_of: Callable[[int], tuple[int, str]] | None,
         watches_allowed: Callable[[int], int],
+        is_open: Callable[[bytes], bool] = lambda connection: True,
+        address_of: Callable[[bytes], str] = lambda connection: "",
     ) -> None:
         """`limits_of` names the limits that a topic counts for, none if it is no watch. `user_of` returns the
         number and name of a key's user; None: there are no keys. `watches_allowed` returns a user's limit."""
@@ -64,8 +66,8 @@ class Watchers:
         self._limits_of = limits_of
         self._user_of = user_of
         self._watches_allowed = watches_allowed
-        self.address_of: Callable[[bytes], str] = lambda connection: ""
-        self.is_open: Callable[[bytes], bool] = lambda connection: True
+        self.address_of = address_of
+        self.is_open = is_open
         self._watchers: dict[bytes, Watcher] = {}  # by connection
         self._users: dict[int, _Holder] = {}
         # By topic: its limits, and its subscribers as an ordered set that is never empty.

@@ -20,7 +20,7 @@ from types import TracebackType
 from typing import Final
 
 from actors import Transport, ZeroMqTransport
-from kvstore.gateway.gateway_actor import CLIENT_PORT
+from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.key_files import ClientKeys, ClusterKeys, client_keys_lines
 from kvstore.node.connection_permissions import NodeGuard

@@ -41,18 +41,18 @@ from kvstore.backup.restorable_check import CheckedRestore
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
-from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
+from kvstore.gateway.connections import CLIENT_PORT, Forwarded, OpenChannels, Returned
+from kvstore.gateway.gateway_actor import GatewayActor, Spent
+from kvstore.gateway.gossip import GossipSettings
 from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.peers import Announce, MemberNews, StorageRefused
-from kvstore.gateway.relay import Forwarded, OpenChannels, RelayingGateway, Returned
 from kvstore.gateway.space_alarm import SpaceNotice
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.certificate_watch import check_certificates, watch_certificates
-from kvstore.node.channel_applier import ChannelApplier
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
@@ -67,10 +67,12 @@ from kvstore.node.seeded_lives import Lives
 from kvstore.node.seeded_process import run_lives
 from kvstore.node.settings import NodeSettings
 from kvstore.node.source_watch import SourceWatch
+from kvstore.node.store_applier import StoreApplier
 from kvstore.node.store_replication import StoreReplication
 from kvstore.node.systemd import ServiceManager
 from kvstore.node.tcp_loss_counts import tcp_segments
 from kvstore.node.vitals import process_vitals
+from kvstore.node.watch_channels import Port
 from kvstore.process import logs
 from kvstore.process.headroom import NODE_FLOOR_BYTES, Headroom
 from kvstore.process.memory import (
@@ -288,11 +290,12 @@ def build_system(
     fence = fence if fence is not None else MemoryFence()
     clocks = None if unix_time is None else Clocks(unix_time, clock.now)
     replication = _make_replication(settings, origin, storage, recovered, rng, fence, clocks)
-    applier = _make_applier(settings, storage, recovered, rng, fence, transport, guard, clocks)
+    applier = _make_applier(
+        settings, storage, recovered, rng, fence, transport, guard, clocks, system.incarnation
+    )
     sources = _make_sources(applier, transport, gauge)
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
-    applier.serve_channels(system.incarnation, sources)
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -309,9 +312,9 @@ def _open_ports(
     system: System,
     settings: NodeSettings,
     transport: Transport,
-    gateway: RelayingGateway,
+    gateway: GatewayActor,
     replication: StoreReplication,
-    applier: ChannelApplier,
+    applier: StoreApplier,
 ) -> None:
     # Must be done before any frame is received: only then are nodes with a wrong data directory refused.
     for node, address in replication.addresses().items():
@@ -332,8 +335,7 @@ def _make_source_watch(settings: NodeSettings) -> SourceWatch | None:
     return SourceWatch(settings.restore_from, read, may_be_empty=settings.allow_empty_source)
 
 
-def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:
-    """Only real sockets have addresses. Over another transport, a connection counts as open for good."""
+def _make_sources(applier: StoreApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:
     most = transport.limits.client_connections
     sources = Sources(
         connections=lambda: (transport.connections(CLIENT_PORT), transport.connections(WATCH_PORT), most),
@@ -358,12 +360,15 @@ def _make_sources(applier: ChannelApplier, transport: Transport, gauge: MemoryGa
 
         sources.memory = memory
         sources.has_memory_for = headroom.admits
-    if isinstance(transport, ZeroMqTransport):
-        sources.address_of = partial(transport.address_of, CLIENT_PORT)
-        sources.is_open = partial(transport.is_open, CLIENT_PORT)
-        applier.watchers.address_of = partial(transport.address_of, WATCH_PORT)
-        applier.watchers.is_open = partial(transport.is_open, WATCH_PORT)
+    sources.is_open, sources.address_of = _port(transport, CLIENT_PORT)
     return sources
+
+
+def _port(transport: Transport, name: str) -> Port:
+    """Only real sockets have addresses. Over another transport, a connection counts as open for good."""
+    if not isinstance(transport, ZeroMqTransport):
+        return Port()
+    return Port(partial(transport.is_open, name), partial(transport.address_of, name))
 
 
 def _make_codec() -> Codec:
@@ -395,21 +400,24 @@ def _make_gateway(
     sources: Sources,
     unix_time: Callable[[], float],
     clocks: Clocks | None,
-) -> RelayingGateway:
+) -> GatewayActor:
     process = process_vitals(clock, settings.data_dir)
 
     def vitals() -> dict[str, object]:
         return {**process(), "watchers": system.connections(WATCH_PORT), "gateway_processes": []}
 
-    return RelayingGateway(
+    return GatewayActor(
         incarnation=system.incarnation,
         vitals=vitals,
-        hosts=origin.hosts,
-        seeding=origin.seeding,
-        is_open=settings.is_open,
-        spare_after_seconds=settings.spare_after_seconds,
-        unix_time=unix_time,
-        clocks=clocks,
+        gossip=GossipSettings(
+            is_open=settings.is_open,
+            has_keys=guard is not None,
+            spare_after_seconds=settings.spare_after_seconds,
+            unix_time=unix_time,
+            clocks=clocks,
+            hosts=origin.hosts,
+            seeding=origin.seeding,
+        ),
         measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
         guard=guard,
         sources=sources,
@@ -479,7 +487,8 @@ def _make_applier(
     transport: Transport,
     guard: NodeGuard | None,
     clocks: Clocks | None,
-) -> ChannelApplier:
+    watch_id: int,
+) -> StoreApplier:
     plane = WatchPlane(
         rng.randint(1, MAX_INCARNATION),
         max_streams=with_reserve(MAX_STREAMS),
@@ -491,18 +500,20 @@ def _make_applier(
     if guard is not None:
         guard.may = lambda number, right: machine.users.may(number, right)
         guard.extent_of = lambda number: machine.users.readable_by(number)
-    machine.watch_plane.connections = lambda: transport.connections(WATCH_PORT)
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
     bump = noted_bump(recovered.snapshot, settings.name) or settings.bump_revision
     raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time, bump)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
     household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
-    applier = ChannelApplier(
+    applier = StoreApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,
         housekeeper=household,
         now_ms=now_ms,
+        client_port=_port(transport, CLIENT_PORT),
+        watch_port=_port(transport, WATCH_PORT),
+        watch_id=watch_id,
         applied_index=applied_index,
         fence=fence,
         heartbeat_interval_seconds=settings.heartbeat_interval_ms / 1000,
@@ -511,6 +522,7 @@ def _make_applier(
         # A simulated node must not depend on the speed of its machine.
         processor_seconds=time.thread_time if isinstance(transport, ZeroMqTransport) else None,
     )
+    plane.connections = lambda: transport.connections(WATCH_PORT) + len(applier.channels)
     compactor.is_memory_low = applier.is_memory_low
     return applier
 

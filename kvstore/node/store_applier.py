@@ -25,8 +25,10 @@ from kvstore.gateway.cluster_version import VersionApplied
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.memory_alarm import reserve_of, warning_of
 from kvstore.gateway.metrics import total
+from kvstore.gateway.relay import WatchFrames
 from kvstore.gateway.watchers import Watchers
 from kvstore.node.source_watch import Known
+from kvstore.node.watch_channels import Port, WatchChannels, is_channel
 from kvstore.process.heap import LEAST_BYTES, Heap
 from kvstore.process.memory import YoungCollector, drop_spare_objects
 from kvstore.process.memory_limit import Memory
@@ -71,6 +73,9 @@ class StoreApplier(ApplierActor):
         audited_index: int = 0,
         processor_seconds: Callable[[], float] | None = None,
         now_ms: Callable[[], int] = lambda: 0,
+        client_port: Port | None = None,
+        watch_port: Port | None = None,
+        watch_id: int = 0,
         **others: Any,
     ) -> None:
         """`snapshots` is the directory of the installed snapshots.
@@ -78,7 +83,7 @@ class StoreApplier(ApplierActor):
         If `judge_again` (the transport's method) is given, clients have keys, and there is an audit log. The
         entries up to `audited_index` were written to that log before the node started. With
         `processor_seconds`, the time of this thread, the gateway is told whose writes are costly.
-        `now_ms` is the cluster's clock.
+        `now_ms` is the cluster's clock, and `watch_id` is that in the node's status.
         """
         super().__init__(machine, machine.watch_plane, **others)
         self._store = machine
@@ -87,7 +92,6 @@ class StoreApplier(ApplierActor):
         self._collector = YoungCollector()
         self._heap = Heap()
         self.read_memory: Callable[[], Memory] | None = None
-        self._tidy = self._tidy_store
         self._other_commands = 0  # the store's `other_commands` at the last garbage collection
         # True while a client reads or watches here, or did since the last tick. Otherwise replication may
         # hold back committed entries, and apply them as one batch.
@@ -104,13 +108,28 @@ class StoreApplier(ApplierActor):
         # Totals of the watch plane since the start. A message counts once, however many get it.
         self._published_count = self._published_bytes = self._subscribing_bytes = 0
         user_of = None if judge_again is None else self._user_of
-        self.watchers = Watchers(WATCH_LIMITS, limits_of, user_of, self._watches_allowed)
+        self._watch_port = watch_port or Port()
+        self.watchers = Watchers(
+            WATCH_LIMITS,
+            limits_of,
+            user_of,
+            self._watches_allowed,
+            self._is_watching,
+            self._address_of_watcher,
+        )
+        self.channels = WatchChannels(
+            self,
+            machine,
+            self.watchers,
+            client_port or Port(),
+            self._subscribe,
+            watch_id=watch_id,
+            has_keys=judge_again is not None,
+        )
         self._sweep_at = 0.0
         self.address_of: Callable[[int], str] = lambda ticket: ""  # of the client that waits for a ticket
         self._addresses: dict[int, str] = {}  # of the store's notes, by index
-        self._begin_query = self._begin_brief
         self._processor_seconds = processor_seconds or (lambda: 0.0)
-        self._apply_untimed, self._apply_some = self._apply_some, self._apply_timed
         self._usual_entries = self._most_entries
 
     # -- what the gateway asks -------------------------------------------------------------------------
@@ -137,7 +156,7 @@ class StoreApplier(ApplierActor):
 
     # -- fair shares -----------------------------------------------------------------------------------
 
-    def _begin_brief(self, bodies: list[bytes]) -> list[bytes | LongAnswer]:
+    def _begin_query(self, bodies: list[bytes]) -> list[bytes | LongAnswer]:
         """Answers the quick reads. Each of the others begins anew when its owner's turn has come."""
         answers = self._store.begin_query(bodies, QueryBudget(is_brief=True))
         if set(map(type, answers)) != {bytes}:
@@ -151,13 +170,13 @@ class StoreApplier(ApplierActor):
         [answer] = self._store.begin_query([body])
         yield from (answer,) if isinstance(answer, bytes) else answer
 
-    def _apply_timed(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:
+    def _apply_some(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:
         """After costly entries, the next ones are applied one by one, to find whose they are."""
         message = self._queue.waiting[0]
         if not isinstance(message, Committed) or not message.slices:
-            return self._apply_untimed(first_index, bodies)
+            return super()._apply_some(first_index, bodies)
         began = self._processor_seconds()
-        results = self._apply_untimed(first_index, bodies)
+        results = super()._apply_some(first_index, bodies)
         seconds = self._processor_seconds() - began
         if seconds > COSTLY_SECONDS + USUAL_ENTRY_SECONDS * len(results):
             self._most_entries = 1  # until the next tick
@@ -167,6 +186,12 @@ class StoreApplier(ApplierActor):
             if index >= first_index:
                 self._addresses[index] = self.address_of(_ticket_at(message, index))
         return results
+
+    def _is_watching(self, name: bytes) -> bool:
+        return self.channels.is_open(name) if is_channel(name) else self._watch_port.is_open(name)
+
+    def _address_of_watcher(self, name: bytes) -> str:
+        return self.channels.address_of(name) if is_channel(name) else self._watch_port.address_of(name)
 
     def _user_of(self, key_number: int) -> tuple[int, str]:
         rights = self._store.users.rights_of(key_number)
@@ -204,6 +229,7 @@ class StoreApplier(ApplierActor):
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         handlers = super()._all_handlers()
         handlers[LocalRead] = partial(self._on_read, handlers[LocalRead])
+        handlers[WatchFrames] = lambda message: self.channels.on_watch_frames(message)
         for part in (IncomingSlice, InstalledSlice):
             handlers[part] = partial(self._restore_slice, handlers[part])
         return handlers
@@ -237,8 +263,12 @@ class StoreApplier(ApplierActor):
         Actor.set_deadline(self, at)
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
+        self.channels.take_from_port(frames)
+
+    def _subscribe(self, frames: list[tuple[bytes, bytes]]) -> None:
+        """Takes the subscriptions of the watch port and of channels."""
         self._subscribing_bytes += sum(len(payload) for _, payload in frames)
-        super().receive_frames(port, self._granted(frames))
+        super().receive_frames(WATCH_PORT, self._granted(frames))
         self._tell_attended()
         self.on_turn_end()
 
@@ -269,6 +299,7 @@ class StoreApplier(ApplierActor):
         super()._send_results()
 
     def _tell_users(self) -> None:
+        self.channels.follow_users()
         users = self._store.users
         self._told_users = users.revision
         known = known_keys(users.revision, users.frozen(), users.limits)
@@ -276,6 +307,7 @@ class StoreApplier(ApplierActor):
         self.send_local("gateway", known)
 
     def _tick(self) -> None:
+        self.channels.tick()
         super()._tick()
         self._tell_attended()
         self._was_read = False
@@ -285,15 +317,19 @@ class StoreApplier(ApplierActor):
             self.watchers.sweep()
 
     def _publish(self, frames: list[Frame]) -> None:
+        at_port = frames
         if frames and self._plane.has_users_watchers:
             # A front then knows without asking that the rights of its watchers still hold for these events.
             note = encode_users_note(self._store.users.revision, self._store.revision)
-            frames = [[USERS_TOPIC, note], *frames]
-        self._published_count += len(frames)
-        self._published_bytes += sum(map(len, chain.from_iterable(frames)))
-        super()._publish(frames)
+            at_port = [[USERS_TOPIC, note], *frames]
+        self._published_count += len(at_port)
+        self._published_bytes += sum(map(len, chain.from_iterable(at_port)))
+        super()._publish(at_port)
+        self.channels.publish(frames)
 
     def _report(self, message: QueryStatus) -> None:
+        at_port: Any = message.fields.get("watchers", 0)
+        message.fields["watchers"] = at_port + len(self.channels)
         lag_ms: Any = message.fields.get("archive_lag_ms", 0)
         now_ms = self._now_ms()
         message.fields.update(self._store.history.archives.status(now_ms, lag_ms), clock_ms=now_ms)
@@ -347,7 +383,7 @@ class StoreApplier(ApplierActor):
         super()._note_restored(index)
         self._heap.note_replaced(self._store.stored_bytes)
 
-    def _tidy_store(self) -> bool:
+    def _tidy(self) -> bool:
         is_freeing = self._store.tidy()
         if self._store.repacking.is_under_way:
             drop_spare_objects()

@@ -106,7 +106,7 @@ class ApplierActor(Actor):
         self._announcer: Announcer = announcer if announcer is not None else Silent()
         self._announces = announcer is not None
         self._housekeeping = Housekeeping(housekeeper)
-        self._tidy = overridden(machine, BaseStateMachine.tidy)
+        self._tidy_machine = overridden(machine, BaseStateMachine.tidy)
         self._tidy_at = inf  # before the next tick
         self._size = overridden(machine, BaseStateMachine.size_bytes)
         self._told_bytes = 0  # the size last reported to the gateway
@@ -120,20 +120,20 @@ class ApplierActor(Actor):
         self._share = Share(heartbeat_interval_seconds)
         # Applies entries and returns their results. apply() applies all that it gets, at most
         # `_most_entries`; apply_some() gets all, and may end early.
-        self._apply_some: Callable[[int, list[bytes | None]], list[bytes | None]] = machine.apply
+        self._apply_entries: Callable[[int, list[bytes | None]], list[bytes | None]] = machine.apply
         self._most_entries = PIECE_ENTRIES
         if (apply_some := overridden(machine, BaseStateMachine.apply_some)) is not None:
-            self._apply_some = partial(apply_some, is_time_up=self._share.is_used_up)
+            self._apply_entries = partial(apply_some, is_time_up=self._share.is_used_up)
             self._most_entries = NEVER
         self._snapshots = SnapshotExchange(
             partial(self.hand_over, "replication"), self.now, self._note_restored, self._restorer_of
         )
         self._waiting_reads = WaitingReads(self.now)  # their index is not applied yet, or the turn was over
         self._has_reads_left = False  # some waiting reads could be answered already
-        self._begin_query: Callable[[list[bytes]], Sequence[bytes | LongAnswer]] = (
+        self._query: Callable[[list[bytes]], Sequence[bytes | LongAnswer]] = (
             overridden(machine, BaseStateMachine.begin_query) or machine.query
         )
-        self._long_queries = LongQueries(lambda bodies: self._begin_query(bodies))
+        self._long_queries = LongQueries(self._begin_query)
         # Results of this turn wait for the gateway, which runs when the applier is done. So long queries
         # leave out such a turn, but not two in a row.
         self._has_answered = self._has_given_way = False
@@ -166,7 +166,9 @@ class ApplierActor(Actor):
         self._share.now = context.now
 
     def on_start(self) -> None:
-        has_chores = self._housekeeping.is_wanted or self._state_check.compares or self._tidy or self._size
+        has_chores = (
+            self._housekeeping.is_wanted or self._state_check.compares or self._tidy_machine or self._size
+        )
         if self._state_check.fence.mark is not None:
             self._retire(self._state_check.fence.mark)
         elif self._announces or has_chores:
@@ -192,8 +194,19 @@ class ApplierActor(Actor):
             self._tidy_some()
 
     def _tidy_some(self) -> None:
-        has_more = self._tidy is not None and self._tidy()
+        has_more = self._tidy()
         self._tidy_at = self.now() + TIDY_PAUSE_SECONDS if has_more else inf
+
+    # A subclass may extend these three calls of the machine.
+
+    def _tidy(self) -> bool:
+        return self._tidy_machine is not None and bool(self._tidy_machine())
+
+    def _apply_some(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:
+        return self._apply_entries(first_index, bodies)
+
+    def _begin_query(self, bodies: list[bytes]) -> Sequence[bytes | LongAnswer]:
+        return self._query(bodies)
 
     def _has_left(self) -> bool:
         """Tells whether earlier turns left entries, snapshots or reads that are due."""

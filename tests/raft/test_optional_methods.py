@@ -123,7 +123,7 @@ def test_a_machine_without_optional_methods_is_called_directly_and_never_wakes_i
     applier = ApplierActor(machine)
     world = Surroundings(applier)
     world.start()
-    assert applier._apply_some == machine.apply and applier._begin_query == machine.query
+    assert applier._apply_entries == machine.apply and applier._query == machine.query
     assert world.actor._deadline == NEVER
 
 

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import msgpack
 import pytest
 
-from kvstore.gateway.node_gateway import NodeGateway
+from kvstore.gateway.gossip import Gossip
 from kvstore.protocol import encode_results
 from raft.applier.fingerprint_comparison import Difference
 from raft.core.entries import EntryBatch, EntryKind, HardState, Recovered, SnapshotMeta
@@ -36,7 +36,7 @@ class Scene:
         for node in cluster.nodes.values():
             cluster.start(node)
         simulation.workload.start()
-        with patch.object(NodeGateway, "_raise_version"):  # a raise would replace the log with a snapshot
+        with patch.object(Gossip, "_raise_version"):  # a raise would replace the log with a snapshot
             assert simulation.schedule.run_until(MOST_SECONDS, lambda: self._is_ripe(simulation))
         leader = cluster.leader()
         assert leader is not None

@@ -8,7 +8,8 @@ import msgpack
 
 from kvstore import protocol, protocol_codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.gateway_actor import CLIENT_PORT, GatewayActor
+from kvstore.gateway.connections import CLIENT_PORT
+from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.peers import Announce
 from kvstore.protocol import Refusal, Results
 from raft import Configuration

@@ -11,7 +11,8 @@ import pytest
 from kvstore import protocol
 from kvstore.gateway import pending_requests
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.gateway_actor import CLIENT_PORT, Spent
+from kvstore.gateway.connections import CLIENT_PORT
+from kvstore.gateway.gateway_actor import Spent
 from kvstore.protocol import Refusal, put_body
 from kvstore.protocol.leases import keepalive_body
 from kvstore.protocol.users import user_tag_of

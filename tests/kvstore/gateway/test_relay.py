@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.gateway import relay
-from kvstore.node import channel_applier
+from kvstore.node import watch_channels
 from kvstore.protocol import Refusal, Results, channels
 from kvstore.protocol.watch import NO_EPOCH, decode_stream_message, stream_topic
 from tests.harness.memory_cluster import MemoryCluster
@@ -122,7 +122,7 @@ def test_a_channel_ends_with_its_far_node(desk):
 @pytest.mark.parametrize("node", ["old", "unknown", "itself"])
 def test_nothing_is_sent_to_a_node_that_could_not_read_it(desk, node):
     sent = []
-    desk.actor(desk.near)._version.known[desk.leader] = 3
+    desk.actor(desk.near).gossip.version.known[desk.leader] = 3
     desk.loses = lambda frame: frame.plane == "peer" and b"secret" in frame.parts[1] and sent.append(frame)
     desk.put(b"secret", {"old": desk.leader, "unknown": "n9", "itself": desk.near}[node])
     assert (desk.replies(), sent) == ([END], [])
@@ -144,11 +144,13 @@ def test_both_ends_forget_a_client_that_has_gone(desk):
     desk.subscribe(channel=2)
     desk.frames()
     near, far, applier = desk.actor(desk.near), desk.actor(desk.leader), desk.actor(desk.near, "applier")
-    assert far._visitors and desk.streams() == 1
-    near._callers.is_open = applier._is_connected = lambda connection: False
+    assert far._connections._relayed and desk.streams() == 1
+    near._callers.is_open = lambda connection: False
+    applier.channels._client_port = watch_channels.Port(near._callers.is_open)
     desk.cluster.run(2.5)
-    assert not (near._channels or near._open or near._under_way_bytes or near._bytes_of or far._visitors)
-    assert not (applier._channels or applier._unread_bytes or desk.streams())
+    relay, watches = near._relay, applier.channels
+    assert not (relay._channels or relay._open or relay._under_way_bytes or relay._bytes_of)
+    assert not (far._connections._relayed or watches._channels or watches._unread_bytes or desk.streams())
 
 
 def test_a_stream_lasts_while_the_watch_port_or_a_channel_has_it(desk):
@@ -169,17 +171,17 @@ def test_a_stream_lasts_while_the_watch_port_or_a_channel_has_it(desk):
 
 
 def test_a_watcher_that_reports_nothing_gets_a_bounded_amount_and_then_its_end(desk, monkeypatch):
-    monkeypatch.setattr(channel_applier, "MAX_UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(watch_channels, "MAX_UNREAD_BYTES", 100_000)
     desk.subscribe()
     desk.frames()
     desk.write(20, 30_000)
     assert 0 < sum(map(len, desk.frames())) <= 100_000
-    assert desk.frames(channel_applier.STALL_SECONDS + 2)[-1] == END
+    assert desk.frames(watch_channels.STALL_SECONDS + 2)[-1] == END
     assert desk.streams() == 0
 
 
 def test_a_watcher_that_reports_gets_all(desk, monkeypatch):
-    monkeypatch.setattr(channel_applier, "MAX_UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(watch_channels, "MAX_UNREAD_BYTES", 100_000)
     desk.subscribe()
     for _ in range(10):
         desk.send(channels.encode_received(1 << 60), channels.OWN_WATCHES)
@@ -188,7 +190,7 @@ def test_a_watcher_that_reports_gets_all(desk, monkeypatch):
 
 
 def test_beyond_the_most_channels_a_stream_is_refused(desk, monkeypatch):
-    monkeypatch.setattr(channel_applier, "MAX_CHANNELS", 1)
+    monkeypatch.setattr(watch_channels, "MAX_CHANNELS", 1)
     desk.subscribe()
     desk.connection = desk.connect()
     desk.subscribe()

@@ -80,7 +80,9 @@ class Operator:
         of a founder that asks for it."""
         cluster, leader = self._cluster, self._cluster.leader()
         holds = (
-            leader.gateway._member.holds if leader is not None and hasattr(leader.gateway, "_member") else {}
+            leader.gateway.gossip.member.holds
+            if leader is not None and hasattr(leader.gateway, "gossip")
+            else {}
         )
         for name, hold in holds.items():
             if hold is Hold.TOO_OFTEN:

@@ -1,4 +1,4 @@
-"""The applier's part in channels: watches over the client port, for clients that reach no watch port.
+"""Watches over the client port, for clients that reach no watch port.
 
 Knows channels, topics and rights. To the watch plane and to the limits, a channel is one more subscriber. It
 gets the messages of the watch port, as long as its client reports that it takes them. Otherwise they are
@@ -10,23 +10,21 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final, NamedTuple
 
+from actors import Actor
 from actors.connection_permissions import Extent
 from actors.reserve import has_room
 from kvstore.gateway.callers import KEY_NUMBER_BYTES
-from kvstore.gateway.gateway_actor import CLIENT_PORT
-from kvstore.gateway.overview import Sources
+from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.gateway.relay import WatchFrames
-from kvstore.gateway.watchers import Watcher
-from kvstore.node.store_applier import StoreApplier
+from kvstore.gateway.watchers import Watcher, Watchers
 from kvstore.protocol import CLUSTER_TOPIC, MAX_PUBLISHED_BYTES, MAX_TOPIC_BYTES, channels
 from kvstore.protocol.channels import RECEIVED, REPORT_BYTES, REPORT_FRAMES, SUBSCRIBE, UNSUBSCRIBE
 from kvstore.protocol.watch import NO_EPOCH, encode_stream_header, encode_users_note, join_events
 from kvstore.protocol_codes import NAME_TOPIC_PREFIX, USERS_TOPIC
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.rights import is_id_topic, may_subscribe
-from raft.actor_messages import QueryStatus
 from raft.applier.applier_actor import WATCH_PORT
 from raft.state_machine import Frame
 
@@ -38,6 +36,18 @@ MAX_TOTAL_UNREAD_BYTES: Final = 128 << 20  # of all channels, with a reserve bey
 STALL_SECONDS: Final = 10.0  # a channel ends whose client owes a report for this long
 SWEEP_SECONDS: Final = 1.0
 _NAME_END: Final = b"\xff watches"  # after the name of its connection; no subscriber at the port has it
+
+
+class Port(NamedTuple):
+    """What a transport knows of the connections at one port. By default, each stays open for good."""
+
+    is_open: Callable[[bytes], bool] = lambda connection: True
+    address_of: Callable[[bytes], str] = lambda connection: ""
+
+
+def is_channel(name: bytes) -> bool:
+    """Tells a channel from a subscriber at the watch port."""
+    return name.endswith(_NAME_END)
 
 
 class _Channel:
@@ -69,75 +79,77 @@ class _Channel:
         self.owes_since: float | None = None  # None: no report is due
 
 
-class ChannelApplier(StoreApplier):
-    """One per node. A connection has at most one channel to the watches."""
+class WatchChannels:
+    """Owned by the applier, which is the `host`. A connection has at most one channel to the watches."""
 
-    def __init__(self, machine: StoreMachine, **others: Any) -> None:
-        super().__init__(machine, **others)
-        self._watch_id = b""
-        self._is_connected: Callable[[bytes], bool] = lambda connection: True
+    def __init__(
+        self,
+        host: Actor,
+        machine: StoreMachine,
+        watchers: Watchers,
+        client_port: Port,
+        subscribe: Callable[[list[tuple[bytes, bytes]]], None],
+        *,
+        watch_id: int,
+        has_keys: bool,
+    ) -> None:
+        """`subscribe` takes frames for the watch plane. `watch_id` is that in the node's status."""
+        self._host = host
+        self._store = machine
+        self._watchers = watchers
+        self._client_port = client_port
+        self._subscribe = subscribe
+        self._watch_id = watch_id.to_bytes(8)
+        self._has_keys = has_keys
         self._channels: dict[bytes, _Channel] = {}  # by connection
         self._channels_of: Counter[int] = Counter()  # how many, by key
         self._listeners: dict[bytes, dict[_Channel, None]] = {}  # by topic; none is empty
         self._port_topics: set[bytes] = set()  # those with a subscriber at the watch port
         self._left: list[bytes] = []  # topics that lost their last channel since the plane was last told
         self._unread_bytes = 0
-        self._channels_swept_at = 0.0
+        self._swept_at = 0.0
 
-    def serve_channels(self, watch_id: int, sources: Sources) -> None:
-        """`watch_id` is that in the node's status. `sources` knows the connections of the client port."""
-        self._watch_id = watch_id.to_bytes(8)
-        self._is_connected = sources.is_open
-        watchers, plane, by_connection = self.watchers, self._plane, self._channels
-        is_open, address_of, at_port = watchers.is_open, watchers.address_of, plane.connections
-        watchers.is_open = lambda name: (
-            name.removesuffix(_NAME_END) in by_connection if name.endswith(_NAME_END) else is_open(name)
-        )
-        watchers.address_of = lambda name: (
-            sources.address_of(name.removesuffix(_NAME_END)) if name.endswith(_NAME_END) else address_of(name)
-        )
-        if at_port is not None:
-            plane.connections = lambda: at_port() + len(by_connection)
+    def __len__(self) -> int:
+        return len(self._channels)
 
-    def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
-        return {**super()._all_handlers(), WatchFrames: self._on_watch_frames}
+    def is_open(self, name: bytes) -> bool:
+        """`name` is that of a channel, as the watchers know it."""
+        return name.removesuffix(_NAME_END) in self._channels
 
-    def _report(self, message: QueryStatus) -> None:
-        at_port: Any = message.fields.get("watchers", 0)
-        message.fields["watchers"] = at_port + len(self._channels)
-        super()._report(message)
+    def address_of(self, name: bytes) -> str:
+        return self._client_port.address_of(name.removesuffix(_NAME_END))
 
     # -- subscriptions ---------------------------------------------------------------------------------
 
-    def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
+    def take_from_port(self, frames: list[tuple[bytes, bytes]]) -> None:
         """Takes the frames of the watch port. A topic stays while a channel has it."""
         passed = []
         for connection, payload in frames:
             verb, topic = payload[:1], payload[1:]
             if is_id_topic(topic):
                 if verb == SUBSCRIBE:
-                    self.publish(WATCH_PORT, [topic, self._watch_id])
+                    self._host.publish(WATCH_PORT, [topic, self._watch_id])
                 continue
             if verb == SUBSCRIBE:
                 self._port_topics.add(topic)
             elif verb == UNSUBSCRIBE:
                 self._port_topics.discard(topic)
                 if topic in self._listeners:
-                    self.watchers.end(topic, but=set(map(self._watcher_of, self._listeners[topic])))
+                    self._watchers.end(topic, but=set(map(self._watcher_of, self._listeners[topic])))
                     continue
             passed.append((connection, payload))
         self._tell_plane(passed)
 
     def _watcher_of(self, channel: _Channel) -> Watcher:
-        return self.watchers.watcher(channel.name)
+        return self._watchers.watcher(channel.name)
 
     def _tell_plane(self, frames: list[tuple[bytes, bytes]]) -> None:
         """Tells the plane of the departures, too. It loses a topic when its last subscriber has left."""
         left, self._left = self._left, []
         gone = [topic for topic in left if topic not in self._listeners and topic not in self._port_topics]
-        super().receive_frames(WATCH_PORT, [*frames, *((b"", UNSUBSCRIBE + topic) for topic in gone)])
+        self._subscribe([*frames, *((b"", UNSUBSCRIBE + topic) for topic in gone)])
 
-    def _on_watch_frames(self, message: WatchFrames) -> None:
+    def on_watch_frames(self, message: WatchFrames) -> None:
         asked: list[tuple[_Channel, bytes]] = []
         for connection, channel_id, frame in message.frames:
             verb, topic = frame[:1], frame[1:]
@@ -167,12 +179,12 @@ class ChannelApplier(StoreApplier):
     def _begin(self, connection: bytes, channel_id: int, topic: bytes) -> _Channel | None:
         if (former := self._channels.get(connection)) is not None:
             self._forget(former)
-        key = 0 if self._judge_again is None else int.from_bytes(connection[:KEY_NUMBER_BYTES])
+        key = int.from_bytes(connection[:KEY_NUMBER_BYTES]) if self._has_keys else 0
         if not has_room(self._channels_of[key] + 1, len(self._channels) + 1, MAX_CHANNELS):
-            self._plane.counters["refused_subscriptions"] += 1
+            self._store.watch_plane.counters["refused_subscriptions"] += 1
             refusal = [topic, encode_stream_header(NO_EPOCH, 0, 0), join_events(0, [])]
             frame = channels.reply_head(channel_id) + channels.encode_message(refusal)
-            self.send_frame(CLIENT_PORT, connection, frame)
+            self._host.send_frame(CLIENT_PORT, connection, frame)
             return None
         channel = _Channel(connection, channel_id, key, self._store.users.readable_by(key))
         self._channels[connection] = channel
@@ -185,7 +197,7 @@ class ChannelApplier(StoreApplier):
             return False
         if topic.startswith(NAME_TOPIC_PREFIX):
             return not channel.topics  # so a channel has one name at most
-        return not channel.key or may_subscribe(topic, partial(self.may, channel.key))
+        return not channel.key or may_subscribe(topic, partial(self._store.users.may, channel.key))
 
     def _join(self, channel: _Channel, topic: bytes) -> None:
         channel.topics.add(topic)
@@ -194,7 +206,7 @@ class ChannelApplier(StoreApplier):
     def _leave(self, channel: _Channel, topic: bytes) -> None:
         if topic in channel.topics:
             channel.topics.remove(topic)
-            self.watchers.leave(self._watcher_of(channel), topic)
+            self._watchers.leave(self._watcher_of(channel), topic)
             del self._listeners[topic][channel]
             if not self._listeners[topic]:
                 del self._listeners[topic]
@@ -211,9 +223,9 @@ class ChannelApplier(StoreApplier):
 
     def _end(self, channel: _Channel) -> None:
         self._forget(channel)
-        self.send_frame(CLIENT_PORT, channel.connection, channel.head)
+        self._host.send_frame(CLIENT_PORT, channel.connection, channel.head)
 
-    def _tell_users(self) -> None:
+    def follow_users(self) -> None:
         """Ends the channels of users that have lost a right, before anything later is published.
 
         Their clients subscribe again, and each topic is judged anew.
@@ -222,27 +234,24 @@ class ChannelApplier(StoreApplier):
             before, channel.extent = channel.extent, self._store.users.readable_by(channel.key)
             if not before <= channel.extent:
                 self._end(channel)
-        super()._tell_users()
 
-    def _tick(self) -> None:
-        now = self.now()
-        if now - self._channels_swept_at >= SWEEP_SECONDS:
-            self._channels_swept_at = now
+    def tick(self) -> None:
+        now = self._host.now()
+        if now - self._swept_at >= SWEEP_SECONDS:
+            self._swept_at = now
             for channel in list(self._channels.values()):
                 if channel.owes_since is None and _owes_report(channel):
                     channel.owes_since = now
-                if not self._is_connected(channel.connection):
+                if not self._client_port.is_open(channel.connection):
                     self._forget(channel)
                 elif channel.owes_since is not None and now - channel.owes_since >= STALL_SECONDS:
                     self._end(channel)
         if self._left:
             self._tell_plane([])
-        super()._tick()
 
     # -- messages --------------------------------------------------------------------------------------
 
-    def _publish(self, frames: list[Frame]) -> None:
-        super()._publish(frames)
+    def publish(self, frames: list[Frame]) -> None:
         if not (self._listeners and frames):
             return
         if USERS_TOPIC in self._listeners:
@@ -268,13 +277,13 @@ class ChannelApplier(StoreApplier):
             len(channel.unread) < MAX_UNREAD_FRAMES
             and own_bytes <= MAX_UNREAD_BYTES
             and has_room(own_bytes, total_bytes, MAX_TOTAL_UNREAD_BYTES)
-            and self.send_frame(CLIENT_PORT, channel.connection, channel.head + frame) is not False
+            and self._host.send_frame(CLIENT_PORT, channel.connection, channel.head + frame) is not False
         ):
             channel.sent += 1
             channel.unread.append(len(frame))
             channel.unread_bytes, self._unread_bytes = own_bytes, total_bytes
         elif channel.owes_since is None:
-            channel.owes_since = self.now()
+            channel.owes_since = self._host.now()
 
     def _confirm(self, channel: _Channel, taken: int) -> None:
         while len(channel.unread) > max(0, channel.sent - taken):

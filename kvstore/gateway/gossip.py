@@ -1,0 +1,374 @@
+"""Gossip: what a node tells the other nodes outside the log, and the alarms that follow from what it hears.
+
+It announces the node's endpoints, disk space and memory, passes on news of the members, calls the seeds, and
+compares versions and clocks. Knows the members and the clock, and nothing of requests.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+from actors import Actor, Address
+from kvstore.gateway.alarm_list import DAY_SECONDS, Alarms, View, causes
+from kvstore.gateway.clocks import ClockReading, Clocks
+from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion
+from kvstore.gateway.founder_checks import Founders, founders_at
+from kvstore.gateway.membership_requests import MembershipRequests
+from kvstore.gateway.memory_alarm import MemoryJudge, MemoryNotice
+from kvstore.gateway.overview import Overview
+from kvstore.gateway.peers import Announce, MemberNews, Peers, StorageRefused
+from kvstore.gateway.space_alarm import SpaceAlarm, SpaceNotice
+from kvstore.protocol.history import version_bodies
+from kvstore.protocol.member_notes import is_auto, note_of
+from kvstore.protocol_codes import CLUSTER_VERSION
+from kvstore.seeds.hello import Hello, Introduction, State, in_order
+from kvstore.seeds.member import Facts, Held, Member, Seeding
+from kvstore.seeds.neighbours import MOST_WAYS
+from raft.actor_messages import (
+    MembershipChanged,
+    NodeFenced,
+    Propose,
+    SpaceChanged,
+    StatesDiffer,
+    StateSize,
+)
+
+NOTES_VERSION = 4  # the cluster version from which all members know the notes in their addresses
+FRESH_SECONDS = 0.2  # older alarms are recomputed, so that a client that was just refused sees the reason
+
+
+class GossipSettings(NamedTuple):
+    is_open: bool = False  # other machines reach the node without a key
+    has_keys: bool = False
+    spare_after_seconds: float = 0.0
+    unix_time: Callable[[], float] = float  # for alarms
+    clocks: Clocks | None = None  # without them, the node never raises the cluster version
+    # A node that waits to be added announces itself to these members, at their peer endpoints.
+    hosts: Mapping[str, str] = MappingProxyType({})
+    seeding: Seeding | None = None
+
+
+class Standing(NamedTuple):
+    """What the gateway knows of its node's role."""
+
+    is_leader: bool
+    leader_id: str | None
+    fence: NodeFenced | None
+
+
+class Gossip:
+    """Owned by the gateway, which is the `host`, and made when that starts."""
+
+    def __init__(
+        self,
+        host: Actor,
+        settings: GossipSettings,
+        *,
+        storage_id: int,
+        peers: Peers,
+        membership: MembershipRequests,
+        space_alarm: SpaceAlarm,
+        overview: Overview,
+        counters: Counter[str],
+        standing: Callable[[], Standing],
+        on_raise: Callable[[], None],
+    ) -> None:
+        """`on_raise` is called when this node proposes a new cluster version."""
+        self._host = host
+        self._node = host.node
+        self._settings = settings
+        self._storage_id = storage_id
+        self._peers = peers
+        self._membership = membership
+        self._space_alarm = space_alarm
+        self._overview = overview
+        self._standing = standing
+        self._on_raise = on_raise
+        self._seeding, self._clocks, self._unix_time = settings.seeding, settings.clocks, settings.unix_time
+        self._own_ways = deque[str](maxlen=MOST_WAYS)  # the addresses at which this node has reached itself
+        self._memory_judge = MemoryJudge()
+        self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
+        self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
+        self._alarms = Alarms(settings.unix_time)
+        self._looked_at = 0.0  # for alarms
+        self._differing: list[str] = []  # members whose state differs from this node's
+        self._member_news: MemberNews | None = None  # for the other members; None: none is committed
+        self.version = ClusterVersion(self._tell)
+        peers.visit(settings.hosts, host.now())
+        hello = Hello(host.node, peers.own.peer_endpoint, State.WELL, peers.own.cluster_id, storage_id)
+        self.member = Member(host, hello, settings.seeding)
+        self._counters = counters
+        self.handlers: dict[type, Callable[[Any], None]] = {
+            Held: self._on_held,
+            SpaceChanged: self._on_space_changed,
+            StateSize: self._on_state_size,
+            StatesDiffer: self._on_states_differ,
+        }
+
+    # -- announcements and alarms ----------------------------------------------------------------------
+
+    def tend(self, now: float) -> None:
+        for peer in self._peers.audience():
+            self._send(peer, self._peers.own)
+        self._announce_space()
+        self._judge_memory(repeats=True)
+        self._call_seeds(now)
+        self._look_for_alarms(now)
+        if self._standing().is_leader:
+            self._membership.note_storages(self._known_storage)
+        self.version.tend(frozenset(self._peers.audience()), now)
+        self._compare_clocks(sorted(self.other_members()))
+        self._raise_version()
+
+    def _known_storage(self, node: str) -> int:
+        return self._storage_id if node == self._node else self._host.storage_of(node)
+
+    def _on_space_changed(self, message: SpaceChanged) -> None:
+        self._space_alarm.note(self._node, SpaceNotice(message.is_low, message.free_bytes), self._host.now())
+        self._announce_space()
+
+    def _announce_space(self) -> None:
+        self._tell(self._peers.audience(), self._space_alarm.take_notice())
+
+    def _on_state_size(self, message: StateSize) -> None:
+        self._space_alarm.note_size(message)
+        self._judge_memory(repeats=False)
+
+    def _judge_memory(self, *, repeats: bool) -> None:
+        if (memory := self._overview.sources.memory) is None:
+            return
+        notice = self._memory_judge.judge(*memory())
+        if self._standing().fence is not None:  # the others go on without this node
+            notice = MemoryNotice(is_low=False, is_full=False)
+        if notice != self._memory_notice or (repeats and (notice.is_low or notice.is_full)):
+            self._memory_notice = notice
+            self._space_alarm.note_memory(self._node, notice, self._host.now())
+            self._tell(self._peers.audience(), notice)
+
+    def _send(self, node: str, message: object) -> None:
+        self._host.send(Address(node, self._host.name), message)
+
+    def _tell(self, nodes: list[str], message: object | None) -> None:
+        """Sends a frame of its own: a node that does not know a message drops the whole frame."""
+        if message is not None:
+            self._host.flush()
+            for node in nodes:
+                self._send(node, message)
+            self._host.flush()
+
+    def _on_states_differ(self, message: StatesDiffer) -> None:
+        self._differing = message.nodes
+
+    def _look_for_alarms(self, now: float) -> None:
+        extra, fence = self._extra_learners(), self._standing().fence
+        view = View(
+            self._node,
+            self._membership.role_of(self._node),
+            self._membership.configuration,
+            self._standing().leader_id,
+            silent={name: seconds for name, seconds in self._peers.silent(now).items() if name not in extra},
+            spares=[name for name, role in self._membership.members().items() if role == "spare"]
+            + [name for name in extra if name not in self._peers.silent(now)],
+            waiting=self.member.waiting(),
+            strangers=self.member.strangers(),
+            spare_after_seconds=self._settings.spare_after_seconds,
+            differing=self._differing,
+            refused_by=self._peers.refused_by,
+            fenced="" if fence is None else fence.reason,
+            low_on_space=self._space_alarm.low_nodes(),
+            exceeded_quota_bytes=self._space_alarm.exceeded_quota_bytes(),
+            low_on_memory=self._space_alarm.low_on_memory(),
+            is_open=self._settings.is_open,
+            has_keys=self._settings.has_keys,
+            nearly_full=self._overview.nearly_full(now),
+            clock_offsets_ms=self._clock_offsets_ms(),
+            is_time_doubtful=self._overview.sources.is_time_doubtful(),
+            has_unconfirmed_users=self._overview.sources.has_unconfirmed_users(),
+            source_trouble=self._overview.sources.source_trouble(),
+            founders=self._founders(now),
+            time_text=self._overview.sources.time_text,
+            certificate_seconds={
+                file: expiry - self._unix_time()
+                for file, expiry in self._overview.sources.certificate_expiries().items()
+            },
+        )
+        self._looked_at = now
+        self._alarms.judge(causes(view), now)
+
+    def status(self) -> dict[str, object]:
+        if self._host.now() - self._looked_at >= FRESH_SECONDS:
+            self._look_for_alarms(self._host.now())
+        notes = {name: note_of(address) for name, address in self._membership.configuration.addresses.items()}
+        return {
+            "alarms": self._alarms.listed(),
+            "has_seeds": self._seeding is not None,
+            "voters_wanted": self._membership.wanted_voters,
+            "retired": in_order(self._membership.retired),
+            "incoming": in_order(self._membership.configuration.incoming),
+            "outgoing": in_order(self._membership.configuration.retiring),
+            "rebuilding": [name for name, note in notes.items() if note.rebuilding],
+            "rebuilt_at": {
+                name: note.rebuilt_at
+                for name, note in notes.items()
+                if note.rebuilt_at and self._unix_time() - note.rebuilt_at < DAY_SECONDS
+            },
+            "newest_cluster_version": CLUSTER_VERSION,
+            "clock_offsets_ms": self._clock_offsets_ms(),
+        }
+
+    # -- the seeds -------------------------------------------------------------------------------------
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        for _, message in batch:
+            if type(message) is Introduction and self.member.neighbours.meet(message, self._host.now()):
+                continue
+            if type(message) is not Hello or not self.member.neighbours.hear(message, self._host.now()):
+                self._counters["malformed_hello"] += 1
+            elif message.endpoint == self._peers.own.peer_endpoint and message.called not in self._own_ways:
+                self._own_ways.append(message.called)
+
+    def _call_seeds(self, now: float) -> None:
+        configuration = self._membership.configuration
+        if not self._membership.is_known:
+            return  # it has just started, and would pass for empty
+        facts = Facts(
+            configuration,
+            self._committed.index,
+            self._committed.configuration,
+            self._standing().leader_id,
+            is_fenced=self._standing().fence is not None,
+            is_complete=not self._peers.silent(now),
+            knows_notes=self.version.applied >= NOTES_VERSION or bool(self._membership.wanted_voters),
+            differing=self._differing,
+            unix_seconds=int(self._unix_time()),
+        )
+        if (heard := self.member.tend(facts, now)) is None:
+            return
+        self._host.hand_over("replication", heard)
+        if self.member.is_copy:
+            self._peers.fall_silent()
+        members = self.member.members_heard(configuration)
+        self._peers.find({each.name: each.endpoint for each in members if each.has_seeds and each.is_reached})
+        for each in self.member.heard_of_cluster():
+            self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
+
+    def _founders(self, now: float) -> Founders:
+        if self._seeding is None or self._seeding.no_founding:
+            return Founders()
+        if self._seeding.founders or not self.member.neighbours.is_list:
+            return Founders(self._seeding.founders)
+        heard = {each.name for each in self.member.members_heard(self._membership.configuration)}
+        # A node that misses nobody does not call its own endpoint, so it gets no answer from there.
+        at_seeds = self.member.neighbours.at_seeds(now)
+        for seed, addresses in self._seeding.look_up(False).items():
+            if {self._peers.own.peer_endpoint, *self._own_ways}.intersection(addresses):
+                at_seeds[seed] = [self._node]
+        return founders_at(at_seeds, are_all_heard=self.other_members() <= heard)
+
+    def _on_held(self, message: Held) -> None:
+        self.member.holds = message.holds
+
+    def _extra_learners(self) -> list[str]:
+        """The learners that the cluster promotes or retires by itself. Nobody is woken if they go."""
+        now = self._membership.configuration
+        free = now.learners - now.incoming - self._membership.retired
+        found = (name for name in sorted(free) if self.member.mends)
+        return [
+            name
+            for name in found
+            if is_auto(now.addresses.get(name, "")) and len(now.voters) >= self._membership.wanted_voters
+        ]
+
+    # -- news of the members ---------------------------------------------------------------------------
+
+    def on_membership_changed(self, message: MembershipChanged) -> None:
+        self._member_news = MemberNews(message.index, message.configuration) if message.is_committed else None
+        self._committed = self._member_news or MemberNews(message.committed_index, message.committed)
+        self._space_alarm.follow(self._membership.configuration)
+        self._tell(self._peers.audience(), self._member_news)
+        if self._clocks is not None:
+            now = self._membership.configuration
+            self._clocks.follow(now.members, now.electorate - {self._node})
+        self._raise_version()
+
+    def peer_found(self, node: str) -> None:
+        # A node that waits to be added connects to this one when it gets this.
+        self._send(node, self._peers.own)
+        self._tell([node], self._member_news)
+        self.version.note_connection(node)
+
+    def other_members(self) -> frozenset[str]:
+        return self._membership.configuration.members - {self._node} - self._membership.retired
+
+    def hear(self, node: str, message: object) -> None:
+        """Takes a message from the gateway of another node."""
+        if type(message) is Announce:
+            if not self._peers.hear(node, message, self._host.now()):
+                self._counters["malformed_announcement"] += 1
+        elif type(message) is SpaceNotice:
+            if node in self._membership.configuration.members:
+                self._space_alarm.note(node, message, self._host.now())
+        elif type(message) is StorageRefused:
+            self._peers.note_refusal(node, message.known_storage_id, self._host.now())
+        elif type(message) is KnownVersion:
+            self.version.hear(node, message)
+            self._compare_clocks([node])
+            self._raise_version()
+        elif type(message) is MemoryNotice:
+            if node in self._membership.configuration.members:
+                self._space_alarm.note_memory(node, message, self._host.now())
+        elif type(message) is ClockReading:
+            if self._clocks is not None and node in self._peers.audience():
+                self._tell([node], self._clocks.hear(node, message))
+        elif type(message) is MemberNews:
+            self._hear_news(node, message)
+
+    def _hear_news(self, node: str, message: MemberNews) -> None:
+        if self._member_news is not None and message.index < self._member_news.index:
+            self._tell([node], self._member_news)
+        else:
+            self._peers.hear_news(node, message)
+
+    def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
+        """Answers nodes that have a member's name and another data directory. Only their news is heard: all
+        members that this node knows may have had their disks replaced while it was away."""
+        for sender, message in batch:
+            if type(message) is MemberNews:
+                self._peers.hear_news(sender.node, message)
+            elif type(message) is Announce:
+                known = f"{self._host.storage_of(sender.node):016x}"
+                self._send(sender.node, StorageRefused(known))
+                self._tell(self._peers.audience(), MemberNews(0, b""))  # it may be a member by now
+
+    # -- the cluster version, clocks and authors ------------------------------------------------------
+
+    def on_role_changed(self, *, was_leader: bool) -> None:
+        if self._clocks is not None and not was_leader:
+            self._clocks.time()
+            self._clocks.take_steps()  # no stamp came from this node's clock
+        self._raise_version()
+
+    def _raise_version(self) -> None:
+        """Proposes the raise until it is applied. A second one changes nothing."""
+        is_leading = self._standing().is_leader and self._node in self._membership.configuration.members
+        if is_leading and self._clocks is not None and (version := self.version.due(self.other_members())):
+            self._host.hand_over(
+                "replication", Propose([], [], version_bodies(version, max(1, self._clocks.time_ms())))
+            )
+            self._on_raise()
+
+    def on_version_applied(self, version: int) -> None:
+        self.version.applied = version
+        self._raise_version()
+
+    def _compare_clocks(self, nodes: list[str]) -> None:
+        """Nodes of release 0.3 would log the question as malformed."""
+        asked = [node for node in nodes if self.version.known.get(node, 0) >= 4]
+        if self._clocks is not None and asked:
+            self._tell(asked, self._clocks.question())
+
+    def _clock_offsets_ms(self) -> dict[str, int]:
+        return {} if self._clocks is None else self._clocks.offsets_ms()

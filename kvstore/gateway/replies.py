@@ -1,0 +1,109 @@
+"""Sends a gateway's answers and refusals to its clients, and counts them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+from actors import Actor
+from kvstore import protocol
+from kvstore.gateway.connections import Connections
+from kvstore.gateway.metrics import RequestMeter
+from kvstore.gateway.overview import Overview
+from kvstore.gateway.pending_requests import PendingFrame
+from kvstore.gateway.refusals import NO_MEMORY, UNCONFIRMED, Cause, limit_cause
+from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
+from kvstore.protocol.command_decoding import error_result
+
+OF_STORE: Final = (
+    protocol.WRITE,
+    protocol.READ,
+    protocol.STALE_READ,
+)  # the kinds of requests that are metered
+
+
+class Replies:
+    """Owned by the gateway, which is the `host`."""
+
+    def __init__(
+        self,
+        host: Actor,
+        connections: Connections,
+        overview: Overview,
+        meter: RequestMeter,
+        counters: Counter[str],
+        leader: Callable[[], tuple[str | None, str | None]],
+    ) -> None:
+        """`leader` returns the leader's name and client endpoint, which each refusal tells."""
+        self._host = host
+        self._send = connections.send
+        self._overview = overview
+        self._meter = meter
+        self._counters = counters
+        self._leader = leader
+        self.unread = UnreadReplies(connections.is_open)
+
+    def answer(self, frame: PendingFrame, offset: int, size: int, results: bytes) -> None:
+        """Sends the results of `size` requests of a frame, from the one at `offset` on."""
+        first, caller = frame.first_request_id + offset, frame.caller
+        if len(results) >= LARGE_REPLY_BYTES and not self._admit_large(frame, first, size, len(results)):
+            return
+        reply = protocol.encode_results(first, size, results)
+        self._send(frame.connection, reply)
+        self._meter.answered[frame.kind] += size
+        self._meter.sent_bytes += len(reply)
+        caller.sent_bytes += len(reply)
+        if caller.tenant.throttle is not None and frame.kind in OF_STORE:
+            caller.tenant.throttle.note_answer(len(results), self._host.now())
+
+    def answer_at_once(self, frame: PendingFrame, code: int, text: str) -> None:
+        """Answers the only request of a frame with an error."""
+        self._meter.answered[frame.kind] += 1
+        self._reply(
+            frame.connection, protocol.encode_results(frame.first_request_id, 1, error_result(code, text))
+        )
+
+    def refuse(self, frame: PendingFrame, cause: Cause) -> None:
+        """Refuses the requests of a frame that are not answered yet: the last `remaining` ones."""
+        if cause.code == protocol.OVERLOADED:
+            frame.caller.refused += frame.remaining
+        first = frame.first_request_id + frame.count - frame.remaining
+        self.send_refusal(frame.connection, first, frame.remaining, cause, frame.kind)
+
+    def refuse_overloaded(self, frame: PendingFrame, cause: Cause) -> None:
+        self._counters["refused_overloaded"] += frame.remaining
+        self.refuse(frame, cause)
+
+    def count_overloaded(self, kind: int, count: int) -> None:
+        """Counts refusals that the relay sends by itself."""
+        self._counters["refused_overloaded"] += count
+        self._meter.refused[kind, protocol.OVERLOADED] += count
+
+    def send_refusal(self, connection: bytes, first: int, count: int, cause: Cause, kind: int) -> None:
+        self._meter.refused[kind, cause.code] += count
+        self._reply(
+            connection, protocol.encode_refused(first, count, cause.code, cause.text, *self._leader())
+        )
+
+    def _admit_large(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> bool:
+        """Sends a refusal in place of a large answer for which there is no room."""
+        unread, now, text = self.unread, self._host.now(), UNCONFIRMED
+        if not frame.is_write and not self._overview.sources.has_memory_for(size_bytes):
+            self._counters["refused_overloaded"] += count
+            self.send_refusal(frame.connection, first, count, NO_MEMORY, frame.kind)
+            return False
+        if unread.admit(frame.caller, first + count - 1, size_bytes, now):
+            return True
+        if not unread.is_behind(frame.connection, size_bytes):
+            bound = self._overview.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
+            text = limit_cause(bound).text
+        self._counters["refused_unconfirmed"] += count
+        frame.caller.refused += count
+        cause = Cause(protocol.OUTCOME_UNKNOWN if frame.is_write else protocol.OVERLOADED, text)
+        self.send_refusal(frame.connection, first, count, cause, frame.kind)
+        return False
+
+    def _reply(self, connection: bytes, reply: bytes) -> None:
+        self._meter.sent_bytes += len(reply)
+        self._send(connection, reply)
