@@ -127,10 +127,15 @@ class ThreeMachines:
         before = self._desk.run(asking)
         on_each(self._nodes, "cd ~/assent/source; export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
         self._install(block(PAGE, "-m venv"), "/opt/assent")
+        lines = block(PAGE, "node.toml")
         for node in self._nodes:
+            if node.name == "n3":  # it has a disk for the data
+                node.run(f"""mkdir --mode 0700 --parents /var/lib/private /srv/disk {DATA}
+                    echo '/srv/disk {DATA} none bind' >> /etc/fstab; systemctl daemon-reload; mount {DATA}""")
+                lines = lines.replace("\nmv ", "\ncp --archive ")
             # A reader's files are seldom root's.
             node.run("cd ~/assent; chown --recursive 1000:1000 data")
-            node.run(f"{block(PAGE, 'node.toml')}\nsystemctl is-active assent; cd source")
+            node.run(f"{lines}\nsystemctl is-active assent; cd source")
             self._wait_for_all()
             assert "rebuild" not in journal(node, "assent")
         assert self._desk.run(asking) == before
