@@ -105,7 +105,7 @@ class ThreeMachines:
             if info == "sh install":
                 with ThreadPoolExecutor() as threads:
                     at_the_desk = threads.submit(self._desk.run, text.replace("URL", REPOSITORY))
-                    self._install(text.replace("URL", REPOSITORY), "/root/assent")
+                    self._install(text.replace("URL", REPOSITORY), "~/assent")
                     at_the_desk.result()
             elif info == "sh nodes":
                 for node in self._nodes:
