@@ -54,7 +54,7 @@ _CODES = {
     "kvstore.cli.admin.members.InitRefused": REFUSED,
     "kvstore.errors.Unreachable": UNREACHABLE,
     "kvstore.errors.KeyNotFound": KEY_NOT_FOUND,
-    "kvstore.recipes.jobs.NoSuchJob": KEY_NOT_FOUND,
+    "kvstore.recipes.schedules.jobs.NoSuchJob": KEY_NOT_FOUND,
     "kvstore.errors.EmptyKey": BAD_KEY,
     "kvstore.errors.WatchRangeEmpty": BAD_KEY,
     "kvstore.errors.NoLeader": NO_LEADER,

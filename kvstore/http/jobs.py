@@ -17,7 +17,7 @@ from kvstore.http.answers import Found
 from kvstore.http.lease_listing import Reading
 from kvstore.http.store_as_json import Question, route, text_of
 from kvstore.recipes import Jobs, JobStatus
-from kvstore.recipes.job_keys import JOBS_PATH
+from kvstore.recipes.schedules.keys import JOBS_PATH
 
 MOST_JOBS: Final = 1000  # in one answer; those that need attention come first
 MOST_PATHS: Final = 8  # whose readings are kept

@@ -1,12 +1,13 @@
 """Recipes: what programs often build from keys, leases and transactions.
 
-Each recipe is one class, in a file of its own. With a `Client` its methods block, and with an `AsyncClient`
-they are awaited. A recipe knows the client, and nothing of a node. The first lines of its file say which keys
-it uses, so that programs in other languages can take part.
+Each recipe is one class, in a file of its own; schedules have a folder. With a `Client` its methods block,
+and with an `AsyncClient` they are awaited. A recipe knows the client, and nothing of a node. The first lines
+of its file say which keys it uses, so that programs in other languages can take part.
 """
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from kvstore.recipes.barrier import Barrier
@@ -14,8 +15,6 @@ from kvstore.recipes.cache import Cache, Changed
 from kvstore.recipes.cache_file import CacheFileUnusable
 from kvstore.recipes.counter import Counter
 from kvstore.recipes.double_barrier import DoubleBarrier, RoundNotBegun
-from kvstore.recipes.job_run import Run
-from kvstore.recipes.jobs import Jobs, JobStatus, NoSuchJob, RunRecord
 from kvstore.recipes.partitioner import Partitioner, Share
 from kvstore.recipes.party import Party
 from kvstore.recipes.queue import Job, Queue, QueueEmpty
@@ -23,9 +22,17 @@ from kvstore.recipes.queue_keys import QueueCounts
 from kvstore.recipes.rate_limit import RateExceeded, RateLimit
 from kvstore.recipes.read_write_locks import ReadLock, WriteLock
 from kvstore.recipes.registry import Instances, Registration, Registry
-from kvstore.recipes.schedule import Schedule
+from kvstore.recipes.schedules import cluster_clock, cron_text, jobs, schedule, timetable  # noqa: F401
+from kvstore.recipes.schedules import run as job_run  # noqa: F401
+from kvstore.recipes.schedules.jobs import Jobs, JobStatus, NoSuchJob, RunRecord
+from kvstore.recipes.schedules.run import Run
+from kvstore.recipes.schedules.schedule import Schedule
 from kvstore.recipes.semaphore import Semaphore
 from kvstore.recipes.sizes import SizesDiffer
+
+# Programs and pickles of 0.3 and 0.4 find these modules where they were then.
+for _name in ("cluster_clock", "cron_text", "job_run", "jobs", "schedule", "timetable"):
+    sys.modules[f"{__name__}.{_name}"] = globals()[_name]
 
 __all__ = [
     "Barrier",

@@ -24,10 +24,10 @@ from kvstore.errors import AssentError, PermissionDenied
 from kvstore.recipes.celery_broker import checked_producer, disconnect
 from kvstore.recipes.celery_entries import doubts_about, options_of, part_of, traits_of
 from kvstore.recipes.celery_entries import timetable_of as timetable_of  # programs of 0.3 find it here
-from kvstore.recipes.cluster_clock import clock_of
-from kvstore.recipes.job_keys import JOBS_PATH, job_path, look
-from kvstore.recipes.job_run import OUTAGES
-from kvstore.recipes.schedule import Schedule
+from kvstore.recipes.schedules.cluster_clock import clock_of
+from kvstore.recipes.schedules.keys import JOBS_PATH, job_path, look
+from kvstore.recipes.schedules.run import OUTAGES
+from kvstore.recipes.schedules.schedule import Schedule
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.watch import BlockingWatch

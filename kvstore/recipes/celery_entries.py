@@ -14,8 +14,8 @@ from celery import beat, schedules
 from celery.utils.time import timezone
 
 from kvstore.errors import TooLarge
-from kvstore.recipes.job_keys import job_path
-from kvstore.recipes.timetable import DAY_SECONDS, MOST_SECONDS, Timetable
+from kvstore.recipes.schedules.keys import job_path
+from kvstore.recipes.schedules.timetable import DAY_SECONDS, MOST_SECONDS, Timetable
 
 _CLOSE: Final = timedelta(seconds=30)  # two readings of the time that are this close count as equal
 _RULES: Final = "is_due", "remaining_estimate", "remaining_delta", "_delta_to_next"

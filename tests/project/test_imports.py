@@ -212,7 +212,7 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
-    "kvstore/recipes/job_exit.py": Room(
+    "kvstore/recipes/schedules/program_exit.py": Room(
         ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "sys", "threading"}
     ),
     "kvstore/recipes/cache.py": Room(
@@ -222,16 +222,16 @@ TABLE = {
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
     ),
-    "kvstore/recipes/job_watches.py": Room(
+    "kvstore/recipes/schedules/watches.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "threading"}
     ),
     # Schedules also know calendars, the machine's clocks and its name.
     **{
-        f"kvstore/recipes/{name}.py": Room(
+        f"kvstore/recipes/schedules/{name}.py": Room(
             ("kvstore.errors", "kvstore.client", "kvstore.client_lease_clock", "kvstore.recipes"),
             PURE | {"asyncio", "cronsim", "datetime", "inspect", "os", "socket", "time", "zoneinfo"},
         )
-        for name in ("cluster_clock", "job_run", "jobs", "schedule", "timetable")
+        for name in ("cluster_clock", "run", "jobs", "schedule", "timetable")
     },
     **{
         f"kvstore/recipes/{name}.py": Room(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import subprocess
 import sys
 
@@ -50,3 +51,11 @@ def test_only_settings_need_pydantic():
     code = "import sys; sys.modules['pydantic'] = None\nfrom assentd import *\n"
     code += "try: from assentd import Settings\nexcept ImportError as error: print(error)"
     assert "assentd[settings]" in printed(code)
+
+
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [("schedule", "Schedule"), ("jobs", "Jobs"), ("jobs", "RunRecord"), ("job_run", "Run")],
+)
+def test_the_classes_of_schedules_are_found_in_their_released_modules(module, name):
+    assert getattr(importlib.import_module(f"kvstore.recipes.{module}"), name) is getattr(assentd, name)

@@ -144,8 +144,8 @@ def test_wrong_arguments_are_refused_at_once(cluster):
 def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monkeypatch):
     """Each worker has a hundred. With `make campaign NAME=schedules`, each has all thousand, and idles
     for over a minute."""
-    monkeypatch.setattr("kvstore.recipes.schedule.LOOK_SECONDS", IDLE_SECONDS / 3)
-    monkeypatch.setattr("kvstore.recipes.cluster_clock.FRESH_SECONDS", IDLE_SECONDS / 2)
+    monkeypatch.setattr("kvstore.recipes.schedules.schedule.LOOK_SECONDS", IDLE_SECONDS / 3)
+    monkeypatch.setattr("kvstore.recipes.schedules.cluster_clock.FRESH_SECONDS", IDLE_SECONDS / 2)
     step = 1 if "ASSENT_IDLE_SECONDS" in os.environ else 10
 
     def requests():

@@ -14,9 +14,10 @@ from datetime import datetime
 import pytest
 
 from kvstore.client import Client, NotHeld
-from kvstore.recipes import Jobs, Schedule, job_ending
-from kvstore.recipes.job_function import JobFunction
-from kvstore.recipes.job_state import Entry, JobState, Plan
+from kvstore.recipes import Jobs, Schedule
+from kvstore.recipes.schedules import ending as job_ending
+from kvstore.recipes.schedules.function import JobFunction
+from kvstore.recipes.schedules.state import Entry, JobState, Plan
 from tests.golden.releases import unpack_program
 from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS, NoClient, in_thread

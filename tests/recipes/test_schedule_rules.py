@@ -11,7 +11,7 @@ import pytest
 
 from kvstore.client import Client, NotHeld
 from kvstore.recipes import Jobs, NoSuchJob, Schedule
-from kvstore.recipes.job_state import MOST_FORMER, Entry, JobState, Plan
+from kvstore.recipes.schedules.state import MOST_FORMER, Entry, JobState, Plan
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.recipes.timed_cluster import MovedClock, TimedCluster
 

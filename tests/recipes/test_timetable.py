@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from kvstore.recipes.timetable import Timetable, latest
+from kvstore.recipes.schedules.timetable import Timetable, latest
 
 
 def ms(text):

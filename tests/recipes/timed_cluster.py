@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from kvstore.protocol import history
-from kvstore.recipes import cluster_clock
+from kvstore.recipes.schedules import cluster_clock
 from tests.kvstore.client.fake_server import FakeCluster
 
 
@@ -33,7 +33,7 @@ class MovedClock:
         monkeypatch.setattr(cluster_clock, "time", self)
         for module in ("cluster_clock", "schedule", "job_run"):
             monkeypatch.setattr(f"kvstore.recipes.{module}.lease_now", lambda: self.now - 1_799_000_000)
-        monkeypatch.setattr("kvstore.recipes.jobs.time", self)
+        monkeypatch.setattr("kvstore.recipes.schedules.jobs.time", self)
         monkeypatch.setattr(cluster_clock, "Sleep", self._sleep)
 
     def time(self):

@@ -12,7 +12,7 @@ from kvstore.cli import output
 
 if TYPE_CHECKING:
     from kvstore.backup.restored_keys import RestoredKeys
-    from kvstore.recipes.job_state import JobState
+    from kvstore.recipes.schedules.state import JobState
 
 
 class RestoredJobs:
@@ -26,8 +26,8 @@ class RestoredJobs:
 
     def amend(self, keys: RestoredKeys) -> None:
         """What it changes must not depend on the clock, because each member is restored at another time."""
-        from kvstore.recipes.job_keys import STATE
-        from kvstore.recipes.job_state import MARK, JobState
+        from kvstore.recipes.schedules.keys import STATE
+        from kvstore.recipes.schedules.state import MARK, JobState
 
         self.revision, now_ms, paused = keys.revision, round(time.time() * 1000), {}
         for key, value in keys.ending_with(STATE):

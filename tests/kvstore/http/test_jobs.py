@@ -28,7 +28,9 @@ def cluster(monkeypatch):
             Jobs(client).pause("paused")
             Jobs(client).run_now("paused")
             Schedule(client, "paused", 3600).claim().finish("exit code 3")
-        monkeypatch.setattr("kvstore.recipes.jobs.time", SimpleNamespace(time=lambda: time.time() + 7300))
+        monkeypatch.setattr(
+            "kvstore.recipes.schedules.jobs.time", SimpleNamespace(time=lambda: time.time() + 7300)
+        )
         monkeypatch.setattr(jobs, "WAIT_SECONDS", 20.0)
         monkeypatch.setattr("kvstore.http.app.SCRAPE_SECONDS", 0.01)  # these nodes send no metrics
         yield cluster

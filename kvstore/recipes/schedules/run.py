@@ -21,11 +21,11 @@ from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, LeaseNotFound, RequestRefused, Unreachable
-from kvstore.recipes.job_ending import ENDING_SECONDS, end_runs
-from kvstore.recipes.job_keys import STATE, Seen, look
-from kvstore.recipes.job_state import Entry, JobState
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.recipe_base import Do, pause_after
+from kvstore.recipes.schedules.ending import ENDING_SECONDS, end_runs
+from kvstore.recipes.schedules.keys import STATE, Seen, look
+from kvstore.recipes.schedules.state import Entry, JobState
 from kvstore.recipes.time_limit import TimeLimit
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from typing import Any, Final
 from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Sleep, Steps
 from kvstore.errors import AssentError
-from kvstore.recipes.job_keys import STATE, look
-from kvstore.recipes.job_state import Entry
 from kvstore.recipes.recipe_base import Deadline, Do, commit, pause_after
+from kvstore.recipes.schedules.keys import STATE, look
+from kvstore.recipes.schedules.state import Entry
 
 ENDING_SECONDS: Final = 2.0  # that the work gets to end, before another run may begin
 _LOOK_SECONDS: Final = 0.1

@@ -19,12 +19,12 @@ from kvstore.client.ops.tree import tree_pager
 from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Steps
 from kvstore.errors import NotApplied
-from kvstore.recipes.cluster_clock import clock_of
-from kvstore.recipes.job_ending import end_runs
-from kvstore.recipes.job_keys import CLOCK, JOBS_PATH, STATE, Seen, job_path, look
-from kvstore.recipes.job_run import moment
-from kvstore.recipes.job_state import MARK, Entry, JobState
 from kvstore.recipes.recipe_base import Recipe, commit, pause_after
+from kvstore.recipes.schedules.cluster_clock import clock_of
+from kvstore.recipes.schedules.ending import end_runs
+from kvstore.recipes.schedules.keys import CLOCK, JOBS_PATH, STATE, Seen, job_path, look
+from kvstore.recipes.schedules.run import moment
+from kvstore.recipes.schedules.state import MARK, Entry, JobState
 
 _PAGE_JOBS: Final = 64
 

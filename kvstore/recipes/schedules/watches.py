@@ -18,8 +18,8 @@ from weakref import WeakKeyDictionary
 from kvstore.client.steps import FOREVER, Steps
 from kvstore.errors import AssentError, PermissionDenied
 from kvstore.recipes.background_steps import Background, Next
-from kvstore.recipes.job_keys import STATE
 from kvstore.recipes.recipe_base import Do
+from kvstore.recipes.schedules.keys import STATE
 
 MOST_OWN_WATCHES: Final = 4  # in one folder
 

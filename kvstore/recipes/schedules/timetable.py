@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from kvstore.client.arguments import wrong
-from kvstore.recipes import cron_text
+from kvstore.recipes.schedules import cron_text
 
 LEAST_SECONDS: Final = 0.1
 MOST_SECONDS: Final = 10**9

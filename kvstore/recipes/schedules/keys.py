@@ -17,8 +17,8 @@ from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import EmptyKey
-from kvstore.recipes.job_state import JobState
 from kvstore.recipes.recipe_base import commit
+from kvstore.recipes.schedules.state import JobState
 
 JOBS_PATH: Final = "/jobs"
 STATE: Final = b"/schedule"

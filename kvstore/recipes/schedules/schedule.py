@@ -1,6 +1,6 @@
 """A job that is due again and again, and that one of any number of workers runs each time.
 
-May know: steps, watches, and the keys, state and runs of a job (`job_keys.py` lists the keys). Each worker
+May know: steps, watches, and the keys, state and runs of a job (`keys.py` lists the keys). Each worker
 sleeps until the next due time or until a key of the job changes, and then tries to claim a run. So an idle
 schedule sends no requests.
 
@@ -33,16 +33,16 @@ from kvstore.client.steps import Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, ClientClosed
 from kvstore.recipes.background_steps import Background, Bell
-from kvstore.recipes.cluster_clock import clock_of
-from kvstore.recipes.job_exit import Patient, before_exit_handlers
-from kvstore.recipes.job_function import Call, JobFunction
-from kvstore.recipes.job_keys import CLOCK, job_path, look
-from kvstore.recipes.job_run import OUTAGES, Run, claim
-from kvstore.recipes.job_state import MOST_CHARACTERS, MOST_RUNS, JobState, Plan
-from kvstore.recipes.job_watches import Listener
 from kvstore.recipes.recipe_base import Deadline, Recipe, is_awaited, pause_after
+from kvstore.recipes.schedules.cluster_clock import clock_of
+from kvstore.recipes.schedules.function import Call, JobFunction
+from kvstore.recipes.schedules.keys import CLOCK, job_path, look
+from kvstore.recipes.schedules.program_exit import Patient, before_exit_handlers
+from kvstore.recipes.schedules.run import OUTAGES, Run, claim
+from kvstore.recipes.schedules.state import MOST_CHARACTERS, MOST_RUNS, JobState, Plan
+from kvstore.recipes.schedules.timetable import MOST_SECONDS, Timetable
+from kvstore.recipes.schedules.watches import Listener
 from kvstore.recipes.time_limit import checked_limit
-from kvstore.recipes.timetable import MOST_SECONDS, Timetable
 from kvstore.recipes.uwsgi_master import leave_to_workers
 
 LOOK_SECONDS: Final = 30.0  # the longest sleep, because timers stand still while a machine is suspended

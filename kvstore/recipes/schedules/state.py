@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final, TypeVar
 
-from kvstore.recipes.timetable import Timetable, latest
+from kvstore.recipes.schedules.timetable import Timetable, latest
 
 MARK: Final = "assent_schedule"  # its value is the number of the format
 MOST_RUNS: Final = 100  # of one job at a time

@@ -12,7 +12,7 @@ from typing import Any
 
 from kvstore.client.arguments import check_function, wrong
 from kvstore.client.steps import FaceStep
-from kvstore.recipes.job_run import Run
+from kvstore.recipes.schedules.run import Run
 
 _NO_GENERATOR = "a scheduled function must not be a generator, because nothing would run its body"
 
