@@ -143,29 +143,9 @@ class GatewayActor(Actor):
         self._meter = RequestMeter()
         self._quota_bytes = quota_bytes
         self._pending = PendingFrames()
-        sources = sources or Sources()
-        has_keys = guard is not None
-        self._connections = connections = Connections(self, sources, has_keys=has_keys)
-        self._callers = Callers(
-            has_keys=has_keys, address_of=connections.address_of, is_open=connections.is_open
-        )
-        self._overview = Overview(self._callers, self._pending, sources)
-        self.counters: Counter[str] = Counter()
-        self._replies = Replies(self, connections, self._overview, self._meter, self.counters, self._leader)
-        self._status_requests = StatusRequests(
-            self, self._pending, self._replies, self._overview, self._own_status, self._measured, self._answer
-        )
         self._incarnation = incarnation
-        self._relay = Relay(
-            self,
-            connections,
-            self._callers,
-            incarnation=incarnation,
-            has_keys=has_keys,
-            relays_to=self._relays_to,
-            knows=lambda node: node in self._peers.audience(),
-            count_refused=self._replies.count_overloaded,
-        )
+        self.counters: Counter[str] = Counter()
+        self._make_parts(sources or Sources(), has_keys=guard is not None)
         self._gossip_settings = gossip or GossipSettings()
         # Without clocks, writes have no authors.
         self._session_names = None if self._gossip_settings.clocks is None else SessionNames()
@@ -181,6 +161,28 @@ class GatewayActor(Actor):
         self._fence: NodeFenced | None = None
         self._out_of_service: Cause | None = None  # None: clients are served
         self._handlers = self._all_handlers()
+
+    def _make_parts(self, sources: Sources, *, has_keys: bool) -> None:
+        """Makes the parts that know the clients. Those that need the node's name are made in on_start()."""
+        self._connections = connections = Connections(self, sources, has_keys=has_keys)
+        self._callers = Callers(
+            has_keys=has_keys, address_of=connections.address_of, is_open=connections.is_open
+        )
+        self._overview = Overview(self._callers, self._pending, sources)
+        self._replies = Replies(self, connections, self._overview, self._meter, self.counters, self._leader)
+        self._status_requests = StatusRequests(
+            self, self._pending, self._replies, self._overview, self._own_status, self._measured, self._answer
+        )
+        self._relay = Relay(
+            self,
+            connections,
+            self._callers,
+            incarnation=self._incarnation,
+            has_keys=has_keys,
+            relays_to=self._relays_to,
+            knows=lambda node: node in self._peers.audience(),
+            count_refused=self._replies.count_overloaded,
+        )
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
         return {

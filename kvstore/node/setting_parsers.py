@@ -104,9 +104,6 @@ def parse_seconds(least: int) -> Callable[[object], int]:
     return parse
 
 
-parse_milliseconds = parse_whole_number(5, 60_000)
-
-
 def parse_flag(value: object) -> bool:
     if isinstance(value, bool):
         return value

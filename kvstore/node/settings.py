@@ -9,32 +9,39 @@ from __future__ import annotations
 import difflib
 import hashlib
 import tomllib
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields
+from collections.abc import Mapping
+from dataclasses import MISSING, dataclass, fields
 from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.node import seed_settings
 from kvstore.node.setting_parsers import (
     MAX_CLUSTER_NODES,
-    parse_address,
     parse_cluster,
     parse_directory,
-    parse_endpoint,
     parse_endpoints,
-    parse_file,
-    parse_flag,
     parse_hosts,
     parse_key_file,
-    parse_milliseconds,
     parse_name,
     parse_one_of,
     parse_optional_file,
     parse_proxies,
-    parse_reachable,
-    parse_seconds,
     parse_text,
-    parse_whole_number,
+)
+from kvstore.node.setting_rows import (
+    ADDRESS,
+    CERTIFICATE,
+    ENDPOINT,
+    FLAG,
+    PRIVATE_KEY,
+    REACHABLE,
+    Kind,
+    Row,
+    cluster_setting,
+    number,
+    rows_of,
+    seconds,
+    setting,
 )
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
@@ -43,7 +50,6 @@ from kvstore.state_machine.compaction_policy import HistoryPolicy
 from kvstore.state_machine.leases import LEAST_TTL_SECONDS
 from raft.core.raft_config import MEBIBYTE, RaftConfig
 
-ENVIRONMENT_PREFIX = "ASSENT_"
 MAX_PRIORITY = 1000
 
 _LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -81,64 +87,199 @@ class SettingsError(Exception):
 RECENT_HISTORY_MIB = 512
 
 
-@dataclass(slots=True, frozen=True)
-class NodeSettings:
-    """All settings of a node. They do not change while it runs."""
+# Leases are renewed each third of their TTL. So two thirds of the shortest are left when a leader fails.
+MOST_ELECTION_MS = LEAST_TTL_SECONDS * 2000 // 3
 
-    name: str
-    data_dir: Path
-    peer: str  # where it listens
-    client: str
-    watch: str
-    # The first members of a new cluster, with this node: peer endpoints by name. Empty for a node that waits
-    # to be added to a cluster. Ignored once the data directory exists.
-    cluster: dict[str, str]
-    cluster_id: int  # 63 bits, from `cluster` and the cluster token; 0 without a cluster
-    join: tuple[str, ...] = ()  # client endpoints of the cluster that this node wants to join
-    seeds: tuple[str, ...] = ()  # peer endpoints, whose hosts may stand for many; empty: none are given
-    founders: tuple[str, ...] = ()  # names of nodes, sorted; empty: the hosts of the seeds
-    voters: int = 0  # how many are wanted; 0: not said here
-    no_repair: bool = False
-    restore_from: str = ""  # what a cluster begins with, if this node takes part in founding one
-    allow_empty_source: bool = False
-    bump_revision: int = 0  # by which a restored store is raised; 0: by the clock
-    advertise_peer: str = ""  # these are empty unless others are told another endpoint than the bound one
-    advertise_client: str = ""
-    advertise_watch: str = ""
-    heartbeat_interval_ms: int = 50
-    election_timeout_ms: int = 400  # at least three heartbeats
-    priority: int = 1  # in elections; 0: the node never leads
-    spare_after_seconds: int = 600  # of silence; then a spare takes the place of the voter
-    snapshot_interval_entries: int = 100_000
-    trailing_entries: int = 10_000
-    max_log_mib: int = 256
+_SEEDS = Kind("HOSTS", seed_settings.parse_seeds, seed_settings.SEEDS_EXPECTED)
+_FOUNDERS = Kind("NAMES", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED)
+_MEMBERS = Kind("n1=ENDPOINT,…", parse_cluster, f"1 to {MAX_CLUSTER_NODES} nodes as n1=tcp://host:port,n2=…")
+_ENDPOINTS = Kind(
+    "ENDPOINTS", parse_endpoints, f"client endpoints, separated by commas: {endpoints.EXPECTED}"
+)
+
+
+@dataclass(slots=True, frozen=True, kw_only=True)
+class NodeSettings:
+    """All settings of a node. They do not change while it runs.
+
+    They are read in this order, because the seeds change the defaults of others. The help shows a default by
+    itself, unless it is empty or the text names it.
+    """
+
+    seeds: tuple[str, ...] = cluster_setting(
+        _SEEDS, (), "Names or addresses through which the nodes find each other, and form a cluster."
+    )
+    name: str = cluster_setting(
+        Kind("NAME", parse_name, node_names.EXPECTED),
+        MISSING,
+        "The name of this node, unique in its cluster.  [default with --seeds: the host's]",
+        is_required=True,
+    )
+    data_dir: Path = cluster_setting(
+        Kind("DIR", parse_directory, "the path of a directory of this node's own"),
+        MISSING,
+        "Where this node keeps its data. No other node may use it.",
+        is_required=True,
+    )
+    # Peer endpoints by name. Empty for a node that waits to be added. Ignored once the data directory exists.
+    cluster: dict[str, str] = cluster_setting(
+        _MEMBERS, MISSING, "All members of a new cluster and their peer endpoints."
+    )
+    join: tuple[str, ...] = cluster_setting(
+        _ENDPOINTS, (), "For a node to be added: client endpoints of the existing cluster."
+    )
+    founders: tuple[str, ...] = cluster_setting(
+        _FOUNDERS, (), "The nodes that found the cluster, all together.  [default: a list of --seeds]"
+    )
+    voters: int = cluster_setting(
+        number(1, MAX_CLUSTER_NODES, f"1 to {MAX_CLUSTER_NODES}"),
+        0,
+        "How many nodes have a vote. Others are learners.  [default: as many as now]",
+    )
+    no_repair: bool = cluster_setting(
+        FLAG, False, "Admit and rebuild no node, and move no vote, unless asked."
+    )
+    no_founding: bool = cluster_setting(
+        FLAG, False, "Never found or restore a cluster: without data, wait for one that exists."
+    )
+    restore_from: str = cluster_setting(
+        Kind("ARCHIVE", seed_settings.parse_source, "an archive or a backup file"),
+        "",
+        "If a cluster is founded, begin with the newest state of this archive.",
+    )
+    allow_empty_source: bool = cluster_setting(
+        FLAG, False, "Found an empty cluster if the archive of --restore-from has nothing yet."
+    )
+    bump_revision: int = setting(
+        number(MIN_BUMP, MAX_BUMP, f"at least {MIN_BUMP}"),
+        0,
+        "After a restore, raise the revision by N.  [default: by the clock]",
+    )
+    encryption_key: Path | None = setting(
+        Kind("FILE", parse_optional_file, "the key file of an encrypted --restore-from"),
+        None,
+        "The key of the archive of --restore-from, if it is encrypted.",
+    )
+    peer: str = cluster_setting(ENDPOINT, MISSING, "Where other nodes connect.  [default: as in --cluster]")
+    client: str = cluster_setting(ENDPOINT, "tcp://127.0.0.1:7001", "Where clients connect.")
+    watch: str = cluster_setting(ENDPOINT, "tcp://127.0.0.1:7201", "Where watchers subscribe.")
+    advertise_peer: str = cluster_setting(
+        REACHABLE, "", "What other nodes are told, if they cannot connect to --peer itself."
+    )
+    advertise_client: str = setting(REACHABLE, "", "What clients are told in place of --client.")
+    advertise_watch: str = setting(REACHABLE, "", "What watchers are told in place of --watch.")
+    cluster_token: str = cluster_setting(
+        Kind("TEXT", parse_text, "any text, the same on every node"),
+        "",
+        "Separates two clusters that have the same endpoints.",
+    )
+    heartbeat_interval_ms: int = cluster_setting(
+        number(5, 60_000, f"a whole number of milliseconds, 5 to {MOST_ELECTION_MS // 3}"),
+        50,
+        "How often the leader sends heartbeats.",
+    )
+    election_timeout_ms: int = cluster_setting(
+        number(5, 60_000, f"a whole number of milliseconds, at most {MOST_ELECTION_MS}"),
+        400,
+        "How long the leader may be silent before an election.",
+    )
+    priority: int = cluster_setting(
+        number(0, MAX_PRIORITY, f"a whole number, 0 (never leads) to {MAX_PRIORITY}"),
+        1,
+        "Nodes with a higher priority tend to lead; 0 never leads.",
+    )
+    spare_after_seconds: int = cluster_setting(
+        seconds(10, ", at least 10"), 600, "Let a spare replace a voter after this silence."
+    )
+    snapshot_interval_entries: int = setting(
+        number(1, 10**9, "a whole number, at least 1"), 100_000, "Take a snapshot every N log entries."
+    )
+    trailing_entries: int = setting(
+        number(0, 10**9, "a whole number, at least 0"), 10_000, "Keep N log entries before each snapshot."
+    )
+    disk_reserve_mib: int = setting(
+        number(0, 1 << 20, "a whole number of MiB"), 64, "Refuse puts while less of the disk is free."
+    )
+    max_log_mib: int = setting(
+        number(1, 1 << 20, "a whole number of MiB, at least 1"),
+        256,
+        "Take a snapshot when the log is larger.  [default: 256, or the last snapshot]",
+    )
+    history_revisions: int = setting(
+        number(0, 10**9, "a whole number; 0: no bound"),
+        100_000,
+        "Discard history beyond the last N revisions.",
+    )
+    history_mib: int = setting(
+        number(0, 1 << 20, "a whole number of MiB; 0: no bound"),
+        64,
+        "Discard history beyond this size.  [default: 64; for the last ten minutes 512]",
+    )
+    history_seconds: int = setting(
+        seconds(0, "; 0: no bound"), 0, "Discard history that is older.  [default: 0, no bound]"
+    )
+    memory_mib: int = setting(
+        number(0, 1 << 24, "a whole number of MiB; 0: no limit"),
+        0,
+        "Refuse puts before the node needs more.  [default: its container's limit]",
+    )
+    quota_mib: int = setting(
+        number(0, 1 << 24, "a whole number of MiB; 0: none"),
+        0,
+        "Refuse puts while keys and values need more.  [default: 0, no quota]",
+    )
+    keys: Path | None = cluster_setting(
+        Kind("FILE", parse_key_file, "the key file of the cluster, which is the same on every node"),
+        None,
+        "Encrypt all connections, and let in only known keys: see `assent keys`.",
+    )
+    gateway_processes: int = setting(
+        number(0, 64, "a whole number, 0 to 64"),
+        0,
+        "Has no effect. It is accepted because earlier versions had it.",
+    )
+    etcd: str = setting(ADDRESS, "", "Also serve clients of etcd, at this address.")
+    etcd_tls_cert: Path | None = setting(
+        CERTIFICATE, None, "Encrypt the connections of etcd's clients with this certificate."
+    )
+    etcd_tls_key: Path | None = setting(PRIVATE_KEY, None, "The key of the certificate.")
+    etcd_tls_client_ca: Path | None = setting(
+        CERTIFICATE, None, "Serve only clients whose certificate this CA has signed."
+    )
+    http: str = setting(ADDRESS, "", "Serve metrics, health and the web UI, at this address.")
+    http_hosts: tuple[str, ...] = setting(
+        Kind("NAMES", parse_hosts, "names of hosts, separated by commas"),
+        (),
+        "Further host names under which browsers may reach the web UI.",
+    )
+    http_tls_cert: Path | None = setting(
+        CERTIFICATE, None, "Serve HTTPS with this certificate. With --keys, users then log in."
+    )
+    http_tls_key: Path | None = setting(PRIVATE_KEY, None, "The key of the certificate.")
+    http_proxy: tuple[str, ...] = setting(
+        Kind("ADDRESSES", parse_proxies, proxies.EXPECTED),
+        (),
+        "Let users log in through the HTTPS proxy at these addresses or networks.",
+    )
+    http_edit: bool = setting(FLAG, False, "Let the web UI change keys, and operate the cluster.")
+    http_public: bool = setting(FLAG, False, "Allow an --http address that other machines can reach.")
+    log_format: str = setting(
+        Kind("text|json", parse_one_of("text", "json"), "text or json"), "text", "The format of log lines."
+    )
+    log_level: str = setting(
+        Kind("LEVEL", parse_one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS)),
+        "info",
+        "What to log: debug, info, warning or error.",
+    )
+    insecure: bool = setting(
+        FLAG, False, "Allow all addresses that other machines can reach, even without encryption."
+    )
+
+    # These follow from the others, or from the machine.
+    cluster_id: int  # 63 bits, from `cluster` and `cluster_token`; 0 without a cluster
     log_grows_with_state: bool = False  # true if max_log_mib was not given
-    disk_reserve_mib: int = 64  # beside room for one more snapshot and segment; with less, growth is refused
-    history_revisions: int = 100_000  # of the past, which are kept; 0: no bound
-    history_mib: int = 64
-    history_seconds: int = 0
     recent_history_mib: int = 0  # instead of history_mib, for the last minutes; 0 if that or a time was given
-    quota_mib: int = 0  # of keys and values; 0: none
-    memory_mib: int = 0  # 0: only the limits of the container and the machine count
     most_memory_mib: int = 1 << 30  # what the node could have when it started
-    keys: Path | None = None  # the key file of the cluster; None: connections are not encrypted
-    gateway_processes: int = 0  # has no effect: it is accepted because earlier versions had it
-    etcd: str = ""  # host:port for clients of etcd; empty: they are not served
-    etcd_tls_cert: Path | None = None
-    etcd_tls_key: Path | None = None  # set if and only if there is a certificate
-    etcd_tls_client_ca: Path | None = None
-    http: str = ""  # host:port for metrics, health and the page; empty: there are none
-    http_hosts: tuple[str, ...] = ()  # further names by which browsers find them
-    http_tls_cert: Path | None = None
-    http_tls_key: Path | None = None  # set if and only if there is a certificate
-    http_proxy: tuple[str, ...] = ()  # IP addresses of a proxy that serves HTTPS
-    http_edit: bool = False
-    http_public: bool = False  # other machines may reach them; unlike `insecure`, this opens nothing else
-    log_format: str = "text"
-    log_level: str = "info"
-    insecure: bool = False
-    encryption_key: Path | None = None  # of `restore_from`
-    no_founding: bool = False
 
     @property
     def raft_config(self) -> RaftConfig:
@@ -198,6 +339,11 @@ class NodeSettings:
         )
 
 
+ROWS = rows_of(NodeSettings)
+SETTING_NAMES = tuple(row.name for row in ROWS)
+VARIABLES = frozenset(row.variable for row in ROWS)
+
+
 def derive_cluster_id(cluster: Mapping[str, str], token: str = "") -> int:
     """The first 63 bits of SHA-256 over "name=endpoint", sorted, each ended by a zero byte, and the token."""
     description = "".join(f"{name}={cluster[name]}\0" for name in sorted(cluster))
@@ -205,127 +351,10 @@ def derive_cluster_id(cluster: Mapping[str, str], token: str = "") -> int:
     return int.from_bytes(digest[:8], "big") >> 1
 
 
-class _Setting(NamedTuple):
-    """One row of the table below. `default` None: there is no default."""
-
-    name: str
-    parse: Callable[[object], object]
-    expected: str
-    default: object | None
-    required: bool
-
-    @property
-    def flag(self) -> str:
-        return "--" + self.name.replace("_", "-")
-
-    @property
-    def variable(self) -> str:
-        # Clients read ASSENT_KEYS, and one environment may be for both.
-        return ENVIRONMENT_PREFIX + {"keys": "node_keys"}.get(self.name, self.name).upper()
-
-
-# Leases are renewed each third of their TTL. So two thirds of the shortest are left when a leader fails.
-MOST_ELECTION_MS = LEAST_TTL_SECONDS * 2000 // 3
-_SECONDS_EXPECTED = "a whole number of seconds or a time such as 5m"
-_MILLISECONDS_EXPECTED = "a whole number of milliseconds, 5 to 60000"
-_ELECTION_EXPECTED = f"a whole number of milliseconds, at most {MOST_ELECTION_MS}"
-_SETTINGS = (
-    _Setting("seeds", seed_settings.parse_seeds, seed_settings.SEEDS_EXPECTED, (), False),  # changes defaults
-    _Setting("name", parse_name, node_names.EXPECTED, None, True),
-    _Setting("data_dir", parse_directory, "the path of a directory of this node's own", None, True),
-    _Setting(
-        "cluster", parse_cluster, f"1 to {MAX_CLUSTER_NODES} nodes as n1=tcp://host:port,n2=…", None, False
-    ),
-    _Setting(
-        "join", parse_endpoints, f"client endpoints, separated by commas: {endpoints.EXPECTED}", (), False
-    ),
-    _Setting("founders", seed_settings.parse_founders, seed_settings.FOUNDERS_EXPECTED, (), False),
-    _Setting("voters", parse_whole_number(1, MAX_CLUSTER_NODES), f"1 to {MAX_CLUSTER_NODES}", 0, False),
-    _Setting("no_repair", parse_flag, "true or false", False, False),
-    _Setting("no_founding", parse_flag, "true or false", False, False),
-    _Setting("restore_from", seed_settings.parse_source, "an archive or a backup file", "", False),
-    _Setting("allow_empty_source", parse_flag, "true or false", False, False),
-    _Setting("bump_revision", parse_whole_number(MIN_BUMP, MAX_BUMP), f"at least {MIN_BUMP}", 0, False),
-    _Setting(
-        "encryption_key", parse_optional_file, "the key file of an encrypted --restore-from", None, False
-    ),
-    _Setting("advertise_peer", parse_reachable, endpoints.EXPECTED, "", False),
-    _Setting("advertise_client", parse_reachable, endpoints.EXPECTED, "", False),
-    _Setting("advertise_watch", parse_reachable, endpoints.EXPECTED, "", False),
-    _Setting("peer", parse_endpoint, endpoints.EXPECTED, None, False),
-    _Setting("client", parse_endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7001", False),
-    _Setting("watch", parse_endpoint, endpoints.EXPECTED, "tcp://127.0.0.1:7201", False),
-    _Setting("cluster_token", parse_text, "any text, the same on every node", "", False),
-    _Setting("heartbeat_interval_ms", parse_milliseconds, _MILLISECONDS_EXPECTED, 50, False),
-    _Setting("election_timeout_ms", parse_milliseconds, _ELECTION_EXPECTED, 400, False),
-    _Setting(
-        "priority",
-        parse_whole_number(0, MAX_PRIORITY),
-        f"a whole number, 0 (never leads) to {MAX_PRIORITY}",
-        1,
-        False,
-    ),
-    _Setting("spare_after_seconds", parse_seconds(10), f"{_SECONDS_EXPECTED}, at least 10", 600, False),
-    _Setting(
-        "snapshot_interval_entries",
-        parse_whole_number(1, 10**9),
-        "a whole number, at least 1",
-        100_000,
-        False,
-    ),
-    _Setting("trailing_entries", parse_whole_number(0, 10**9), "a whole number, at least 0", 10_000, False),
-    _Setting("disk_reserve_mib", parse_whole_number(0, 1 << 20), "a whole number of MiB", 64, False),
-    _Setting("max_log_mib", parse_whole_number(1, 1 << 20), "a whole number of MiB, at least 1", 256, False),
-    _Setting(
-        "history_revisions", parse_whole_number(0, 10**9), "a whole number; 0: no bound", 100_000, False
-    ),
-    _Setting("history_mib", parse_whole_number(0, 1 << 20), "a whole number of MiB; 0: no bound", 64, False),
-    _Setting("history_seconds", parse_seconds(0), f"{_SECONDS_EXPECTED}; 0: no bound", 0, False),
-    _Setting("memory_mib", parse_whole_number(0, 1 << 24), "a whole number of MiB; 0: no limit", 0, False),
-    _Setting("quota_mib", parse_whole_number(0, 1 << 24), "a whole number of MiB; 0: none", 0, False),
-    _Setting(
-        "keys", parse_key_file, "the key file of the cluster, which is the same on every node", None, False
-    ),
-    _Setting("gateway_processes", parse_whole_number(0, 64), "a whole number, 0 to 64", 0, False),
-    _Setting("etcd", parse_address, "host:port (port 1 to 65535)", "", False),
-    _Setting("etcd_tls_cert", parse_file, "a certificate in PEM format", None, False),
-    _Setting("etcd_tls_key", parse_file, "the key of the certificate, in PEM format", None, False),
-    _Setting("etcd_tls_client_ca", parse_file, "a certificate in PEM format", None, False),
-    _Setting("http", parse_address, "host:port (port 1 to 65535)", "", False),
-    _Setting("http_hosts", parse_hosts, "names of hosts, separated by commas", (), False),
-    _Setting("http_tls_cert", parse_file, "a certificate in PEM format", None, False),
-    _Setting("http_tls_key", parse_file, "the key of the certificate, in PEM format", None, False),
-    _Setting("http_proxy", parse_proxies, proxies.EXPECTED, (), False),
-    _Setting("http_edit", parse_flag, "true or false", False, False),
-    _Setting("http_public", parse_flag, "true or false", False, False),
-    _Setting("log_format", parse_one_of("text", "json"), "text or json", "text", False),
-    _Setting("log_level", parse_one_of(*_LOG_LEVELS), ", ".join(_LOG_LEVELS), "info", False),
-    _Setting("insecure", parse_flag, "true or false", False, False),
-)
-SETTING_NAMES = tuple(setting.name for setting in _SETTINGS)
-VARIABLES = frozenset(setting.variable for setting in _SETTINGS)
-# All other settings identify the node or its cluster, or matter only when there are other nodes.
-_FOR_A_SINGLE_NODE = frozenset(
-    {
-        *("snapshot_interval_entries", "trailing_entries", "max_log_mib", "disk_reserve_mib", "quota_mib"),
-        *("memory_mib", "bump_revision"),
-        *("history_revisions", "history_mib", "history_seconds", "gateway_processes"),
-        *("etcd", "etcd_tls_cert", "etcd_tls_key", "etcd_tls_client_ca", "http", "http_hosts"),
-        *("http_tls_cert", "http_tls_key", "http_proxy", "http_edit", "http_public"),
-        *("log_format", "log_level", "insecure", "encryption_key", "advertise_client", "advertise_watch"),
-    }
-)
-
-
-# ---- all settings together ----
-
-
 def is_single_node(flags: Mapping[str, object], environment: Mapping[str, str], config: Path | None) -> bool:
     """True if no setting implies a cluster. With a file, a node always needs a name."""
     return config is None and not any(
-        flags.get(setting.name) is not None or setting.variable in environment
-        for setting in _SETTINGS
-        if setting.name not in _FOR_A_SINGLE_NODE
+        flags.get(row.name) is not None or row.variable in environment for row in ROWS if row.implies_cluster
     )
 
 
@@ -347,26 +376,26 @@ def load_settings(
     is_read = written is not None  # without the file, missing or conflicting settings cannot be found
     values: dict[str, object] = {}
     sources: dict[str, str] = {}
-    given = {each.name: _find(each, flags, environment, written or {}, config) for each in _SETTINGS}
-    for setting in _SETTINGS:
-        raw, source = given[setting.name]
+    given = {each.name: _find(each, flags, environment, written or {}, config) for each in ROWS}
+    for row in ROWS:
+        raw, source = given[row.name]
         if raw is None and defaults is not None:
-            raw, source = defaults.get(setting.name), "the default"
+            raw, source = defaults.get(row.name), "the default"
         if raw is None and values.get("seeds"):
-            raw = _default_with_seeds(setting.name, given["data_dir"][0], values.get("peer"))
+            raw = _default_with_seeds(row.name, given["data_dir"][0], values.get("peer"))
             source = "the default with --seeds"
         if raw is None:
-            has_default = setting.name == "name" and "seeds" not in values  # once the seeds are corrected
-            if setting.required and is_read and not has_default:
-                ways = f"{setting.flag}, {setting.variable} or {setting.name!r} in the file"
-                problems.append(Problem(setting.name, f"missing (give {ways})", setting.expected, ""))
+            has_default = row.name == "name" and "seeds" not in values  # once the seeds are corrected
+            if row.is_required and is_read and not has_default:
+                ways = f"{row.flag}, {row.variable} or {row.name!r} in the file"
+                problems.append(Problem(row.name, f"missing (give {ways})", row.kind.expected, ""))
             else:
-                values[setting.name], sources[setting.name] = setting.default, "the default"
+                values[row.name], sources[row.name] = row.default, "the default"
             continue
         try:
-            values[setting.name], sources[setting.name] = setting.parse(raw), source
+            values[row.name], sources[row.name] = row.kind.parse(raw), source
         except ValueError as error:
-            problems.append(Problem(setting.name, str(error), setting.expected, source))
+            problems.append(Problem(row.name, str(error), row.kind.expected, source))
     if is_read:
         _check_together(values, sources, problems)
     if problems:
@@ -408,19 +437,19 @@ def _values_of(settings: NodeSettings) -> dict[str, object]:
 
 
 def _find(
-    setting: _Setting,
+    row: Row,
     flags: Mapping[str, object],
     environment: Mapping[str, str],
     written: Mapping[str, object],
     config: Path | None,
 ) -> tuple[object | None, str]:
-    given = flags.get(setting.name)
+    given = flags.get(row.name)
     if given is not None:
-        return given, setting.flag
-    if setting.variable in environment:
-        return environment[setting.variable], setting.variable
-    if setting.name in written:
-        return written[setting.name], str(config)
+        return given, row.flag
+    if row.variable in environment:
+        return environment[row.variable], row.variable
+    if row.name in written:
+        return written[row.name], str(config)
     return None, ""
 
 
@@ -633,7 +662,7 @@ def _open_planes(values: Mapping[str, object], *, is_asked_again: bool = False) 
 
 
 def _settings(values: dict[str, object]) -> NodeSettings:
-    cluster, token = values["cluster"] or {}, values.pop("cluster_token")
+    cluster, token = values["cluster"] or {}, values["cluster_token"]
     assert isinstance(cluster, dict) and isinstance(token, str)
     values["cluster"] = cluster
     cluster_id = derive_cluster_id(cluster, token) if cluster else 0

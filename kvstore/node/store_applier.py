@@ -107,8 +107,17 @@ class StoreApplier(ApplierActor):
         machine.notes = deque() if judge_again is not None else None
         # Totals of the watch plane since the start. A message counts once, however many get it.
         self._published_count = self._published_bytes = self._subscribing_bytes = 0
-        user_of = None if judge_again is None else self._user_of
         self._watch_port = watch_port or Port()
+        self._make_watch_parts(client_port or Port(), watch_id)
+        self._sweep_at = 0.0
+        self.address_of: Callable[[int], str] = lambda ticket: ""  # of the client that waits for a ticket
+        self._addresses: dict[int, str] = {}  # of the store's notes, by index
+        self._processor_seconds = processor_seconds or (lambda: 0.0)
+        self._usual_entries = self._most_entries
+
+    def _make_watch_parts(self, client_port: Port, watch_id: int) -> None:
+        has_keys = self._judge_again is not None
+        user_of = self._user_of if has_keys else None
         self.watchers = Watchers(
             WATCH_LIMITS,
             limits_of,
@@ -119,18 +128,13 @@ class StoreApplier(ApplierActor):
         )
         self.channels = WatchChannels(
             self,
-            machine,
+            self._store,
             self.watchers,
-            client_port or Port(),
+            client_port,
             self._subscribe,
             watch_id=watch_id,
-            has_keys=judge_again is not None,
+            has_keys=has_keys,
         )
-        self._sweep_at = 0.0
-        self.address_of: Callable[[int], str] = lambda ticket: ""  # of the client that waits for a ticket
-        self._addresses: dict[int, str] = {}  # of the store's notes, by index
-        self._processor_seconds = processor_seconds or (lambda: 0.0)
-        self._usual_entries = self._most_entries
 
     # -- what the gateway asks -------------------------------------------------------------------------
 

@@ -212,9 +212,7 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
         PURE | {"asyncio", "inspect", "logging", "secrets", "threading", "time"},
     ),
-    "kvstore/recipes/schedules/program_exit.py": Room(
-        ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "sys", "threading"}
-    ),
+    "kvstore/recipes/__init__.py": Room(("kvstore.recipes", "kvstore.recipes.schedules"), PURE | {"sys"}),
     "kvstore/recipes/cache.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
     ),
@@ -222,17 +220,29 @@ TABLE = {
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
     ),
-    "kvstore/recipes/schedules/watches.py": Room(
-        ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "threading"}
-    ),
     # Schedules also know calendars, the machine's clocks and its name.
-    **{
-        f"kvstore/recipes/schedules/{name}.py": Room(
-            ("kvstore.errors", "kvstore.client", "kvstore.client_lease_clock", "kvstore.recipes"),
-            PURE | {"asyncio", "cronsim", "datetime", "inspect", "os", "socket", "time", "zoneinfo"},
-        )
-        for name in ("cluster_clock", "run", "jobs", "schedule", "timetable")
-    },
+    "kvstore/recipes/schedules": Room(
+        (
+            "kvstore.errors",
+            "kvstore.client",
+            "kvstore.client_lease_clock",
+            "kvstore.recipes",
+            "kvstore.recipes.schedules",
+        ),
+        PURE
+        | {
+            "asyncio",
+            "cronsim",
+            "datetime",
+            "inspect",
+            "os",
+            "socket",
+            "sys",
+            "threading",
+            "time",
+            "zoneinfo",
+        },
+    ),
     **{
         f"kvstore/recipes/{name}.py": Room(
             ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
@@ -243,7 +253,7 @@ TABLE = {
     },
     **{
         f"kvstore/recipes/celery_{name}.py": Room(
-            ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
+            ("kvstore.errors", "kvstore.client", "kvstore.recipes", "kvstore.recipes.schedules"),
             PURE | {"celery", "datetime", "hashlib", "logging", "threading", "time"},
         )
         for name in ("beat", "broker", "entries")
@@ -274,6 +284,7 @@ TABLE = {
             "kvstore.process.proxies",
             "kvstore.process.tls",
             "kvstore.recipes",
+            "kvstore.recipes.schedules",
         ),
         ANYTHING | {"starlette", "uvicorn", "prometheus_client", "yaml"},
     ),
@@ -332,6 +343,7 @@ TABLE = {
             "kvstore.cli",
             "kvstore.client",
             "kvstore.recipes",
+            "kvstore.recipes.schedules",
             "kvstore.testing",
         ),
         PURE | {"importlib", "pathlib"},

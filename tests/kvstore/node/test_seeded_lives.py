@@ -35,7 +35,9 @@ OLD = f"{7:016x}"
 
 def settings_with(**more) -> NodeSettings:
     ports = {"peer": OWN, "client": "tcp://10.0.0.1:7001", "watch": "tcp://10.0.0.1:7201"}
-    return NodeSettings("n1", DATA, cluster={}, cluster_id=0, **ports, **{"seeds": (OWN,)} | more)
+    return NodeSettings(
+        name="n1", data_dir=DATA, cluster={}, cluster_id=0, **ports, **{"seeds": (OWN,)} | more
+    )
 
 
 def volume() -> SimulatedDisk:
