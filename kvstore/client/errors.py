@@ -92,7 +92,7 @@ class SnapshotOfLaterVersion(NotApplied):
 
 
 class UsersUnsupported(NotApplied):
-    """Users cannot be added yet, because some members may not support them.
+    """Is no longer raised, since all nodes that this client serves know users. Programs may still catch it.
 
     `outdated` has the names of members with an older version, and `silent` of those that did not answer.
     """

@@ -185,17 +185,12 @@ class Front:
             await asyncio.sleep(ASK_AGAIN_SECONDS)
 
     async def _hear_each_node(self) -> None:
-        """Asks all nodes until each has answered once, so member lists are complete if one dies early.
-
-        Goes on while one has a front of version 0.2, to notice its upgrade."""
+        """Asks all nodes until each has answered once, so member lists are complete if one dies early."""
         while True:
             with suppress(assent.AssentError):
                 endpoints = client_endpoints(await self.client.status())
                 await asyncio.gather(*(self.ask_node(*each) for each in endpoints.items()))
-                known = [status for name, status in self.statuses.items() if name in endpoints]
-                has_old_front = any(each.etcd and each.version.startswith("0.2.") for each in known)
-                self.logins.take_unsealed(has_old_front)
-                if endpoints and len(known) == len(endpoints) and not has_old_front:
+                if endpoints and endpoints.keys() <= self.statuses.keys():
                     return
             await asyncio.sleep(SILENT_NODE_SECONDS)
 

@@ -62,7 +62,6 @@ class Logins:
         self._told_at = float("-inf")
         self._age_told_at = float("-inf")
         self._seals = Seals(client.lowlevel.keys)
-        self._takes_unsealed = False
         self._catching_up: asyncio.Task[None] | None = None
         self._client = client
         self.needs_login = needs_login
@@ -125,7 +124,7 @@ class Logins:
         if user is None or not is_genuine(token, user.password):
             raise Refusal(*INVALID_TOKEN)
         secrets = self._seals.secrets
-        if secrets and not self._takes_unsealed and not has_seal(token, secrets):
+        if secrets and not has_seal(token, secrets):
             raise Refusal(*INVALID_TOKEN)
         if len(self._genuine) >= MOST_TOKENS:
             self._genuine.clear()
@@ -237,12 +236,6 @@ class Logins:
     def token_for(self, user: User) -> str:
         """Issues a token for a user who has given the right password."""
         return str(sealed(sign(user.name, int(time()), user.password), self._seals.secrets))
-
-    def take_unsealed(self, is_needed: bool) -> None:
-        """Tokens without a seal are needed while a member has a front of version 0.2, which makes them."""
-        if self._takes_unsealed and not is_needed:
-            self._genuine.clear()
-        self._takes_unsealed = is_needed
 
     def note_wrong_password(self, name: str, caller: Caller) -> None:
         """Notes a wrong password in the audit log: once a second at most, since anybody can send them."""

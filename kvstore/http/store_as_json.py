@@ -363,9 +363,9 @@ class _Store:
         reader = PastReader(self._client, reading)
         deleted: list[Found] = []
         if asked.number("search"):
-            deleted_at, go_on_at = await last_deletion(self._client, key, revision, reading)
+            deleted_at = await last_deletion(reader, key, revision)
             if not deleted_at:
-                return {"versions": [], "then": "absent" if go_on_at else "compacted", "go_on_at": go_on_at}
+                return {"versions": [], "then": "compacted", "go_on_at": 0}
             stamp = (await reader.stamps([(key, deleted_at)])).get(deleted_at)
             deleted = [{"revision": deleted_at, "is_delete": True, **told(stamp)}]
             revision = deleted_at - 1

@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -138,8 +137,6 @@ def test_a_front_of_a_cluster_with_keys_serves_who_logs_in_or_acts_for_its_user(
 
 
 def test_the_hash_in_a_backup_makes_no_token(tmp_path: Path) -> None:
-    """Unless a member still has a front of version 0.2, whose tokens have no seal."""
-
     async def main() -> None:
         keys = cluster.keys.root_client()
         async with asyncio.timeout(SECONDS), AsyncClient(cluster.endpoints, keys=keys) as client:
@@ -149,10 +146,8 @@ def test_the_hash_in_a_backup_makes_no_token(tmp_path: Path) -> None:
             issued = one.logins.token_for(await client.users.show("ann"))
             await other.identify(Caller(metadata={"token": issued}))
             forged = Caller(metadata={"token": str(sign("ann", int(time.time()), password_hash))})
-            for has_old_front in (False, True, False):
-                other.logins.take_unsealed(has_old_front)
-                with nullcontext() if has_old_front else pytest.raises(Refusal, match="invalid auth token"):
-                    await other.identify(forged)
+            with pytest.raises(Refusal, match="invalid auth token"):
+                await other.identify(forged)
             await other.close()
 
     password_hash = hashed("secret")

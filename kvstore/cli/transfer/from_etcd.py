@@ -19,7 +19,7 @@ from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.mirror import Mirror, oldest_kept
 from kvstore.cli.transfer.room import check_assent
-from kvstore.errors import AssentError, ChangeRefused, TooLarge
+from kvstore.errors import AssentError, TooLarge
 from kvstore.key_files import ROOT
 
 if TYPE_CHECKING:
@@ -102,7 +102,6 @@ def _go_above(client: Client, revision: int) -> None:
     present = client.range("/", "0", count_only=True).revision
     if present >= revision + MARGIN // 2:  # as in a repeated import
         return
-    _check_members(client)
     try:
         client.cluster.raise_revision(revision + MARGIN)
     except TooLarge:
@@ -111,16 +110,3 @@ def _go_above(client: Client, revision: int) -> None:
                 "this cluster has too many keys of its own to go on above etcd's revisions: "
                 "import into a new one"
             ) from None
-
-
-def _check_members(client: Client) -> None:
-    """Raises ChangeRefused unless every member is known to support raising the revision."""
-    status = client.status()
-    endpoints = {status.node: status.client_endpoint, **status.peers}
-    for name in status.members:
-        try:
-            member = client.status(status.way_to(name, endpoints[name]))
-        except (AssentError, KeyError):
-            raise ChangeRefused(f"member {name} does not answer: start or remove it", "unhealthy") from None
-        if member.watched_members is None:
-            raise ChangeRefused(f"member {name} has version {member.version}: upgrade it", "unknown_verb")

@@ -14,18 +14,15 @@ from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack, 
 
 from kvstore import protocol_codes
 from kvstore.client.arguments import Seconds, wrong
-from kvstore.client.errors import UsersUnsupported
 from kvstore.client.ops.call import Call
-from kvstore.client.ops.kv import Consistency, admin_call, key_prefix, read_kind, status_call, to_bytes
+from kvstore.client.ops.kv import Consistency, key_prefix, read_kind, to_bytes
 from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.ops.quotas import check_bound
 from kvstore.client.ops.tree import tree_path
 from kvstore.client.ops.upgrades import once_upgraded
-from kvstore.client.results import NodeStatus
-from kvstore.client.steps import Sleep, Steps
-from kvstore.errors import AssentError, BadRequest, UserNotFound
+from kvstore.client.steps import Steps
+from kvstore.errors import BadRequest, UserNotFound
 from kvstore.protocol import MalformedFrame, is_integer
-from kvstore.protocol.admin import ListMembers, Member, Membership
 from kvstore.protocol.users import Limits as Limits
 from kvstore.protocol.users import Right, User, decode_user, user_body, users_body
 from kvstore.protocol.users import UserKey as UserKey
@@ -41,8 +38,6 @@ EVERYTHING: Final = Right(protocol_codes.ADMINISTERS, protocol_codes.NO_KEYS, b"
 OPERATION: Final = Right(protocol_codes.OPERATES, protocol_codes.NO_KEYS, b"", b"")
 _READS_AND_WRITES: Final = protocol_codes.READS | protocol_codes.WRITES
 _OVERHEAD_BYTES: Final = 64
-_ATTEMPTS: Final = 10  # to learn the endpoints of all members
-_PAUSE_SECONDS: Final = 0.3
 _HASH: Final = re.compile(rb"scrypt(:[0-9]+){3}(:[A-Za-z0-9+/=]+){2,}")  # cost, salt and hash
 
 
@@ -110,11 +105,7 @@ def _several(keys: Keys) -> Iterable[str | bytes]:
 
 
 class Users(Generic[Changed, Found, Listed]):
-    """The commands for users. All need `admin`, except a user's `show` of itself.
-
-    Before the first user is added, each member is asked whether its version supports users. Raises
-    UsersUnsupported if one does not.
-    """
+    """The commands for users. All need `admin`, except a user's `show` of itself."""
 
     def __init__(self, carry_out: Callable[[Steps[Any], Seconds | None], Any]) -> None:
         self._carry_out = carry_out
@@ -286,7 +277,6 @@ def _change_steps(changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes
     """Makes the changes one by one. The number in the result is that of the first one."""
     for bare in bare_paths:
         yield from check(bare)
-    yield from _check_members()
     done: list[UserChange] = []
     for change in changes:
         try:
@@ -326,42 +316,6 @@ def decode_limits(result: list[Any]) -> dict[str, Limits]:
 def _not_found(*names: str) -> UserNotFound:
     about_root = ". Whoever has root.key may do everything, and needs no user" if "root" in names else ""
     return UserNotFound(f"there is no user {' or '.join(map(repr, names))}{about_root}")
-
-
-def _check_members() -> Steps[None]:
-    """Checks that all members support users. Any other would apply the commands differently and be fenced.
-
-    Once there is a user, no such node can be a member.
-    """
-    status: NodeStatus = yield status_call()
-    if status.users:
-        return
-    silent: list[str] = []
-    outdated: list[tuple[str, str]] = []
-    for member in (yield from _members_with_endpoints()):
-        call = status_call()
-        call.endpoint = member.client_endpoint and status.way_to(member.name, member.client_endpoint)
-        try:
-            answer: NodeStatus | None = (yield call) if call.endpoint else None
-        except AssentError:
-            answer = None
-        if answer is None:
-            silent.append(member.name)
-        elif answer.users is None:
-            outdated.append((member.name, answer.version))
-    if outdated or silent:
-        raise UsersUnsupported(outdated, silent)
-
-
-def _members_with_endpoints() -> Steps[Sequence[Member]]:
-    """Lists the members. Retries for a few seconds if an endpoint is unknown: a member may be starting."""
-    membership: Membership = yield admin_call(ListMembers())
-    for _ in range(_ATTEMPTS):
-        if all(member.client_endpoint for member in membership.members):
-            break
-        yield Sleep(_PAUSE_SECONDS)
-        membership = yield admin_call(ListMembers())
-    return membership.members
 
 
 def _change_call(action: int, name: str, *arguments: int | bytes) -> Call:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import suppress
-from itertools import repeat, starmap
+from itertools import repeat
 from typing import Final
 
 from kvstore import client
@@ -56,9 +56,7 @@ def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> Awaitable
 
 async def _read(front: Front, request: messages.TxnRequest, caller: Caller, call: Call) -> bytes:
     with suppress(client.TooLarge):
-        done: TxnResult = await front.ask(call, caller)
-        if not any(starmap(_is_cut, _ranges(request, done))):
-            return _answer(front, done)
+        return _answer(front, await front.ask(call, caller))
     return await _in_pieces(front, request, caller)
 
 
@@ -194,11 +192,6 @@ def _ranges(request: messages.TxnRequest, done: TxnResult) -> Iterator[tuple[Ran
             yield operation.request_range, result
         elif operation.request_txn is not None and isinstance(result, TxnResult):
             yield from _ranges(operation.request_txn, result)
-
-
-def _is_cut(read: RangeRequest, found: RangeResult) -> bool:
-    """A node of version 0.2 cuts a long range in a transaction, where later ones refuse it."""
-    return found.more and not read.count_only and not 0 < read.limit <= len(found.items)
 
 
 def _readable_later(request: messages.TxnRequest) -> Later:

@@ -21,7 +21,7 @@ from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.from_etcd import MARGIN, TakenOver, take_over
 from kvstore.cli.transfer.mirror import Mirror
-from kvstore.client import AsyncClient, ChangeRefused, Client, Compacted, TooLarge
+from kvstore.client import AsyncClient, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
 from kvstore.etcd.front import Front
 from kvstore.etcd.server.server import Server
@@ -296,19 +296,6 @@ def test_large_values_get_their_lease(both):
     for number in range(17):
         both.etcd.put(f"/{number}", bytes(1 << 20), lease=7)
     assert both.take_over().equal
-
-
-def test_a_member_that_does_not_know_the_command_is_named_and_nothing_is_changed(both, monkeypatch):
-    status = Client.status
-
-    def old_status(self, *arguments, **options):
-        return status(self, *arguments, **options)._replace(members={"n1": "voter"}, watched_members=None)
-
-    monkeypatch.setattr(Client, "status", old_status)
-    both.etcd.put("/a", "1")
-    with pytest.raises(ChangeRefused, match=r"member n1 has version .*: upgrade it"):
-        both.take_over()
-    assert both.ours.get("/a") is None
 
 
 def test_a_cluster_with_many_keys_of_its_own_is_no_place_for_an_etcd(both, monkeypatch):

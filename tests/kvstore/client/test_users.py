@@ -1,4 +1,4 @@
-"""`client.users`: which commands each method sends, and what comes before the first user."""
+"""`client.users`: which commands each method sends."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvstore import protocol_codes
-from kvstore.client import BadRequest, Right, User, UserChange, UserNotFound, UsersUnsupported
+from kvstore.client import BadRequest, Right, User, UserChange, UserNotFound
 from kvstore.client.ops.users import Users, rights_of
 from tests.kvstore.client.pretended_members import Cluster
 
@@ -57,30 +57,6 @@ def test_every_other_change_is_one_command() -> None:
         [protocol_codes.SET_LOGIN, b"", 0],
         [protocol_codes.REMOVE_USER, b"web"],
     ]
-
-
-def test_the_first_user_is_added_once_every_member_knows_users() -> None:
-    cluster = Cluster(users=0)
-    users_of(cluster).add("web")
-    assert cluster.asked_nodes == ["tcp://n1:2", "tcp://n1:2", "tcp://n2:2", "tcp://n3:2"]
-    assert cluster.commands == [[protocol_codes.ADD_USER, b"web"]]
-
-
-def test_a_member_that_has_just_started_is_waited_for() -> None:
-    cluster = Cluster(users=0)
-    cluster.unknown = 3
-    users_of(cluster).add("web")
-    assert (cluster.unknown, cluster.commands) == (-1, [[protocol_codes.ADD_USER, b"web"]])
-
-
-def test_members_that_know_no_users_are_named_and_nothing_is_changed() -> None:
-    cluster = Cluster(users=0)
-    cluster.users_of["tcp://n2:2"] = None
-    del cluster.users_of["tcp://n3:2"]
-    with pytest.raises(UsersUnsupported, match=r"n2 has version 0\.1\.0.*; n3 does not answer") as refusal:
-        users_of(cluster).require_login()
-    assert (refusal.value.outdated, refusal.value.silent) == (("n2",), ("n3",))
-    assert cluster.commands == []
 
 
 def test_users_are_listed_and_shown() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore import client
-from kvstore.client.results import RangeResult
 from kvstore.etcd.errors import TIMED_OUT, TOO_LARGE
 from kvstore.etcd.proto.messages import (
     Compare,
@@ -58,28 +57,6 @@ def test_ranges_of_a_transaction_that_reads_are_whole_in_each_form():
         assert answer.responses[1].response_range.count == 6
         local = TxnRequest(success=[read(serializable=True)])
         assert found(await front.call("KV/Txn", local)) == ["012345"]
-
-    with_front(scenario)
-
-
-def test_a_range_that_an_older_node_has_cut_is_read_on(monkeypatch):
-    async def scenario(front: CalledFront) -> None:
-        ask = front.front.ask
-
-        async def cutting(call: Any, caller: Any) -> Any:
-            answer = await ask(call, caller)
-            for page in getattr(answer, "results", ()):
-                if isinstance(page, RangeResult) and len(page.items) > 1:
-                    page.items, page.more = page.items[:1], True
-            return answer
-
-        for key in (b"a0", b"a1", b"a2"):
-            await front.call("KV/Put", PutRequest(key=key))
-        monkeypatch.setattr(front.front, "ask", cutting)
-        assert found(await front.call("KV/Txn", TxnRequest(success=[read(), read(limit=2)]))) == [
-            "012",
-            "01+",
-        ]
 
     with_front(scenario)
 

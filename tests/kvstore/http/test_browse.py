@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 from starlette.applications import Starlette
 
-from kvstore.client import AsyncClient, History, UpgradeNeeded
+from kvstore.client import AsyncClient
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.http import key_history, lock_queues, store_as_json
 from kvstore.http.observation_types import SeenNode
@@ -187,16 +187,8 @@ def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run, cluster
     run(scenario)
 
 
-async def too_old(*_: object, **__: object) -> None:
-    raise UpgradeNeeded("a node of version 0.2 has no log")
-
-
-@pytest.mark.parametrize("has_log", [True, False])
-def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run, monkeypatch, has_log):
-    if not has_log:
-        monkeypatch.setattr(History, "log", too_old)
+def test_the_history_of_a_key_goes_back_over_its_deletion_to_the_compaction(run, monkeypatch):
     monkeypatch.setattr(key_history, "PAGE", 2)
-    monkeypatch.setattr(key_history, "WINDOW_REVISIONS", 4)
 
     async def scenario(page: Page) -> None:
         history = partial(page.ask, "keys/history", key="/a")
