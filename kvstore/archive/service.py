@@ -21,7 +21,7 @@ from kvstore.archive.feed import Feed
 from kvstore.archive.keeper import TIDY_SECONDS, Keeper
 from kvstore.archive.owner import Owner
 from kvstore.archive.policy import Policy
-from kvstore.archive.succession import Seat
+from kvstore.archive.succession import ClusterFolder
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.protocol.snapshot_requests import TellKey
@@ -44,20 +44,20 @@ class Service:
         self,
         clients: tuple[Client, Client],
         endpoints: tuple[str, ...],
-        seat: Seat,
+        cluster_folder: ClusterFolder,
         policy: Policy,
         *,
         warn: Callable[[str], None],
         on_base: Callable[[Base], None],
     ) -> None:
-        place, self._seat, self._client = seat.place, seat, clients[1]
+        place, self._cluster_folder, self._client = cluster_folder.place, cluster_folder, clients[1]
         # The same after a restart, so that the nodes keep the log for this archive only once.
         nonce = sha256(place.address.encode(errors="replace")).digest()[:NONCE_BYTES]
-        feed = Feed(clients[0], nonce, TellKey.of(name_of(seat.root.address), place.key_id))
+        feed = Feed(clients[0], nonce, TellKey.of(name_of(cluster_folder.root.address), place.key_id))
         seconds = clients[0].lowlevel.timeout_seconds
         self._archiver = Archiver(feed, endpoints, place, timeout_seconds=seconds, warn=warn)
         self._keeper = Keeper(clients[1], place, policy, warn=warn)
-        self._expectation = Expectation(clients[1], seat.root.address, policy.every, warn)
+        self._expectation = Expectation(clients[1], cluster_folder.root.address, policy.every, warn)
         self._place, self._policy, self._warn, self._on_base = place, policy, warn, on_base
         self._is_stopping = threading.Event()
         self._threads: list[threading.Thread] = []
@@ -150,9 +150,9 @@ class Service:
 
     def _keep(self) -> None:
         try:
-            self._seat.mend()
+            self._cluster_folder.mend()
             keep_up(self._archiver, self._keeper, self._on_base)
-            self._seat.tend(self._policy, int(1000 * time.time()), self._is_serving, self._warn)
+            self._cluster_folder.tend(self._policy, int(1000 * time.time()), self._is_serving, self._warn)
         finally:  # an archive whose bases fail is to be missed, too
             assert self._archiver.status is not None
             self._expectation.note(self._archiver.status, self._keeper.newest_base)

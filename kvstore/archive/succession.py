@@ -21,7 +21,7 @@ from kvstore.archive.rotation import surplus
 _INDEXES: Final = 1 << 50  # more than the log of any cluster has
 
 
-class Seat:
+class ClusterFolder:
     """The place of one cluster in an archive. Owned by the keeper's thread."""
 
     def __init__(self, root: Place, folder: str = "", record: Record | None = None) -> None:
@@ -30,14 +30,14 @@ class Seat:
         self._told = ""
 
     @classmethod
-    def last_in(cls, root: Place) -> Seat:
-        """Returns the seat that an archiver tries first, before any node has told of its cluster."""
+    def last_in(cls, root: Place) -> ClusterFolder:
+        """Returns the folder that an archiver tries first, before any node has told of its cluster."""
         parts = [part for part in Line(root).parts if part.record]
         return cls(root, parts[-1].folder, parts[-1].record) if parts else cls(root)
 
     @classmethod
-    def of(cls, root: Place, cluster: Owner, replaced: Sequence[Owner], policy: Policy) -> Seat:
-        """Finds the seat of a cluster, or makes one. Raises WrongArchive if the cluster does not belong."""
+    def of(cls, root: Place, cluster: Owner, replaced: Sequence[Owner], policy: Policy) -> ClusterFolder:
+        """Finds the folder of a cluster, or makes one. Raises WrongArchive if the cluster does not belong."""
         line = Line(root)
         if own := next((part for part in line.parts if part.is_of(cluster)), None):
             return cls(root, own.folder, own.record)
@@ -53,11 +53,11 @@ class Seat:
                 raise of_another(root, last.owner, cluster)
         number = 1 + max((each.number for each in records), default=0)
         record = Record(cluster, number, tuple(each.cluster_id for each in replaced))
-        seat = cls(root, cluster.cluster_id, record)
+        cluster_folder = cls(root, cluster.cluster_id, record)
         if policy != Policy():  # first, because the next archiver reads it where the record is
-            write_policy(seat.place, policy)
-        write_record(seat.place, record)
-        return seat
+            write_policy(cluster_folder.place, policy)
+        write_record(cluster_folder.place, record)
+        return cluster_folder
 
     def mend(self) -> None:
         """Writes the record again if somebody has emptied the folder."""

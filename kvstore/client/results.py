@@ -212,7 +212,7 @@ class NodeStatus(NamedTuple):
     # its version does not report them.
     watched_members: dict[str, str] | None = None
     compact_revision: int = 0  # the oldest that can be read; 0: nothing was compacted yet
-    etcd: str = ""  # the URL at which clients of etcd reach its front; empty: it has none
+    etcd: str = ""  # the URL at which clients of etcd reach its proxy; empty: it has none
     users: int | None = None  # how many there are; None: its version does not support users
     # How long a voter may be silent before a spare takes its place. 0: its version has no spares.
     spare_after_seconds: int = 0

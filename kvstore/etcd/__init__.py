@@ -1,5 +1,5 @@
 """Serves the etcd 3 API. It reaches a cluster only through `kvstore.client`, and imports nothing of a node.
 
-A "front" is one such server. `server/` receives the calls, `services/` answers them, and the files here are
-what all services share: begin with `front.py`.
+A proxy is one such server. `server/` receives the calls, `services/` answers them, and the files here are
+what all services share: begin with `proxy.py`.
 """

@@ -1,4 +1,4 @@
-"""Alarms that etcd clients have activated. Each is stored as a key in the cluster, so all fronts see it.
+"""Alarms that etcd clients have activated. Each is stored as a key in the cluster, so all proxies see it.
 
 As in etcd, NOSPACE then refuses writes that would grow the store, and CORRUPT refuses all changes. The
 cluster's own alarms are not handled here: its nodes refuse writes themselves.
@@ -24,7 +24,7 @@ from kvstore.etcd.proto.messages import (
 
 PREFIX: Final = b"etcd/alarm/"  # followed by the member's number in 16 hex digits, a slash and the type
 MOST_ALARMS: Final = 1000
-AGAIN_SECONDS: Final = 0.5  # between two reads: an alarm of another front counts here this much later
+AGAIN_SECONDS: Final = 0.5  # between two reads: an alarm of another proxy counts here this much later
 
 _CHANGES: Final = (
     PutRequest,
@@ -40,7 +40,7 @@ Alarm = tuple[int, AlarmType]
 
 
 class Alarms:
-    """Owned by the front."""
+    """Owned by the proxy."""
 
     def __init__(self, client: assent.AsyncClient) -> None:
         self.active: frozenset[Alarm] = frozenset()
@@ -48,7 +48,7 @@ class Alarms:
         self._revision = 0  # of the store, when `active` was read
 
     async def follow(self) -> None:
-        """Keeps `active` up to date. Ends only if this front has no right to read these keys.
+        """Keeps `active` up to date. Ends only if this proxy has no right to read these keys.
 
         It does not watch them: a node with a watcher applies each entry at once, and not in batches."""
         while True:

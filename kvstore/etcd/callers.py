@@ -1,7 +1,7 @@
-"""Tells the nodes what the callers of a front do, for `assent clients` and for the alarm about limits.
+"""Tells the nodes what the callers of a proxy do, for `assent clients` and for the alarm about limits.
 
-A node sees only the front's connection, and the user of each request. The addresses, the watches and the
-front's own limits are known here alone. An idle front sends nothing.
+A node sees only the proxy's connection, and the user of each request. The addresses, the watches and the
+proxy's own limits are known here alone. An idle proxy sends nothing.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvstore.client import AsyncClient, ClientLoad
 from kvstore.protocol.clients import busiest_first
 from kvstore.protocol.limits import Bound, is_nearly_full
 
-NAME: Final = "assent etcd"  # of the front itself
+NAME: Final = "assent etcd"  # of the proxy itself
 REPORT_SECONDS: Final = 1.0
 PERIODS: Final = 5  # rates are averages over this many reports
 _USER: Final = "user "  # begins the name of a holder that is no address
@@ -31,7 +31,7 @@ BYTE_COUNT: Final = 2
 
 
 class Callers:
-    """Owned by the front. Each call to the cluster adds to `tallies`."""
+    """Owned by the proxy. Each call to the cluster adds to `tallies`."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
@@ -44,7 +44,7 @@ class Callers:
     async def report(
         self, watches: Mapping[str, int], limits: Callable[[], list[tuple[str, int, int, str, int]]]
     ) -> None:
-        """Runs until it is cancelled. `watches` are counted by holder; `limits` is the front's method."""
+        """Runs until it is cancelled. `watches` are counted by holder; `limits` is the proxy's method."""
         while True:
             await asyncio.sleep(REPORT_SECONDS)
             loads = self.end_period(watches, monotonic())

@@ -1,10 +1,10 @@
-"""Whether the front is in touch with its cluster, and what becomes of calls and streams if it is not.
+"""Whether the proxy is in touch with its cluster, and what becomes of calls and streams if it is not.
 
 What a node says of its leader may be out of date: the node may hang, be cut off one way, or be a deposed
-leader. So the front makes a linearizable read twice a second, which only a majority can answer. The revision
+leader. So the proxy makes a linearizable read twice a second, which only a majority can answer. The revision
 of that read also shows the watches that stand still at a node which lags.
 
-Time is counted in beats, and not read from a clock. So a front that was held up does not blame its cluster.
+Time is counted in beats, and not read from a clock. So a proxy that was held up does not blame its cluster.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def revision_call(consistency: Consistency = "linearizable") -> Call:
 
 
 class Contact:
-    """Owned by the front, which runs follow()."""
+    """Owned by the proxy, which runs follow()."""
 
     def __init__(self, client: assent.AsyncClient) -> None:
         self.is_lost = False
@@ -55,7 +55,7 @@ class Contact:
         self.raised_to = 0
         self.went_back: assent.RevisionWentBack | None = None  # as by a second restore with a fixed raise
         self._client = client
-        self._origin: int | None = None  # of the front's cluster
+        self._origin: int | None = None  # of the proxy's cluster
         self._is_origin_in_doubt = False
         self._silent_beats = 0  # since a majority has answered
         self._revision = 0  # the highest that a majority had answered with at the last beat
@@ -104,7 +104,7 @@ class Contact:
         return watching
 
     def other_cluster(self) -> assent.ClusterMismatch | None:
-        """Tells if no node of the front's cluster answers, and one of its endpoints is of another one."""
+        """Tells if no node of the proxy's cluster answers, and one of its endpoints is of another one."""
         links = self._client.lowlevel.links
         mismatch = links.mismatch
         if mismatch is None or not self.is_lost or links.first_ready() is not None:
@@ -144,7 +144,7 @@ class Contact:
         self._silent_beats += 1
         self._find_stalled()
         revision = self._client.lowlevel.revision
-        if revision > self._revision:  # a busy front may have that from other calls, long before its own read
+        if revision > self._revision:  # a busy proxy may have that from other calls, long before its own read
             self._revision = revision
             self.confirm()
         if self._silent_beats <= max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS):

@@ -40,7 +40,7 @@ class _FirstCells(dict[str, int]):
 
 
 class CallCounters:
-    """Owned by the front. Its connections add to it."""
+    """Owned by the proxy. Its connections add to it."""
 
     __slots__ = ("_cells", "_first", "row")
 

@@ -79,7 +79,7 @@ _BY_ERROR: Final[dict[type[BaseException], tuple[int, str]]] = {
     client.QuotaExceeded: NO_SPACE,
     client.PermissionDenied: DENIED,
     client.ClientClosed: STOPPED,
-    client.ClusterMismatch: NO_LEADER,  # until the front has turned to the restored cluster
+    client.ClusterMismatch: NO_LEADER,  # until the proxy has turned to the restored cluster
     client.RevisionWentBack: CORRUPT,
 }
 

@@ -1,7 +1,7 @@
 """Where a watch of a client of etcd gets its batches: from a watch of its own at a node, or from a tap.
 
 A contender for a lock watches one key for one event. To begin and end a stream at the node for that would
-cost more than all else that the lock does. So a front keeps a tap on a directory in which such watches come
+cost more than all else that the lock does. So a proxy keeps a tap on a directory in which such watches come
 and go: one standing watch, whose events it hands out by key. A short watch then costs one read, of its past.
 
 etcd's Go client creates the watches of a stream in turn, each when the last one is confirmed. So a round trip
@@ -237,7 +237,7 @@ class Tap:
 
 
 class Taps:
-    """Owned by the front, which calls sweep() now and then."""
+    """Owned by the proxy, which calls sweep() now and then."""
 
     def __init__(self, client: assent.AsyncClient, contact: Contact) -> None:
         self._client = client
@@ -274,7 +274,7 @@ class Readers:
         self._users_revisions: dict[tuple[int, bytes], int] = {}  # by user and directory
 
     def note(self, user: int, key: bytes, range_end: bytes, users_revision: int) -> None:
-        """Takes a linearizable read that succeeded, and began when the front knew of `users_revision`."""
+        """Takes a linearizable read that succeeded, and began when the proxy knew of `users_revision`."""
         is_directory = key.endswith(b"/") and range_end == key[:-1] + b"0"  # the byte after the slash
         if is_directory and len(key) <= MAX_DIRECTORY_BYTES:
             if len(self._users_revisions) >= MAX_READERS:

@@ -1,9 +1,9 @@
 """Finds the user that makes a call, and whether clients have to log in at all.
 
 A call runs as the user of its token, or as the user that the client's certificate names. The cluster decides
-what this user may do: a front only looks up the user's number.
+what this user may do: a proxy only looks up the user's number.
 
-A front caches the cluster's answer about a user for FRESH_SECONDS. So it notices within this time that logins
+A proxy caches the cluster's answer about a user for FRESH_SECONDS. So it notices within this time that logins
 are now required, or that a password has changed. A single node is asked only for callers that accept stale
 data: that node may have caught up only to a point at which no login was required.
 """
@@ -39,12 +39,12 @@ NO_DEADLINE: Final = float("inf")
 
 
 class Logins:
-    """Owned by the front."""
+    """Owned by the proxy."""
 
     def __init__(self, client: AsyncClient, *, needs_login: bool | None) -> None:
         """`needs_login` says whether clients have to log in; None: the cluster's setting applies.
 
-        False is for a front whose key belongs to a user other than root. All calls then run as that user.
+        False is for a proxy whose key belongs to a user other than root. All calls then run as that user.
         """
         self.must_log_in = needs_login is True
         self.revision = -1  # the users revision at which the caches below are valid
@@ -131,12 +131,12 @@ class Logins:
         self._genuine[text] = token
 
     def _is_in_use(self, token: Token, caller: Caller) -> bool:
-        """Returns whether the token was issued, or used at this front, within TOKEN_SECONDS."""
+        """Returns whether the token was issued, or used at this proxy, within TOKEN_SECONDS."""
         now = monotonic()
         used_at = self._used_at.pop(token, float("-inf"))
         age_seconds = time() - token.made_at
         if abs(age_seconds) > TOKEN_SECONDS and now - used_at > TOKEN_SECONDS:
-            if used_at < 0 and now - self._age_told_at >= CLOCK_SECONDS:  # perhaps another front has made it
+            if used_at < 0 and now - self._age_told_at >= CLOCK_SECONDS:  # perhaps another proxy has made it
                 self._age_told_at = now
                 log.log(
                     logging.WARNING if age_seconds < 0 else logging.INFO,

@@ -38,7 +38,7 @@ class _Kept(NamedTuple):
 
 
 class Lists:
-    """Owned by the front, which calls sweep() now and then."""
+    """Owned by the proxy, which calls sweep() now and then."""
 
     def __init__(self) -> None:
         self._kept: dict[Question, _Kept] = {}  # the one that was asked for last is at the end

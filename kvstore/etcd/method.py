@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client.ops.call import Call
 
 if TYPE_CHECKING:
-    from kvstore.etcd.front import Front
+    from kvstore.etcd.proxy import Proxy
 
 # How long one request to the cluster may take, whatever the client's deadline, as in etcd. After the refusal,
-# the client can try another front.
+# the client can try another proxy.
 LEADER_SECONDS: Final = 7.0
 
 
@@ -34,13 +34,13 @@ class Caller:
 
     @property
     def wait_seconds(self) -> float | None:
-        """How long one request to the cluster may take. None: as long as the front's client allows."""
+        """How long one request to the cluster may take. None: as long as the proxy's client allows."""
         seconds = self.timeout_seconds
         return seconds if seconds is None or seconds < LEADER_SECONDS else LEADER_SECONDS
 
     @property
     def requires_leader(self) -> bool:
-        """Whether the client prefers a refusal to a front that is cut off (`WithRequireLeader` in Go)."""
+        """Whether the client prefers a refusal to a proxy that is cut off (`WithRequireLeader` in Go)."""
         return self.metadata.get("hasleader") == "true"
 
     @property
@@ -77,10 +77,10 @@ class Chunks:
 # They may produce messages that are already encoded as protobuf, and long ones as a list of parts or as a
 # LongAnswer. Each part is itself a message. An Answer may also return a single unsent Call of the client.
 # Its caller then submits that Call, which needs neither a task nor a future. Only gRPC can carry Chunks.
-Answer = Callable[["Front", Any, Caller], Awaitable[Any] | Call]
+Answer = Callable[["Proxy", Any, Caller], Awaitable[Any] | Call]
 # Reads the client's messages until it ends its side, and sends any number. `send` waits while the client
 # reads slowly. The stream ends when the function returns, and is cancelled when the client disconnects.
-Converse = Callable[["Front", AsyncIterator[Any], Callable[[Any], Awaitable[None]], Caller], Awaitable[None]]
+Converse = Callable[["Proxy", AsyncIterator[Any], Callable[[Any], Awaitable[None]], Caller], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +96,12 @@ class Method:
     # Raises an error if the request is invalid in itself. This check comes before all other refusals.
     check: Callable[[Any], object] = lambda request: None
     is_open: bool = False  # also for clients that have not logged in
-    needs_cluster: bool = True  # otherwise the front answers by itself, also before a node has answered
+    needs_cluster: bool = True  # otherwise the proxy answers by itself, also before a node has answered
     # Whether the request accepts stale data. Then no leader is needed, not even to find the user. A stream is
     # asked with None.
     may_be_old: Callable[[Any], bool] = lambda request: False
     # The call is one request to the cluster. If that was overloaded, nothing was done, and a retry is safe.
     is_one_step: bool = False
     # Answers instead, if `answer` has returned a Call and that ended as too large.
-    in_pieces: Callable[[Front, Any, Caller], Awaitable[Any]] | None = None
+    in_pieces: Callable[[Proxy, Any, Caller], Awaitable[Any]] | None = None
     may_wait_long: bool = False  # the answer may take days, so the call ends when its client disconnects

@@ -1,6 +1,6 @@
-"""Lets a serializable read see the writes that this front has acknowledged, as a member of etcd does.
+"""Lets a serializable read see the writes that this proxy has acknowledged, as a member of etcd does.
 
-The leader answers a write, and the front's own node may apply it a moment later. So the revision of each
+The leader answers a write, and the proxy's own node may apply it a moment later. So the revision of each
 local answer is checked. If it is too old, the read is repeated: at that node if it has caught up, which needs
 no leader, and otherwise as a linearizable one.
 """
@@ -28,7 +28,7 @@ _TOO_OLD: Final = object()  # in place of the value of a call
 
 
 class OwnWrites:
-    """Owned by the front. All processes of a port know of each other's writes, through `traffic`."""
+    """Owned by the proxy. All processes of a port know of each other's writes, through `traffic`."""
 
     def __init__(self, traffic: CallCounters, timeout_seconds: float) -> None:
         self._traffic = traffic

@@ -26,7 +26,7 @@ MAX_WAIT_SECONDS: Final = 60.0  # for one page, if the client set no deadline
 
 
 class Pages:
-    """Owned by the front, which calls admit() now and then."""
+    """Owned by the proxy, which calls admit() now and then."""
 
     def __init__(self, headroom: Headroom, unread_bytes: Callable[[], int]) -> None:
         self._headroom = headroom

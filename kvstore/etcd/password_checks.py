@@ -26,7 +26,7 @@ MOST_REMEMBERED: Final = 10_000
 
 
 class PasswordChecks:
-    """Owned by the front."""
+    """Owned by the proxy."""
 
     def __init__(self, threads: PasswordThreads) -> None:
         self._threads = threads

@@ -1,7 +1,7 @@
-"""The secrets with which the fronts of an encrypted cluster seal their tokens.
+"""The secrets with which the proxies of an encrypted cluster seal their tokens.
 
-The secret is root's key, which each such front has, and no backup. A rotation of the cluster's key replaces
-it at one front after the other. So a front that has seen it change goes on with both for a while.
+The secret is root's key, which each such proxy has, and no backup. A rotation of the cluster's key replaces
+it at one proxy after the other. So a proxy that has seen it change goes on with both for a while.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ FORMER_SECONDS: Final = 3600.0  # how long the former secret counts, unless the 
 
 
 class Seals:
-    """Owned by the front's Logins."""
+    """Owned by the proxy's Logins."""
 
     def __init__(self, keys: ClientKeys | None) -> None:
         self._keys = keys if keys is not None and keys.name == ROOT else None

@@ -1,10 +1,10 @@
 """Tokens: what a client of etcd gets for its password, and then sends with each call.
 
 A token names its user and when it was made, and is signed with the stored hash of the user's password. So
-each front can check the tokens of all others, and a new password invalidates old tokens. Backups contain the
-hash. So on an encrypted cluster a token also needs a seal, made with a secret of the fronts.
+each proxy can check the tokens of all others, and a new password invalidates old tokens. Backups contain the
+hash. So on an encrypted cluster a token also needs a seal, made with a secret of the proxies.
 
-Seals follow the name, in characters that Base64 skips. So a front of version 0.2 accepts sealed tokens.
+Seals follow the name, in characters that Base64 skips. So a proxy of version 0.2 accepts sealed tokens.
 
 Knows neither clock nor cluster.
 """

@@ -1,7 +1,7 @@
-"""Turns: how many calls each caller of a front has at the cluster, so that none holds up the others.
+"""Turns: how many calls each caller of a proxy has at the cluster, so that none holds up the others.
 
 A caller is a user, or a connection if nobody has to log in. While it is alone, it may use half of what the
-front's client can have in flight. Beside another caller, it gets a small window, plus as many calls as were
+proxy's client can have in flight. Beside another caller, it gets a small window, plus as many calls as were
 answered in the last moment. So the window hinders only a caller whose calls would wait at the node anyway.
 
 A caller that a node refuses as overloaded backs off by itself, and the others go on.
@@ -39,7 +39,7 @@ Callback = Callable[[Call], None]
 
 
 class Turns:
-    """Owned by the front."""
+    """Owned by the proxy."""
 
     def __init__(
         self, client: AsyncClient, has_memory: Callable[[int], bool] = lambda size_bytes: True

@@ -1,4 +1,4 @@
-"""Bounds what a front holds for all clients together that do not read: events, and encoded answers.
+"""Bounds what a proxy holds for all clients together that do not read: events, and encoded answers.
 
 Each watch and each connection has a bound of its own, but there may be thousands. Whoever holds most gives
 way first. Dropped events are read from the history later, and a client whose connection is ended makes a new
@@ -41,7 +41,7 @@ class Reader(Protocol):
 
 
 class Unread:
-    """Owned by the front, which calls look() every LOOK_SECONDS."""
+    """Owned by the proxy, which calls look() every LOOK_SECONDS."""
 
     def __init__(self) -> None:
         self.readers: Iterable[Reader] = ()  # set by the server

@@ -1,6 +1,6 @@
-"""How many watches each caller of a front has, so that one caller cannot take all.
+"""How many watches each caller of a proxy has, so that one caller cannot take all.
 
-A node sees only the front's streams, and grants a front more than a single user. What is beyond one caller's
+A node sees only the proxy's streams, and grants a proxy more than a single user. What is beyond one caller's
 bound here is the reserve for the others.
 """
 
@@ -20,7 +20,7 @@ Range = tuple[bytes, bytes, bool]
 
 
 class WatchCounts:
-    """Owned by the front."""
+    """Owned by the proxy."""
 
     def __init__(self) -> None:
         self.watches: Counter[str] = Counter()  # by caller

@@ -349,7 +349,7 @@ class MembershipRequests:
         return False
 
     def _votes_to_move(self, wanted: int) -> tuple[list[str], list[str]]:
-        """Returns who is still to get a vote, and who is to lose it, in the steward's order.
+        """Returns who is still to get a vote, and who is to lose it, in the autopilot's order.
 
         A node that stands in for a silent one must not be stopped, although the number of voters is right.
         """
@@ -376,7 +376,7 @@ class MembershipRequests:
             return
         if isinstance(request, WantVoters) and self.wanted_voters == request.voters:
             open_request.is_begun, open_request.ask_at = True, now_seconds + RETRY_SECONDS
-            return  # the steward moves the votes
+            return  # the autopilot moves the votes
         if isinstance(request, WantVoters) and self.wanted_voters:
             self._send(ChangeVoters(ticket, request.voters))
             return

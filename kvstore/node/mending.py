@@ -1,4 +1,4 @@
-"""Carries out the steward's steps in the core of a leader. Knows the core, and no actor or clock."""
+"""Carries out the autopilot's steps in the core of a leader. Knows the core, and no actor or clock."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from kvstore.protocol.member_notes import note_of
+from kvstore.seeds.autopilot import ClusterView, steps
 from kvstore.seeds.hello import State, storage_in
 from kvstore.seeds.member import Heard
-from kvstore.seeds.steward import Scene, steps
 from raft import Configuration
 from raft.core import Core
 from raft.core.errors import ConfigurationRefused
@@ -17,16 +17,16 @@ from raft.core.errors import ConfigurationRefused
 log = logging.getLogger("assent.seeds")
 
 
-def scene_of(
+def view_of(
     core: Core, heard: Heard, silent: Mapping[str, int], quiet_after: int, overdue_after: int
-) -> Scene:
+) -> ClusterView:
     """`silent` has, for each member, the election timeouts since it last answered this leader."""
     # A new leader has heard nobody yet, and takes a new member for active before its first answer.
     live = {name: peer for name, peer in core.progress.items() if peer.is_live and peer.match_index}
     now = core.configuration
     fenced = (hello for hello in heard.hellos if hello.state is State.FENCED)
     unwell = {hello.name for hello in fenced if hello.storage_id == storage_in(now, hello.name)}
-    return Scene(
+    return ClusterView(
         now,
         heard.hellos[0].cluster_id,
         heard.hellos,
@@ -40,10 +40,10 @@ def scene_of(
     )
 
 
-def take_step(core: Core, scene: Scene) -> None:
+def take_step(core: Core, view: ClusterView) -> None:
     if core.configuration.is_joint or core.committed_configuration is not core.configuration:
         return
-    for step in steps(scene):
+    for step in steps(view):
         with suppress(ConfigurationRefused):
             core.propose_configuration(step.target, renewed=step.renewed)
             if step.event:
@@ -53,7 +53,7 @@ def take_step(core: Core, scene: Scene) -> None:
 
 
 def log_asked_rebuild(before: Configuration, now: Configuration, name: str) -> None:
-    """An operator's `member replace` begins a rebuild, which the steward ends like one of its own."""
+    """An operator's `member replace` begins a rebuild, which the autopilot ends like one of its own."""
     if storage_in(before, name) != storage_in(now, name) and note_of(now.addresses.get(name, "")).rebuilding:
         log.warning("event=rebuild_begun member=%s asked=true", name)
 

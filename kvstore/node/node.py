@@ -57,7 +57,6 @@ from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
 from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
-from kvstore.node.front_processes import etcd_process, http_process
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.max_clients import within_open_files
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
@@ -66,6 +65,7 @@ from kvstore.node.restore_source import read_source
 from kvstore.node.seeded_lives import Lives
 from kvstore.node.seeded_process import run_lives
 from kvstore.node.settings import NodeSettings
+from kvstore.node.side_processes import etcd_process, http_process
 from kvstore.node.source_watch import SourceWatch
 from kvstore.node.store_applier import StoreApplier
 from kvstore.node.store_replication import StoreReplication

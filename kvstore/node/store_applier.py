@@ -323,7 +323,7 @@ class StoreApplier(ApplierActor):
     def _publish(self, frames: list[Frame]) -> None:
         at_port = frames
         if frames and self._plane.has_users_watchers:
-            # A front then knows without asking that the rights of its watchers still hold for these events.
+            # A proxy then knows without asking that the rights of its watchers still hold for these events.
             note = encode_users_note(self._store.users.revision, self._store.revision)
             at_port = [[USERS_TOPIC, note], *frames]
         self._published_count += len(at_port)

@@ -19,14 +19,14 @@ from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.peers import StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
-from kvstore.node.mending import log_asked_rebuild, scene_of, take_step
+from kvstore.node.mending import log_asked_rebuild, take_step, view_of
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol.admin import join_address, split_address, split_storage
 from kvstore.protocol.history import is_step, time_body
 from kvstore.protocol.member_notes import retired_among
+from kvstore.seeds.autopilot import applicant_for, holds
 from kvstore.seeds.hello import storage_in
 from kvstore.seeds.member import Heard, Held
-from kvstore.seeds.steward import applicant_for, holds
 from raft.actor_messages import ChangeConfiguration, ChangeRefused, Propose
 from raft.changes import Verb
 from raft.core import Core, Role
@@ -163,9 +163,9 @@ class StoreReplication(ReplicationActor):
             )
         if self._core.role is Role.LEADER and (heard := self._fresh_news()) is not None:
             limits = self._quiet_timeouts, self._spare_after_timeouts
-            scene = scene_of(self._core, heard, self._health.silent_timeouts, *limits)
-            self.hand_over("gateway", Held(holds(scene)))
-            take_step(self._core, scene)
+            view = view_of(self._core, heard, self._health.silent_timeouts, *limits)
+            self.hand_over("gateway", Held(holds(view)))
+            take_step(self._core, view)
 
     # -- while it is blank -----------------------------------------------------------------------------
 

@@ -13,8 +13,8 @@ from typing import Final
 log = logging.getLogger("assent.node")
 
 LEAST_CONNECTIONS: Final = 8
-FEW_CONNECTIONS: Final = 4096  # a node or a front that takes fewer clients logs a warning
-FRONT_DESCRIPTORS: Final = 64  # for what a front itself needs, such as the sockets of its client
+FEW_CONNECTIONS: Final = 4096  # a node or a proxy that takes fewer clients logs a warning
+PROXY_DESCRIPTORS: Final = 64  # for what a proxy itself needs, such as the sockets of its client
 MOST_WITHOUT_LIMIT: Final = 10_240  # macOS has no hard limit, and takes no soft one above this
 
 
@@ -30,9 +30,9 @@ def raise_open_files(kept: int = 0) -> int:
     return soft
 
 
-def connections_of_front(most: int) -> int:
-    """Raises the limit, and returns how many clients may connect to a front of etcd: `most`, or fewer."""
-    connections = min(most, max(LEAST_CONNECTIONS, raise_open_files() - FRONT_DESCRIPTORS))
+def connections_of_proxy(most: int) -> int:
+    """Raises the limit, and returns how many clients may connect to an etcd proxy: `most`, or fewer."""
+    connections = min(most, max(LEAST_CONNECTIONS, raise_open_files() - PROXY_DESCRIPTORS))
     warn_of_few(connections)
     return connections
 

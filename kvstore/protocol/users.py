@@ -102,7 +102,7 @@ class User(NamedTuple):
     password: bytes  # the salted hash; empty: none
 
     def __repr__(self) -> str:
-        """Omits the hash: anyone who knows it can impersonate the user at the front end for etcd clients."""
+        """Omits the hash: anyone who knows it can impersonate the user at an etcd proxy."""
         shown = {**self._asdict(), "password": b"..." if self.password else b""}
         return f"User({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
 

@@ -1,6 +1,6 @@
 """How nodes with seeds find each other, found a cluster once, and mend it.
 
 May know configurations, addresses and the actor that calls, but no disk, name server or clock: those come in
-as arguments. `founding.py` and `steward.py` have all decisions, as pure functions of what nodes have said.
+as arguments. `founding.py` and `autopilot.py` have all decisions, as pure functions of what nodes have said.
 docs/seeds.md is the manual.
 """

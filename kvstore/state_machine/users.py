@@ -197,10 +197,10 @@ class Users:
             raise Unchanged(NOT_FOUND)
         if action == SET_LIMIT:
             return user.number, self._note(index, self._limit(user.number, *arguments))
-        heirs = self._heirs(name)
+        successors = self._successors(name)
         if action == REMOVE_USER:
             self._remove(user)
-            return user.number, self._note(index, True, heirs)
+            return user.number, self._note(index, True, successors)
         if action == ADD_KEY:
             arguments = [*arguments, index]
         changed = _ACTIONS[action](self, user, *arguments)
@@ -210,7 +210,7 @@ class Users:
         if action in (ADD_KEY, REMOVE_KEY):
             label = arguments[0].decode()
             number = next((key.number for key in (*user.keys, *changed.keys) if key.label == label), 0)
-        return number, self._note(index, changed != user, heirs)
+        return number, self._note(index, changed != user, successors)
 
     def _note(self, index: int, is_new: bool, names: Set[str] = frozenset()) -> bool:
         """Notes a change, which may have changed what the users with these names may do."""
@@ -220,13 +220,15 @@ class Users:
                 self._known_count -= 1 + len(self.known.pop(mark).granted)
         return is_new
 
-    def _heirs(self, name: str) -> set[str]:
+    def _successors(self, name: str) -> set[str]:
         """Returns the names of a user and of all users that inherit its rights, directly or indirectly."""
-        heirs, new = {name}, {name}
+        successors, new = {name}, {name}
         while new:
-            new = {user.name for user in self._users.values() if not new.isdisjoint(user.includes)} - heirs
-            heirs |= new
-        return heirs
+            new = {
+                user.name for user in self._users.values() if not new.isdisjoint(user.includes)
+            } - successors
+            successors |= new
+        return successors
 
     def _grant(self, user: User, allows: int, *scope: Any) -> User:
         granted = _granted_to(user)

@@ -67,7 +67,7 @@ def test_several_processes_share_a_port_and_end_at_a_signal(tmp_path: Path) -> N
                 process.kill()
 
 
-def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_is_behind(
+def test_a_proxy_that_outlives_its_cluster_serves_the_restored_one_unless_that_is_behind(
     tmp_path: Path,
 ) -> None:
     """The second restore of one file has the id of the first one, and an earlier term."""
@@ -85,7 +85,7 @@ def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
     words = ["etcd", f"--listen=127.0.0.1:{port}", f"--endpoints={cluster.endpoints[0]}"]
     with (
         cluster,
-        subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as front,
+        subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as proxy,
     ):
         try:
             wait_for(serves)
@@ -103,10 +103,10 @@ def test_a_front_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
                     assert ended["canceled"] and int(ended["compact_revision"]) > seen
                 wait_for(serves)
             replace_cluster("--keep-revisions")
-            said = front.communicate(timeout=WAIT_SECONDS)[1].decode()
-            assert front.returncode != exit_codes.OK and said.count("event=cluster_replaced") == 3
+            said = proxy.communicate(timeout=WAIT_SECONDS)[1].decode()
+            assert proxy.returncode != exit_codes.OK and said.count("event=cluster_replaced") == 3
         finally:
-            front.kill()
+            proxy.kill()
 
 
 def test_a_proxy_ends_if_a_second_fixed_raise_keeps_the_id_and_lowers_the_revision(tmp_path):
@@ -123,12 +123,12 @@ def test_a_proxy_ends_if_a_second_fixed_raise_keeps_the_id_and_lowers_the_revisi
     with cluster:
         save(cluster, file)
         replace_cluster()
-        with subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as front:
+        with subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as proxy:
             try:
                 for _ in range(20):
                     wait_for(partial(put_once, f"http://127.0.0.1:{port}", b"b", b"1", 5.0))
                 replace_cluster()
-                said = front.communicate(timeout=WAIT_SECONDS)[1].decode()
-                assert front.returncode != exit_codes.OK and "which clients have seen" in said
+                said = proxy.communicate(timeout=WAIT_SECONDS)[1].decode()
+                assert proxy.returncode != exit_codes.OK and "which clients have seen" in said
             finally:
-                front.kill()
+                proxy.kill()

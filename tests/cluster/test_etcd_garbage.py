@@ -35,7 +35,7 @@ MAX_GROWTH_BYTES = 48 << 20
 
 
 class Attack:
-    """One front under load and garbage. The load checks each of its answers."""
+    """One proxy under load and garbage. The load checks each of its answers."""
 
     def __init__(self, port: int) -> None:
         self.port = port
@@ -77,31 +77,31 @@ class Attack:
         assert found["kvs"][0]["value"] == encoded(value)
         self.right += 1
 
-    async def run(self, front: psutil.Process) -> int:
-        """Returns by how many bytes the front grew after it was warm."""
+    async def run(self, proxy: psutil.Process) -> int:
+        """Returns by how many bytes the proxy grew after it was warm."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.load())
             for number in range(THROWERS):
                 tasks.create_task(self.throw(Random(f"{SEED} {number}")))
             await asyncio.sleep(WARM_UP_SECONDS)
-            before = front.memory_info().rss
+            before = proxy.memory_info().rss
             await asyncio.sleep(SECONDS)
             async with asyncio.timeout(ANSWER_SECONDS):
                 while self.complaints < LEAST_COMPLAINTS:
                     await asyncio.sleep(0.05)
-            after = front.memory_info().rss
+            after = proxy.memory_info().rss
             self.is_over = True
         return int(after - before)
 
 
-def test_garbage_ends_no_front_grows_no_memory_and_falsifies_no_answer(tmp_path: Path) -> None:
+def test_garbage_ends_no_proxy_grows_no_memory_and_falsifies_no_answer(tmp_path: Path) -> None:
     [port] = free_ports(1)
     with ProcessCluster(tmp_path, size=1, arguments=["--etcd", f"127.0.0.1:{port}"]) as cluster:
         wait_for(lambda: serves(port))
-        [front] = psutil.Process(cluster.pid("n1")).children()
+        [proxy] = psutil.Process(cluster.pid("n1")).children()
         attack = Attack(port)
-        growth = asyncio.run(attack.run(front))
-        assert psutil.Process(cluster.pid("n1")).children() == [front]
+        growth = asyncio.run(attack.run(proxy))
+        assert psutil.Process(cluster.pid("n1")).children() == [proxy]
         assert attack.thrown > 10 and attack.right > 0
         assert growth < MAX_GROWTH_BYTES
         log = cluster.log("n1").read_text()

@@ -14,9 +14,9 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.etcd.errors import DENIED, Refusal, refusal_of
-from kvstore.etcd.front import Front, member_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.passwords import hashed
+from kvstore.etcd.proxy import Proxy, member_number
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
@@ -40,7 +40,7 @@ async def send(message: Any) -> None:
     pass
 
 
-async def outcome(front: Front, method: Method, user: str) -> tuple[int, str]:
+async def outcome(proxy: Proxy, method: Method, user: str) -> tuple[int, str]:
     """The code and the text of a refusal; (0, "") if there was none."""
     name = method.path.rpartition("/")[2]
     request = method.request(**{IDS[name]: member_number("n1")} if name in IDS else {})
@@ -49,9 +49,9 @@ async def outcome(front: Front, method: Method, user: str) -> tuple[int, str]:
     caller = Caller(timeout_seconds=20, certified_name=user)
     try:
         if method.converse is not None:
-            await front.converse(method, nothing(), send, caller)
+            await proxy.converse(method, nothing(), send, caller)
         else:
-            await front.answer(method, request, caller)
+            await proxy.answer(method, request, caller)
     except Exception as error:
         found = refusal_of(error)
         return found.code, found.text
@@ -61,16 +61,16 @@ async def outcome(front: Front, method: Method, user: str) -> tuple[int, str]:
 def test_only_a_user_with_the_right_changes_members_and_saves_snapshots(tmp_path: Path) -> None:
     async def main() -> None:
         async with asyncio.timeout(SECONDS), AsyncClient(cluster.client_endpoints["n1"]) as client:
-            front = Front(client, "n1", needs_login=True)
-            await front.start()
+            proxy = Proxy(client, "n1", needs_login=True)
+            await proxy.start()
             await client.users.add("ann")
             await client.users.add("operator", operate=True, read_prefix="")
             for method in METHODS:
                 service, name = method.path.split("/")[1:]
                 if service in ("etcdserverpb.Cluster", "etcdserverpb.Maintenance") and name not in ALLOWED:
-                    assert await outcome(front, method, "ann") == DENIED, name
-                    assert await outcome(front, method, "operator") != DENIED, name
-            await front.close()
+                    assert await outcome(proxy, method, "ann") == DENIED, name
+                    assert await outcome(proxy, method, "operator") != DENIED, name
+            await proxy.close()
 
     with ProcessCluster(tmp_path, 1) as cluster:
         cluster.wait_for_leader()
@@ -106,7 +106,7 @@ def test_a_user_goes_on_with_a_lease_that_an_administrator_has_imported(tmp_path
         assert client.prefix("a").count == 0
 
 
-def test_a_front_of_a_cluster_with_keys_serves_who_logs_in_or_acts_for_its_user(tmp_path: Path) -> None:
+def test_a_proxy_of_a_cluster_with_keys_serves_who_logs_in_or_acts_for_its_user(tmp_path: Path) -> None:
     ports = free_ports(2)
     of_node, of_web = (f"http://127.0.0.1:{port}" for port in ports)
     with KeyedCluster(tmp_path, 1, ("--etcd", f"127.0.0.1:{ports[0]}")) as cluster:
@@ -142,7 +142,7 @@ def test_the_hash_in_a_backup_makes_no_token(tmp_path: Path) -> None:
         async with asyncio.timeout(SECONDS), AsyncClient(cluster.endpoints, keys=keys) as client:
             await client.users.add("ann", admin=True)
             await client.users.set_password("ann", password_hash)
-            one, other = Front(client, needs_login=True), Front(client, needs_login=True)
+            one, other = Proxy(client, needs_login=True), Proxy(client, needs_login=True)
             issued = one.logins.token_for(await client.users.show("ann"))
             await other.identify(Caller(metadata={"token": issued}))
             forged = Caller(metadata={"token": str(sign("ann", int(time.time()), password_hash))})

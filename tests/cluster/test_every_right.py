@@ -18,8 +18,8 @@ import zmq
 from kvstore import protocol, protocol_codes
 from kvstore.client import Client, Compare, KeyChange, KeyValue, Operation, PermissionDenied, Plan, Right
 from kvstore.client.engine.credentials import encrypt
-from kvstore.etcd.front import member_number
 from kvstore.etcd.passwords import hashed
+from kvstore.etcd.proxy import member_number
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
 from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, clients, snapshot_requests
@@ -50,7 +50,7 @@ NONCE = b"of the snapshot."
 
 
 class World:
-    """A node with keys and a front for clients of etcd, and the users. Owned by the tests of this module."""
+    """A node with keys and a proxy for clients of etcd, and the users. Owned by the tests of this module."""
 
     def __init__(self, cluster: KeyedCluster, url: str) -> None:
         self.cluster = cluster

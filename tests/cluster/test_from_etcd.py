@@ -8,15 +8,15 @@ import pytest
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.rehashing import with_new_hash
 from kvstore.etcd.errors import DENIED, FAILED_PRECONDITION, WRONG_PASSWORD
-from kvstore.etcd.front import Front
 from kvstore.etcd.proto.admin import AuthenticateRequest
 from kvstore.etcd.proto.messages import PutRequest
+from kvstore.etcd.proxy import Proxy
 from kvstore.process.passwords import hashed, is_from_etcd, is_right, rehashed
 from tests.archive.commands import WAIT_SECONDS, Commands
 from tests.golden.make_etcd import CONTENDERS, PASSWORDS
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.kvstore.backup.etcd_files import GOLDEN
-from tests.kvstore.etcd.called_front import CalledFront
+from tests.kvstore.etcd.called_proxy import CalledProxy
 from tests.kvstore.http.served_site import Site
 
 SNAPSHOT = GOLDEN / "3.5.snapshot.xz"
@@ -55,30 +55,30 @@ def test_a_lock_stays_as_it_was_and_a_path_is_reverted_to_the_snapshot(cluster):
 def test_a_user_of_etcd_logs_in_at_two_proxies_at_once_and_then_needs_no_bcrypt(cluster, monkeypatch):
     right = AuthenticateRequest(name="app", password=PASSWORDS["app"])
 
-    async def scenario(client, fronts):
+    async def scenario(client, proxies):
         wrong = AuthenticateRequest(name="app", password="x" * 100)
-        assert await fronts[0].refused("Auth/Authenticate", wrong) == WRONG_PASSWORD
+        assert await proxies[0].refused("Auth/Authenticate", wrong) == WRONG_PASSWORD
         with monkeypatch.context() as patch:
             patch.setitem(sys.modules, "bcrypt", None)
-            code, text = await fronts[0].refused("Auth/Authenticate", right)
+            code, text = await proxies[0].refused("Auth/Authenticate", right)
             assert code == FAILED_PRECONDITION and "assentd[bcrypt]" in text
         assert is_from_etcd((await client.users.show("app")).password)
-        logins = await asyncio.gather(*(front.call("Auth/Authenticate", right) for front in fronts * 2))
-        for front, login in zip(fronts * 2, reversed(logins)):
-            front.headers = {"token": login.token}
-            await front.call("KV/Put", PutRequest(key=b"/many/new", lease=77))
-            assert await front.refused("KV/Put", PutRequest(key=b"/other")) == DENIED
+        logins = await asyncio.gather(*(proxy.call("Auth/Authenticate", right) for proxy in proxies * 2))
+        for proxy, login in zip(proxies * 2, reversed(logins)):
+            proxy.headers = {"token": login.token}
+            await proxy.call("KV/Put", PutRequest(key=b"/many/new", lease=77))
+            assert await proxy.refused("KV/Put", PutRequest(key=b"/other")) == DENIED
         monkeypatch.setitem(sys.modules, "bcrypt", None)
-        assert (await fronts[0].call("Auth/Authenticate", right)).token
+        assert (await proxies[0].call("Auth/Authenticate", right)).token
 
     async def main():
         async with asyncio.timeout(WAIT_SECONDS), cluster.client(AsyncClient) as client:
-            fronts = [Front(client), Front(client)]
-            await asyncio.gather(*(front.start() for front in fronts))
+            proxies = [Proxy(client), Proxy(client)]
+            await asyncio.gather(*(proxy.start() for proxy in proxies))
             try:
-                await scenario(client, [CalledFront(front, None) for front in fronts])
+                await scenario(client, [CalledProxy(proxy, None) for proxy in proxies])
             finally:
-                await asyncio.gather(*(front.close() for front in fronts))
+                await asyncio.gather(*(proxy.close() for proxy in proxies))
 
     asyncio.run(main())
 

@@ -1,4 +1,4 @@
-"""A learner as a read replica: clients and a front read and watch there, and miss no acknowledged write."""
+"""A learner as a read replica: clients and a proxy read and watch there, and miss no acknowledged write."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ def test_a_learner_answers_linearizable_reads_and_serves_watches(tmp_path: Path)
             async with AsyncClient([learner, leader], reads="near", timeout_seconds=SECONDS) as near:
                 await near.get("/")
                 await check(writer, near, b"/own")
-            through_front = EtcdFace([address], requires_leader=True)
-            await check(writer, through_front, b"/etcd")
-            await through_front.put(b"/etcd", b"a write is passed on")
-            await through_front.close()
+            through_proxy = EtcdFace([address], requires_leader=True)
+            await check(writer, through_proxy, b"/etcd")
+            await through_proxy.put(b"/etcd", b"a write is passed on")
+            await through_proxy.close()
 
     with GrowingCluster(tmp_path) as cluster:
         cluster.launch("n1", "n2")
@@ -65,9 +65,9 @@ def test_a_learner_answers_linearizable_reads_and_serves_watches(tmp_path: Path)
             f"--endpoints={learner}",
             f"--listen={address}",
         ]
-        with subprocess.Popen(command, cwd=ROOT) as front:
+        with subprocess.Popen(command, cwd=ROOT) as proxy:
             try:
                 wait_until_served(f"http://{address}")
                 asyncio.run(main())
             finally:
-                front.kill()
+                proxy.kill()

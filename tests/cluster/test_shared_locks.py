@@ -92,9 +92,9 @@ def test_clients_of_the_release_and_of_this_version_exclude_each_other(node, tmp
 
 @pytest.mark.parametrize("kind", ["lock", "ReadLock", "WriteLock"])
 def test_etcdctl_and_this_version_exclude_each_other(node, kind):
-    _, front, client = node
+    _, proxy, client = node
     name = f"/shared/{kind}"
-    command = str(find_etcd().with_name("etcdctl")), f"--endpoints={front}", "--dial-timeout=60s"
+    command = str(find_etcd().with_name("etcdctl")), f"--endpoints={proxy}", "--dial-timeout=60s"
     held = ours(client, kind, name).acquire()
     with running(*command, "lock", name) as etcdctl:
         wait_for(lambda: client.prefix(name + "/").count == 2)

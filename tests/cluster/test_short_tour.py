@@ -1,4 +1,4 @@
-"""A node with keys, a front with TLS and the page, used as on a first day.
+"""A node with keys, a proxy with TLS and the page, used as on a first day.
 
 The campaign `pythons` runs it on other versions of Python. So it needs no package but Assent's and pytest.
 """
@@ -32,8 +32,8 @@ TLS = ROOT / "tests/kvstore/etcd/certificates"
 class Tour(KeyedCluster):
     def __init__(self, directory: Path) -> None:
         super().__init__(directory, size=1)
-        self.front, self.page = free_ports(2)
-        self.arguments += [f"--etcd=127.0.0.1:{self.front}", f"--http=127.0.0.1:{self.page}"]
+        self.proxy, self.page = free_ports(2)
+        self.arguments += [f"--etcd=127.0.0.1:{self.proxy}", f"--http=127.0.0.1:{self.page}"]
         self.arguments += [f"--etcd-tls-cert={TLS}/server.pem", f"--etcd-tls-key={TLS}/server.key"]
 
     def assent(
@@ -56,7 +56,7 @@ class Tour(KeyedCluster):
     def ask(self, port: int, path: str, body: object = None, token: str = "") -> str:
         """The text of a good answer, and otherwise an empty one."""
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_SECONDS)
-        if port == self.front:
+        if port == self.proxy:
             trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             trust.load_verify_locations(TLS / "authority.pem")
             connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=WAIT_SECONDS, context=trust)
@@ -68,7 +68,7 @@ class Tour(KeyedCluster):
         return ""
 
     def wait_for_servers(self) -> None:
-        self.wait_for("the front", lambda: self.ask(self.front, "/health"), WAIT_SECONDS)
+        self.wait_for("the proxy", lambda: self.ask(self.proxy, "/health"), WAIT_SECONDS)
         self.wait_for("the page", lambda: self.ask(self.page, "/readyz"), WAIT_SECONDS)
 
 
@@ -104,18 +104,18 @@ def test_a_prefix_that_is_more_than_the_own_path_is_refused_with_what_to_write(t
 
 
 def test_a_client_of_etcd_logs_in_and_its_keys_are_imported_elsewhere(tour: Tour, tmp_path: Path) -> None:
-    login = tour.ask(tour.front, "/v3/auth/authenticate", {"name": "web", "password": "secret"})
+    login = tour.ask(tour.proxy, "/v3/auth/authenticate", {"name": "web", "password": "secret"})
     put = {"key": base64.b64encode(b"/etcd").decode(), "value": base64.b64encode(b"hello").decode()}
-    assert not tour.ask(tour.front, "/v3/kv/put", put)
-    assert tour.ask(tour.front, "/v3/kv/put", put, json.loads(login)["token"])
+    assert not tour.ask(tour.proxy, "/v3/kv/put", put)
+    assert tour.ask(tour.proxy, "/v3/kv/put", put, json.loads(login)["token"])
     with ProcessCluster(tmp_path, size=1) as other:
-        source = [f"--from-etcd=https://127.0.0.1:{tour.front}", f"--etcd-cacert={TLS}/authority.pem"]
+        source = [f"--from-etcd=https://127.0.0.1:{tour.proxy}", f"--etcd-cacert={TLS}/authority.pem"]
         tour.assent("import", *source, "--etcd-user=web:secret", keys="", endpoint=other.endpoints[0])
         assert tour.assent("get", "/etcd", keys="", endpoint=other.endpoints[0]) == "hello\n"
 
 
 def test_a_user_who_sees_only_some_keys_cannot_export_to_an_etcd(tour: Tour) -> None:
-    tour.assent("export", f"--to-etcd=https://127.0.0.1:{tour.front}", keys="reader.key", code=REFUSED)
+    tour.assent("export", f"--to-etcd=https://127.0.0.1:{tour.proxy}", keys="reader.key", code=REFUSED)
 
 
 def test_the_page_and_the_metrics_are_served(tour: Tour) -> None:
@@ -124,7 +124,7 @@ def test_the_page_and_the_metrics_are_served(tour: Tour) -> None:
     assert "To see keys" in json.loads(tour.ask(tour.page, "/api/cluster"))["store_hint"]
 
 
-def test_front_and_page_come_back_with_their_keys(tour: Tour) -> None:
+def test_proxy_and_page_come_back_with_their_keys(tour: Tour) -> None:
     servers = psutil.Process(tour.pid("n1")).children()
     assert len(servers) == 2
     for each in servers:

@@ -40,7 +40,7 @@ def etcd(binary: Path) -> Iterator[str]:
 
 @contextmanager
 def assent() -> Iterator[str]:
-    """The URL of a front before a new store of Assent."""
+    """The URL of a proxy before a new store of Assent."""
     (port,) = free_ports(1)
     flags = ["--etcd", f"127.0.0.1:{port}"]
     with (

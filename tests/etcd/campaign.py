@@ -32,7 +32,7 @@ class ServedCluster(GrowingCluster):
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.etcd: dict[str, str] = {}  # where the front of each node listens
+        self.etcd: dict[str, str] = {}  # where the proxy of each node listens
 
     def start(self, name: str) -> None:
         if name not in self.etcd:
@@ -269,10 +269,10 @@ class Campaign:
         )
 
     def _kill_leaders(self, watch: Lasting) -> int:
-        """Kills one leader after the other, with its front, and starts it again. Returns the number of puts.
+        """Kills one leader after the other, with its proxy, and starts it again. Returns the number of puts.
 
-        When it dies, puts are under way through the other fronts. A client that knows all fronts has none
-        under way then, because etcdctl does not repeat a put whose front dies before the answer.
+        When it dies, puts are under way through the other proxies. A client that knows all proxies has none
+        under way then, because etcdctl does not repeat a put whose proxy dies before the answer.
         """
         put = {"all": list[str](), "others": list[str]()}
         everywhere = self._endpoints()

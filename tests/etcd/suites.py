@@ -1,7 +1,7 @@
 """`python -m tests.etcd.suites --python FILE`: the suites of etcd3gw and tooz, with Assent as their etcd.
 
 FILE is the Python of an environment that has both packages, which bring their tests along. They talk to a
-front that runs beside the nodes. Meanwhile one leader after the other is killed and started again.
+proxy that runs beside the nodes. Meanwhile one leader after the other is killed and started again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import wait_until_served
 from tests.etcd.repeating import Repeating
 from tests.harness.process_cluster import ROOT, ProcessCluster
-from tests.kubernetes.api_server import FrontedCluster
+from tests.kubernetes.api_server import ProxiedCluster
 
 SUITES = ("etcd3gw.tests", "tooz.tests.test_coordination")
 LONGEST_SECONDS = 900
@@ -29,15 +29,15 @@ STOP_SECONDS = 10.0
 
 
 @contextmanager
-def front(cluster: ProcessCluster) -> Iterator[str]:
+def proxy(cluster: ProcessCluster) -> Iterator[str]:
     """The address of an `assent etcd` that knows all nodes, and survives each."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
     command = [sys.executable, "-m", "kvstore.cli", "etcd", f"--listen={address}"]
     command.append(f"--endpoints={','.join(cluster.endpoints)}")
-    # What is set for a front of the developer's own must not reach this one.
+    # What is set for a proxy of the developer's own must not reach this one.
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ASSENT_")}
     with (
-        (cluster.directory / "front.log").open("wb") as log,
+        (cluster.directory / "proxy.log").open("wb") as log,
         subprocess.Popen(command, cwd=ROOT, env=environment, stdout=log, stderr=log) as process,
     ):
         try:
@@ -64,8 +64,8 @@ def main() -> int:
     python = parser.parse_args().python.absolute()
     with (
         tempfile.TemporaryDirectory() as folder,
-        FrontedCluster(Path(folder) / "nodes") as cluster,
-        front(cluster) as address,
+        ProxiedCluster(Path(folder) / "nodes") as cluster,
+        proxy(cluster) as address,
     ):
         environment = {
             **os.environ,

@@ -1,4 +1,4 @@
-"""The front answers as etcd 3.5.1 did: the same calls over JSON, word for word."""
+"""The proxy answers as etcd 3.5.1 did: the same calls over JSON, word for word."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.peers.etcd_cluster import find_etcd
 from kvstore.etcd.server.server import Server
 from tests.etcd.dialogue import answers
 from tests.etcd.runner import ETCDCTL, WITHOUT_NODES, difference, expected_of_assent
-from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.called_proxy import with_proxy
 
 BINARY = find_etcd()
 etcdctl = None if BINARY is None else BINARY.with_name("etcdctl")
@@ -20,10 +20,10 @@ etcdctl = None if BINARY is None else BINARY.with_name("etcdctl")
 
 @pytest.mark.full
 @pytest.mark.parametrize("path", [*WITHOUT_NODES, *(ETCDCTL if etcdctl else [])], ids=lambda path: path.stem)
-def test_the_front_answers_as_etcd_did(path):
+def test_the_proxy_answers_as_etcd_did(path):
     async def scenario(called):
         listener = socket.create_server(("127.0.0.1", 0))
-        server = Server(called.front, listener)
+        server = Server(called.proxy, listener)
         await server.start()
         try:
             play = partial(answers, f"http://{server.address}", etcdctl=etcdctl)
@@ -32,5 +32,5 @@ def test_the_front_answers_as_etcd_did(path):
             await server.stop()
 
     found = []
-    with_front(scenario)
+    with_proxy(scenario)
     assert found == [""], f"\n{found[0]}"

@@ -47,11 +47,11 @@ async def log_in(channel: Channel, user: str) -> None:
 class Greedy(AsyncExitStack):
     """One user, with all its connections."""
 
-    def __init__(self, keys: ClientKeys, client_endpoint: str, watch_endpoint: str, front: str) -> None:
+    def __init__(self, keys: ClientKeys, client_endpoint: str, watch_endpoint: str, proxy: str) -> None:
         super().__init__()
         self.name = keys.name
         self.key = f"/{self.name}/large".encode()
-        self.client_endpoint, self.watch_endpoint, self.front = client_endpoint, watch_endpoint, front
+        self.client_endpoint, self.watch_endpoint, self.proxy = client_endpoint, watch_endpoint, proxy
         self._keys = keys
         self._context = zmq.asyncio.Context()
         self.callback(self._context.destroy, linger=0)
@@ -67,7 +67,7 @@ class Greedy(AsyncExitStack):
         return opened
 
     async def channel(self) -> Channel:
-        opened = Channel([self.front], requires_leader=False)
+        opened = Channel([self.proxy], requires_leader=False)
         self.push_async_callback(opened.close)
         await log_in(opened, self.name)
         return opened
@@ -238,16 +238,16 @@ async def front_leases(greedy: Greedy) -> None:
 
 async def front_watches(greedy: Greedy) -> None:
     stream = greedy.enter_context((await greedy.channel()).stream(WATCH, etcd.WatchResponse))
-    keys = _keys(greedy, more_than("front's watches"))
+    keys = _keys(greedy, more_than("proxy's watches"))
     for key in keys:
         stream.send(etcd.WatchRequest(create_request=etcd.WatchCreateRequest(key=key)))
     answers = [await stream.receive() for _ in keys]
     refusals = [answer.cancel_reason for answer in answers if answer.canceled]
-    assert len(keys) - len(refusals) == limit("front's watches") and greedy.name in refusals[0]
+    assert len(keys) - len(refusals) == limit("proxy's watches") and greedy.name in refusals[0]
 
 
 async def front_watched_ranges(greedy: Greedy) -> None:
-    """Beyond the ranges that its node grants, a front watches prefixes and leaves out the other keys."""
+    """Beyond the ranges that its node grants, a proxy watches prefixes and leaves out the other keys."""
     stream = greedy.enter_context((await greedy.channel()).stream(WATCH, etcd.WatchResponse))
     for key in _keys(greedy, RANGES):
         request = etcd.WatchCreateRequest(key=key + b"a", range_end=key + b"z")
@@ -262,7 +262,7 @@ async def front_waiting_requests(greedy: Greedy) -> None:
     request = etcd.TxnRequest(compare=[never], success=[put])
     greedy.flood(
         lambda: channel.call(f"{KV}Txn", request, etcd.TxnResponse, may_repeat=False, seconds=SECONDS),
-        callers=2 * more_than("front's waiting bytes", len(LARGE)),
+        callers=2 * more_than("proxy's waiting bytes", len(LARGE)),
     )
 
 
@@ -274,7 +274,7 @@ async def _never_read(greedy: Greedy, path: str, requests: list[Any]) -> None:
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_http_proxy", 0),
     ]
-    channel = await greedy.enter_async_context(grpc.aio.insecure_channel(greedy.front, options))
+    channel = await greedy.enter_async_context(grpc.aio.insecure_channel(greedy.proxy, options))
     for request in requests:
         call = channel.stream_stream(path, encode)(metadata=metadata)
         greedy.callback(call.cancel)
@@ -285,7 +285,7 @@ async def _never_read(greedy: Greedy, path: str, requests: list[Any]) -> None:
 
 async def front_unread_answers(greedy: Greedy) -> None:
     await greedy.client.put(greedy.key, LARGE)
-    requests = [etcd.RangeRequest(key=greedy.key)] * more_than("front's unread answers", 2 * len(LARGE))
+    requests = [etcd.RangeRequest(key=greedy.key)] * more_than("proxy's unread answers", 2 * len(LARGE))
     for _ in range(4):
         await _never_read(greedy, f"{KV}Range", requests)
 

@@ -29,11 +29,11 @@ SMALL: Final = {
     "waiting_requests": ("kvstore.gateway.pending_requests", "MAX_REQUESTS", 2048),
     "unread_bytes": ("kvstore.gateway.unread_replies", "MAX_TOTAL_BYTES", 16 << 20),
     "unread of a connection": ("kvstore.gateway.unread_replies", "MAX_UNCONFIRMED_BYTES", 2 << 20),
-    "front's watches": ("kvstore.etcd.watch_counts", "MAX_RANGES", 200),
-    "front's waiting bytes": ("kvstore.etcd.turns", "MAX_WAITING_BYTES", 2 << 20),
-    "front's unread events": ("kvstore.etcd.unread", "MAX_EVENT_BYTES", 4 << 20),
-    "front's unread answers": ("kvstore.etcd.unread", "MAX_ANSWER_BYTES", 16 << 20),
-    "front's slow answers": ("kvstore.etcd.unread", "MAX_MOVING_BYTES", 64 << 20),
+    "proxy's watches": ("kvstore.etcd.watch_counts", "MAX_RANGES", 200),
+    "proxy's waiting bytes": ("kvstore.etcd.turns", "MAX_WAITING_BYTES", 2 << 20),
+    "proxy's unread events": ("kvstore.etcd.unread", "MAX_EVENT_BYTES", 4 << 20),
+    "proxy's unread answers": ("kvstore.etcd.unread", "MAX_ANSWER_BYTES", 16 << 20),
+    "proxy's slow answers": ("kvstore.etcd.unread", "MAX_MOVING_BYTES", 64 << 20),
 }
 
 

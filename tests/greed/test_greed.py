@@ -1,6 +1,6 @@
 """One user exhausts each limit in turn, while another one works. The campaign `greed` uses the real limits.
 
-A node and a front run under a cap on memory. Each limit has a greedy user of its own, who is removed
+A node and a proxy run under a cap on memory. Each limit has a greedy user of its own, who is removed
 afterwards, so that `doctor` cannot pass by naming the one before.
 """
 
@@ -52,11 +52,11 @@ HOGS = {
 
 
 class Servers(KeyedCluster):
-    """One node and its front."""
+    """One node and its proxy."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory, 1, ("--history-mib", "16"))
-        self.front = f"127.0.0.1:{free_ports(1)[0]}"
+        self.proxy = f"127.0.0.1:{free_ports(1)[0]}"
         self.root = directory / "root.key"
         write_client_keys(self.root, self.client_keys())
         self.options = [f"--keys={self.root}", f"--endpoints={self.endpoints[0]}"]
@@ -81,28 +81,28 @@ class Servers(KeyedCluster):
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     started = Servers(tmp_path_factory.mktemp("greed"))
-    command = [sys.executable, "-m", PROGRAM, *started.options, "etcd", f"--listen={started.front}"]
-    with started, subprocess.Popen(command, cwd=ROOT) as started.front_process:
+    command = [sys.executable, "-m", PROGRAM, *started.options, "etcd", f"--listen={started.proxy}"]
+    with started, subprocess.Popen(command, cwd=ROOT) as started.proxy_process:
         try:
             client = Client(started.endpoints, keys=started.root, timeout_seconds=SECONDS)
             with closing(client) as started.admin:
                 started.quiet = started.add_user("quiet")
-                wait_until_served(f"http://{started.front}")
+                wait_until_served(f"http://{started.proxy}")
                 yield started
         finally:
-            started.front_process.kill()
+            started.proxy_process.kill()
 
 
 @asynccontextmanager
 async def quiet_clients(servers: Servers) -> AsyncIterator[list[Any]]:
     """The quiet user's new connections, one for each protocol."""
-    front = EtcdFace([servers.front], requires_leader=False)
+    proxy = EtcdFace([servers.proxy], requires_leader=False)
     try:
-        await log_in(front.channel, "quiet")
+        await log_in(proxy.channel, "quiet")
         async with AsyncClient(servers.endpoints, keys=servers.quiet, timeout_seconds=SECONDS) as own:
-            yield [own, front]
+            yield [own, proxy]
     finally:
-        await front.close()
+        await proxy.close()
 
 
 async def work(client: Any, key: bytes) -> None:
@@ -121,7 +121,7 @@ def test_one_user_takes_all_of_a_limit_and_another_one_works(servers: Servers, h
     name = f"greedy-{hog.__name__.replace('_', '-')}-user"
     keys, endpoints = (
         servers.add_user(name),
-        (servers.endpoints[0], servers.watch_endpoints["n1"], servers.front),
+        (servers.endpoints[0], servers.watch_endpoints["n1"], servers.proxy),
     )
 
     def is_named() -> bool:
@@ -149,4 +149,4 @@ def test_one_user_takes_all_of_a_limit_and_another_one_works(servers: Servers, h
     servers.wait_for(
         "the end of the removed user's leases", lambda: len(servers.admin.leases().ids) < 10, SECONDS
     )
-    assert servers.is_running("n1") and servers.front_process.poll() is None
+    assert servers.is_running("n1") and servers.proxy_process.poll() is None

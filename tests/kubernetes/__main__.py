@@ -13,7 +13,7 @@ import traceback
 from pathlib import Path
 
 from tests.etcd.steps import play
-from tests.kubernetes.api_server import ApiServer, FrontedCluster
+from tests.kubernetes.api_server import ApiServer, ProxiedCluster
 from tests.kubernetes.campaign import Campaign
 from tests.kubernetes.cut_machines import cut_each_machine
 
@@ -28,7 +28,7 @@ def main() -> int:
     options = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="assent-kubernetes-"))
     try:
-        with FrontedCluster(directory / "nodes") as cluster:
+        with ProxiedCluster(directory / "nodes") as cluster:
             server = ApiServer(options.programs, directory / "server", list(cluster.etcd.values()))
             try:
                 print(f"ok   the API server starts ({server.start():.1f} s)", flush=True)

@@ -28,7 +28,7 @@ KUBECTL_SECONDS = 120.0
 EVENT_SECONDS = 15  # that an Event stays, instead of an hour
 
 
-class FrontedCluster(ProcessCluster):
+class ProxiedCluster(ProcessCluster):
     """Nodes that serve clients of etcd, too."""
 
     def __init__(self, directory: Path, size: int = 3) -> None:

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from kvstore.client import Client
 from tests.harness.process_cluster import ROOT
-from tests.kubernetes.api_server import EVENT_SECONDS, ApiServer, Caller, FrontedCluster, Refused
+from tests.kubernetes.api_server import EVENT_SECONDS, ApiServer, Caller, ProxiedCluster, Refused
 
 OBJECTS = 2000
 PAGE = 250
@@ -67,7 +67,7 @@ def config_map(name: str, text: str = "", **metadata: Any) -> dict[str, Any]:
 class Campaign:
     """Owned by one run. The steps follow one another, and the later ones need the earlier ones."""
 
-    def __init__(self, cluster: FrontedCluster, server: ApiServer) -> None:
+    def __init__(self, cluster: ProxiedCluster, server: ApiServer) -> None:
         self._cluster = cluster
         self._server = server
         self.steps: tuple[Callable[[], str], ...] = (
@@ -212,7 +212,7 @@ class Campaign:
     # -- failures --------------------------------------------------------------------------------------
 
     def writes_and_watches_survive_the_leader(self) -> str:
-        """Kills the leader, with the front beside it, while objects are made and watched."""
+        """Kills the leader, with the proxy beside it, while objects are made and watched."""
         names = [f"survivor-{number:04}" for number in range(400)]
         seen: list[str] = []
         failures: list[str] = []

@@ -1,11 +1,11 @@
-"""The step in which machines are cut off, each with its node and its front, while the API server reaches all.
+"""The step in which machines are cut off, each with its node and its proxy, while the API server reaches all.
 
 Loopback cannot be cut like that. So this step has its own cluster and API server, on hosts of a lab. Only
 processes of the lab reach these hosts: `python -m tests.kubernetes.cut_machines PLAN.json` runs on that of
 the API server, and asks for each cut through a file.
 
-The API server has one watch of etcd for each kind of object, at any of the fronts. Each machine is cut off in
-turn, so each of these watches is hit.
+The API server has one watch of etcd for each kind of object, at any of the proxies. Each machine is cut off
+in turn, so each of these watches is hit.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ def cut_each_machine(programs: Path | None, directory: Path) -> str:
     """Runs the step, and returns what it did. Raises OSError if this machine allows no namespaces."""
     with Lab(directory / "hosts", [*NODES, API], isolated=True) as lab:
         hosts = [lab.hosts[name] for name in NODES]
-        fronts = [f"{host.address}:{ETCD_PORT}" for host in hosts]
+        proxies = [f"{host.address}:{ETCD_PORT}" for host in hosts]
         nodes = Nodes(hosts, directory, directory / "status.json", has_names=False)
-        for node, front in zip(nodes.by_name.values(), fronts, strict=True):
-            node.arguments += ["--etcd", front]
+        for node, proxy in zip(nodes.by_name.values(), proxies, strict=True):
+            node.arguments += ["--etcd", proxy]
             node.start()
-        write_whole(directory / "plan.json", {"programs": programs and str(programs), "fronts": fronts})
+        write_whole(directory / "plan.json", {"programs": programs and str(programs), "proxies": proxies})
         command = [sys.executable, "-m", __name__, str(directory / "plan.json")]
         inside = Supervised(lab.hosts[API], command, directory / "api.log")
         inside.start()
@@ -71,7 +71,7 @@ def cut_each_machine(programs: Path | None, directory: Path) -> str:
 
 def main(path: Path) -> None:
     plan, directory = read_whole(path), path.parent
-    server = ApiServer(plan["programs"] and Path(plan["programs"]), directory / "server", plan["fronts"])
+    server = ApiServer(plan["programs"] and Path(plan["programs"]), directory / "server", plan["proxies"])
     seconds = []
     try:
         server.start()
@@ -114,7 +114,7 @@ def _is_seen(server: ApiServer, kind: str, version: str, name: str) -> bool:
 
 
 def _surely(caller: Caller, method: str, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
-    """As a controller does: repeats a call that has met the front which is cut off."""
+    """As a controller does: repeats a call that has met the proxy which is cut off."""
     give_up_at = time.monotonic() + WAIT_SECONDS
     while True:
         try:

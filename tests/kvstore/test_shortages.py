@@ -169,7 +169,7 @@ def test_so_is_a_new_certificate(tmp_path, caplog):
 
 
 @pytest.mark.full
-def test_a_process_of_the_front_is_replaced_when_a_fork_works_again():
+def test_a_process_of_the_proxy_is_replaced_when_a_fork_works_again():
     ended = run(REPLACES_A_PROCESS)
     assert ended.stdout == "replaced 1\n"
     assert ended.stderr.count("event=process_not_started") == 2

@@ -41,7 +41,7 @@ class Plan:
     name: str
     seed: int
     endpoints: list[list[str]]  # of each of its clients
-    fronts: dict[str, str]  # their addresses, by host
+    proxies: dict[str, str]  # their addresses, by host
     directory: str  # where all histories are
     orders: str
     answer: str
@@ -93,7 +93,7 @@ class ClientProcess:
     def _new_face(self, number: int) -> Face:
         """Every second one blocks. Of the clients of etcd, every second one requires a leader."""
         if number >= len(self._endpoints):
-            return EtcdFace(list(self._plan.fronts.values()), requires_leader=number % 2 == 0)
+            return EtcdFace(list(self._plan.proxies.values()), requires_leader=number % 2 == 0)
         endpoints = self._endpoints[number]
         if number < len(self._plan.endpoints):
             return AsyncFace(endpoints) if number % 2 else BlockingFace(endpoints, self._pool)
@@ -127,7 +127,7 @@ class ClientProcess:
         notebook = Notebook(path)
         room = Room(notebook, orders.base.encode(), orders.first_revision, plan.pause_seconds)
         workers, followers = self._workers(room)
-        writers = [*workers, *(Sentinel(host, front, room) for host, front in plan.fronts.items())]
+        writers = [*workers, *(Sentinel(host, proxy, room) for host, proxy in plan.proxies.items())]
         tasks = [asyncio.create_task(self._watched(worker, notebook)) for worker in (*writers, *followers)]
         await self._until(lambda now: now.phase != WRITE)
         room.is_writing = False

@@ -1,8 +1,8 @@
-"""gRPC to the fronts, by the rules of etcd's Go client: where a call goes, and what is repeated.
+"""gRPC to the proxies, by the rules of etcd's Go client: where a call goes, and what is repeated.
 
-Knows grpcio and the messages of etcd. Calls go round robin to the fronts that are connected, and wait for one
-if there is none. A call that only reads is repeated while the answer is UNAVAILABLE, and so are the grant and
-the revocation of a lease. No other write is ever repeated. A status becomes the error of Assent's library
+Knows grpcio and the messages of etcd. Calls go round robin to the proxies that are connected, and wait for
+one if there is none. A call that only reads is repeated while the answer is UNAVAILABLE, and so are the grant
+and the revocation of a lease. No other write is ever repeated. A status becomes the error of Assent's library
 that promises the same, so that one judge serves both.
 """
 
@@ -42,7 +42,7 @@ _BY_TEXT: Final = {
 
 
 class StrangeAnswer(errors.MaybeApplied):
-    """A front has said something that no fault explains."""
+    """A proxy has said something that no fault explains."""
 
 
 def error_of(status: grpc.aio.AioRpcError) -> errors.AssentError:
@@ -57,8 +57,8 @@ def error_of(status: grpc.aio.AioRpcError) -> errors.AssentError:
 class Channel:
     """The connections of one client. With `requires_leader`, all its calls and streams say so."""
 
-    def __init__(self, fronts: Sequence[str], *, requires_leader: bool) -> None:
-        self._channel = grpc.aio.insecure_channel(f"ipv4:{','.join(fronts)}", list(OPTIONS.items()))
+    def __init__(self, proxies: Sequence[str], *, requires_leader: bool) -> None:
+        self._channel = grpc.aio.insecure_channel(f"ipv4:{','.join(proxies)}", list(OPTIONS.items()))
         self.metadata = (("hasleader", "true"),) if requires_leader else ()
 
     async def call(
@@ -80,7 +80,7 @@ class Channel:
         return Stream(method, self.metadata)
 
     async def is_served(self) -> bool:
-        """Tells whether a front answers a call for which it needs no node."""
+        """Tells whether a proxy answers a call for which it needs no node."""
         try:
             await self._channel.unary_unary("/lab.Nobody/Nothing")(b"", timeout=TIMEOUT_SECONDS)
         except grpc.aio.AioRpcError as status:
@@ -92,7 +92,7 @@ class Channel:
 
 
 class Stream:
-    """Requests and responses at one front, in a `with` block."""
+    """Requests and responses at one proxy, in a `with` block."""
 
     def __init__(self, method: Any, metadata: Any) -> None:
         self._requests: asyncio.Queue[Any] = asyncio.Queue()
@@ -117,7 +117,7 @@ class Stream:
                 raise
             raise errors.OutcomeUnknown("the stream broke") from None  # grpcio cancels it if a write fails
         if response is grpc.aio.EOF:
-            raise StrangeAnswer("the front has ended a stream without an error")
+            raise StrangeAnswer("the proxy has ended a stream without an error")
         return response
 
     def __enter__(self) -> Stream:

@@ -46,8 +46,8 @@ class EtcdFace(Face):
 
     is_etcd = True
 
-    def __init__(self, fronts: Sequence[str], *, requires_leader: bool) -> None:
-        self.channel = Channel(fronts, requires_leader=requires_leader)
+    def __init__(self, proxies: Sequence[str], *, requires_leader: bool) -> None:
+        self.channel = Channel(proxies, requires_leader=requires_leader)
 
     async def ask(self, call: Callable[[Any], Any]) -> Any:
         return await call(self)

@@ -1,4 +1,4 @@
-"""Watches and leases of a client of etcd, which go on at another front when their stream breaks.
+"""Watches and leases of a client of etcd, which go on at another proxy when their stream breaks.
 
 Knows `etcd_channel.py`, and has the attributes of the library's watches and leases that the workers use. As
 in etcd's Go client, a watch resumes behind the last event or progress notification, but "no leader" ends it.
@@ -51,7 +51,7 @@ class EtcdWatch:
                 await self._take()
         except TimeoutError:
             self.cancel()
-            raise DeadlineExceeded("no front has created the watch") from None
+            raise DeadlineExceeded("no proxy has created the watch") from None
         return self
 
     async def next(self, seconds: float) -> WatchBatch | None:

@@ -27,7 +27,7 @@ SHORTEST_SECONDS, LONGEST_SECONDS = 0.1, 4.0
 CUT_SECONDS = 2.0, 18.0  # of a cut from the nodes: long enough to see a watch that stays silent
 GREED_SECONDS = 2.0, 8.0  # the greedy client needs a second to start
 GREEDY = "greedy"  # the name of its process
-FRONT = "{} front"  # the name of the front of a host
+PROXY = "{} proxy"  # the name of the proxy of a host
 FEW_FILES = 128
 NOBODY = "10.77.0.250"
 CUT = Settings(loss=1.0)
@@ -37,7 +37,7 @@ Undo = Callable[[], None]
 
 
 class Processes(Protocol):
-    """The nodes and clients, each named as its host, and the fronts. `start` uses `Host.start`."""
+    """The nodes and clients, each named as its host, and the proxies. `start` uses `Host.start`."""
 
     def kill(self, name: str) -> None: ...
     def start(self, name: str) -> None: ...
@@ -79,7 +79,7 @@ class Nemesis:
         *,
         servers: Sequence[str],
         clients: Sequence[str] = (),
-        has_fronts: bool = False,
+        has_proxies: bool = False,
         has_greedy_client: bool = False,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -106,14 +106,14 @@ class Nemesis:
         }
         if clients:
             self._kinds |= {"kill client": self._kill, "pause client": self._pause}
-        if has_fronts:
+        if has_proxies:
             self._kinds |= {
-                "kill front": lambda name, rng: self._kill(FRONT.format(name), rng),
-                "pause front": lambda name, rng: self._pause(FRONT.format(name), rng),
+                "kill proxy": lambda name, rng: self._kill(PROXY.format(name), rng),
+                "pause proxy": lambda name, rng: self._pause(PROXY.format(name), rng),
             }
         if has_greedy_client:
             self._kinds["greedy client"] = self.greedy_client
-        if has_fronts and lab.is_isolated:
+        if has_proxies and lab.is_isolated:
             self._kinds["cut from nodes"] = self.cut_from_nodes
         if lab.is_isolated:
             self._kinds |= self._kinds_of_isolated_hosts()
@@ -164,7 +164,7 @@ class Nemesis:
         if is_for_leader and not is_for_client:
             host = self._processes.leader() or host
         claims = self._claims(kind, host)
-        taken = {CLAIMS[each].format(name) for each in ("kill", "kill front") for name in self.spared}
+        taken = {CLAIMS[each].format(name) for each in ("kill", "kill proxy") for name in self.spared}
         taken = taken.union(*(each.claims for each in self._under_way))
         has_room = len(self._under_way) < self.most_at_once and now >= self._rests_until
         if has_room and not claims & taken:
@@ -280,7 +280,7 @@ class Nemesis:
         return self._impair(self._links_of(name), CUT)
 
     def cut_from_nodes(self, name: str, _: Random | None = None) -> Undo:
-        """The node and the front of a host lose all other nodes, but clients still reach them."""
+        """The node and the proxy of a host lose all other nodes, but clients still reach them."""
         return self._impair([link for link in self._links_of(name) if set(link) <= set(self._servers)], CUT)
 
     def _halves(self, name: str, rng: Random) -> Undo:
@@ -329,8 +329,8 @@ CLAIMS = {
     "pause client": "process of {}",
     "few open files": "process of {}",
     "hardened /proc": "process of {}",
-    "kill front": "front of {}",
-    "pause front": "front of {}",
+    "kill proxy": "proxy of {}",
+    "pause proxy": "proxy of {}",
     "greedy client": "process of {}",
     "cut from nodes": "majority",
     "full disk": "disk of {}",

@@ -1,7 +1,7 @@
-"""`python -m tests.lab.greedy NODES FRONTS`: a program with a bug, which takes all that it can get.
+"""`python -m tests.lab.greedy NODES PROXIES`: a program with a bug, which takes all that it can get.
 
-It floods nodes and fronts with writes and lists, takes leases and watches that it never gives back, and reads
-no event. It changes no key, so the judge has no more revisions to read. It never ends by itself.
+It floods nodes and proxies with writes and lists, takes leases and watches that it never gives back, and
+reads no event. It changes no key, so the judge has no more revisions to read. It never ends by itself.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ def requests_of(client: Any, kept: list[object]) -> list[Callable[[int], Awaitab
     return [*[write] * WRITERS, *[lambda _: client.prefix(b"/lab/")] * LISTERS, watch]
 
 
-async def main(nodes: str, fronts: str) -> None:
-    own, etcd = AsyncClient(nodes), EtcdFace(fronts.split(","), requires_leader=False)
+async def main(nodes: str, proxies: str) -> None:
+    own, etcd = AsyncClient(nodes), EtcdFace(proxies.split(","), requires_leader=False)
     kept: list[object] = []
     requests = [*requests_of(own, kept), *requests_of(etcd, kept), lambda _: own.grant_lease(LEASE_SECONDS)]
     await asyncio.gather(*map(flood, requests))

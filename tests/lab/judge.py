@@ -30,7 +30,7 @@ EXPECTED: Final = frozenset(
     | {"OutcomeUnknown", "ConflictWithLeader", "DeadlineExceeded", "SessionExpired", "SequenceForgotten"}
     | {"SpaceExceeded", "HeldByAnother", "NotHeld", "LeaseNotFound"}
 )
-# A front ends a watch that it cannot serve within 12 of its own beats, which are no slower than the glances.
+# A proxy ends a watch that it cannot serve within 12 of its own beats, which are no slower than the glances.
 MOST_SILENT_GLANCES = 20
 MOST_COMPLAINTS = 5  # of each check; the first ones tell enough
 

@@ -1,4 +1,4 @@
-"""The processes of a run: nodes, fronts, clients and witness, each on its host.
+"""The processes of a run: nodes, proxies, clients and witness, each on its host.
 
 Knows the command line of a node, and which processes should run. It tells which of them ended though nobody
 killed them. Nodes can be killed, started, paused and resumed by name, as the faults want it.
@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import psutil
 
-from tests.lab.faults import FRONT
+from tests.lab.faults import PROXY
 from tests.lab.files import read_whole
 from tests.lab.hosts import Host
 from tests.lab.report import Measured
@@ -46,11 +46,11 @@ class Supervised:
     life: int = 0  # how often it was started
     process: subprocess.Popen[bytes] | None = None  # None: it was killed
     is_paused: bool = False
-    is_front: bool = False
+    is_proxy: bool = False
 
     @property
     def name(self) -> str:
-        return FRONT.format(self.host.name) if self.is_front else self.host.name
+        return PROXY.format(self.host.name) if self.is_proxy else self.host.name
 
     def start(self, open_files: int | None = None) -> None:
         if self.process is None:
@@ -159,15 +159,15 @@ class Nodes:
         return int(revision) if leader else None
 
 
-def front_of(host: Host, logs: Path, program: str = "kvstore.cli") -> Supervised:
-    """A front that is told only the node of its host. It is not that node's child, so each can fail alone."""
+def proxy_of(host: Host, logs: Path, program: str = "kvstore.cli") -> Supervised:
+    """A proxy that is told only the node of its host. It is not that node's child, so each can fail alone."""
     flags = [f"--endpoints=tcp://{host.address}:{CLIENT_PORT}", f"--listen={host.address}:{ETCD_PORT}"]
     command = [sys.executable, "-m", program, "etcd", "--insecure", *flags]
-    return Supervised(host, command, logs / f"{host.name}-front.log", is_front=True)
+    return Supervised(host, command, logs / f"{host.name}-proxy.log", is_proxy=True)
 
 
 class Victims:
-    """Nodes, fronts and clients, as the faults of a run know them: by name."""
+    """Nodes, proxies and clients, as the faults of a run know them: by name."""
 
     def __init__(self, nodes: Nodes, others: Sequence[Supervised]) -> None:
         self._by_name = nodes.by_name | {each.name: each for each in others}

@@ -30,7 +30,7 @@ class Call:
 
     seen: Seen
     is_local: bool = False  # it asked for what one node has
-    is_etcd: bool = False  # it went to a front
+    is_etcd: bool = False  # it went to a proxy
     error: str = ""
     applied: str = ""  # of one that failed: NO or MAYBE
     message: str = ""
@@ -57,7 +57,7 @@ class Hold:
 
 @dataclass(slots=True)
 class Silence:
-    """A watch that requires a leader was open and heard nothing, though its front answered at these times."""
+    """A watch that requires a leader was open and heard nothing, though its proxy answered at these times."""
 
     name: str
     glances: list[float] = field(default_factory=list)

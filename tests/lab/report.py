@@ -89,7 +89,7 @@ class Report:
         kinds = ", ".join(f"{times} {kind}" for kind, times in counts.most_common() if kind not in NO_KINDS)
         yield from wrap(kinds, WIDTH, initial_indent="  ", subsequent_indent="  ")
         yield f"  {counts['refused']} refused, {counts['unknown']} with an unknown outcome"
-        yield f"  fronts answered {counts['etcd']}, and said “no leader” {counts['no leader']} times"
+        yield f"  proxies answered {counts['etcd']}, and said “no leader” {counts['no leader']} times"
         if counts["undecided"]:
             yield f"  {counts['undecided']} histories of one key were too tangled to check them by values"
         for cause, times in self.ends.items():

@@ -22,7 +22,7 @@ from tests.lab.clients import HEARD, LISTEN, SETTLE, WRITE, WRITTEN, Orders
 from tests.lab.faults import GREEDY, MOST_AT_ONCE, Nemesis
 from tests.lab.files import read_whole, write_whole
 from tests.lab.hosts import Host, Lab
-from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Nodes, Supervised, Victims, front_of
+from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Nodes, Supervised, Victims, proxy_of
 from tests.lab.report import Report, growth
 
 NODES: Final = ("n1", "n2", "n3")
@@ -48,7 +48,7 @@ class Settings:
     isolated: bool | None = None
     pause_seconds: float = 0.05  # between the operations of a client's worker
     clients: str = "tests.lab.clients"  # the module of the client processes
-    fronts: Mapping[str, str] = field(default_factory=dict)  # by host: another module than the command line
+    proxies: Mapping[str, str] = field(default_factory=dict)  # by host: another module than the command line
 
 
 def spared(number: int) -> list[str]:
@@ -75,13 +75,15 @@ class Run:
         has_names = lab.is_isolated and settings.seed % 2 == 0
         self._nodes = Nodes(hosts, directory, directory / "status.json", has_names=has_names)
         self._clients = [self._client(lab.hosts[name], number) for number, name in enumerate(CLIENTS)]
-        fronts = [front_of(host, directory, settings.fronts.get(host.name, "kvstore.cli")) for host in hosts]
-        self._processes = [*self._nodes.by_name.values(), *fronts, *self._clients]
+        proxies = [
+            proxy_of(host, directory, settings.proxies.get(host.name, "kvstore.cli")) for host in hosts
+        ]
+        self._processes = [*self._nodes.by_name.values(), *proxies, *self._clients]
         self._greedy = self._greedy_client()  # runs only as a fault
-        victims = Victims(self._nodes, [*fronts, *self._clients, self._greedy])
+        victims = Victims(self._nodes, [*proxies, *self._clients, self._greedy])
         random = Random(settings.seed)
         self.nemesis = Nemesis(
-            lab, victims, random, servers=NODES, clients=CLIENTS, has_fronts=True, has_greedy_client=True
+            lab, victims, random, servers=NODES, clients=CLIENTS, has_proxies=True, has_greedy_client=True
         )
         self._next_revision = 1
         for process in (*self._processes, self._witness("status")):
@@ -101,7 +103,7 @@ class Run:
             name=host.name,
             seed=self._settings.seed,
             endpoints=[[f"tcp://{place}:{CLIENT_PORT}" for place in some] for some in places],
-            fronts={each.name: f"{each.address}:{ETCD_PORT}" for each in hosts},
+            proxies={each.name: f"{each.address}:{ETCD_PORT}" for each in hosts},
             directory=str(self._directory),
             orders=str(self._orders),
             answer=str(self._answer(host.name)),
@@ -111,8 +113,14 @@ class Run:
         return self._python(host, self._settings.clients, asdict(plan))
 
     def _greedy_client(self) -> Supervised:
-        fronts = ",".join(f"{self._lab.hosts[name].address}:{ETCD_PORT}" for name in NODES)
-        command = [sys.executable, "-m", "tests.lab.greedy", ",".join(self._nodes.endpoints.values()), fronts]
+        proxies = ",".join(f"{self._lab.hosts[name].address}:{ETCD_PORT}" for name in NODES)
+        command = [
+            sys.executable,
+            "-m",
+            "tests.lab.greedy",
+            ",".join(self._nodes.endpoints.values()),
+            proxies,
+        ]
         return Supervised(self._lab.hosts[GREEDY], command, self._directory / f"{GREEDY}.log")
 
     def _answer(self, name: str) -> Path:

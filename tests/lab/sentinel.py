@@ -1,8 +1,8 @@
-"""A watch that requires a leader, at one front, and a record of when it was open and silent.
+"""A watch that requires a leader, at one proxy, and a record of when it was open and silent.
 
-Knows one front, and the keys that all writers put again and again. Twice a second the sentinel glances at its
-watch: it makes a call that the front answers by itself, on the same connection. So a silence is counted in
-answers of the front, and neither a lost connection nor a slow or paused process adds to it.
+Knows one proxy, and the keys that all writers put again and again. Twice a second the sentinel glances at its
+watch: it makes a call that the proxy answers by itself, on the same connection. So a silence is counted in
+answers of the proxy, and neither a lost connection nor a slow or paused process adds to it.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ GLANCE_SECONDS: Final = 0.5
 class Sentinel:
     """Owned by a client process, for one round."""
 
-    def __init__(self, host: str, front: str, room: Room) -> None:
-        self.name = f"the watch at the front of {host}"
-        self._front = front
+    def __init__(self, host: str, proxy: str, room: Room) -> None:
+        self.name = f"the watch at the proxy of {host}"
+        self._proxy = proxy
         self._room = room
         self._silence = 0  # its number in the notebook; 0: the watch has heard something since, or has ended
 
     async def run(self) -> None:
-        channel = Channel([self._front], requires_leader=True)
+        channel = Channel([self._proxy], requires_leader=True)
         try:
             while self._room.is_writing:
                 await self._guard(channel)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.lab.faults import FRONT, GREEDY, Nemesis, both
+from tests.lab.faults import GREEDY, PROXY, Nemesis, both
 from tests.lab.switch import USUAL, Settings
 
 SERVERS, CLIENTS = ["n1", "n2", "n3"], ["c1", "c2"]
@@ -35,7 +35,7 @@ class MadeUpLab:
 
     def __init__(self, *, is_isolated=True):
         self.is_isolated = is_isolated
-        self.hosts = {name: MadeUpHost() for name in (*SERVERS, *CLIENTS, *map(FRONT.format, SERVERS))}
+        self.hosts = {name: MadeUpHost() for name in (*SERVERS, *CLIENTS, *map(PROXY.format, SERVERS))}
         self.hosts[GREEDY] = MadeUpHost()
         self.hosts[GREEDY].runs = False
         self.links = {}
@@ -87,7 +87,7 @@ def suffer(lab, seed, seconds=600.0, rounds=10, spared=()):
         Random(seed),
         servers=SERVERS,
         clients=CLIENTS,
-        has_fronts=True,
+        has_proxies=True,
         has_greedy_client=True,
         now=lambda: clock.now,
     )
@@ -120,8 +120,8 @@ def test_without_isolation_only_processes_suffer():
         "kill client",
         "pause client",
         "few open files",
-        "kill front",
-        "pause front",
+        "kill proxy",
+        "pause proxy",
         "greedy client",
     }
 
@@ -129,7 +129,7 @@ def test_without_isolation_only_processes_suffer():
 def test_processes_of_a_host_that_is_spared_live_on():
     records = suffer(MadeUpLab(), 1, spared=["n2", "c1"])
     of_processes = {"kill", "pause", "few open files", "hardened /proc", "kill client", "pause client"}
-    of_processes |= {"kill front", "pause front"}
+    of_processes |= {"kill proxy", "pause proxy"}
     assert {fault.host for fault in records if fault.kind in of_processes} == {"n1", "n3", "c2"}
     assert "kill all nodes" not in {fault.kind for fault in records}
     assert any(fault.host == "n2" for fault in records), "its network is not spared"

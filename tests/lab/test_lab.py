@@ -55,7 +55,7 @@ def test_clients_with_a_bug_are_seen(tmp_path: Path) -> None:
     assert list(tmp_path.glob("*.changes")) and list(tmp_path.glob("*.history")), "nobody could find out why"
 
 
-def test_a_front_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: Path) -> None:
+def test_a_proxy_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: Path) -> None:
     """Two hosts are cut from the nodes, one after the other. Each cut lasts until it has had its effect."""
 
     def wait_for(what: str, is_there: Callable[[Round], object]) -> None:
@@ -66,10 +66,10 @@ def test_a_front_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: 
         pytest.fail(f"waited for {what}, in vain")
 
     def was_told(found: Round) -> bool:
-        return any(call.error == "NoLeader" and "front of n2" in call.message for call in found.calls)
+        return any(call.error == "NoLeader" and "proxy of n2" in call.message for call in found.calls)
 
     def trouble() -> None:
-        wait_for("all fronts", lambda found: len({each.name for each in found.silences}) == 3)
+        wait_for("all proxies", lambda found: len({each.name for each in found.silences}) == 3)
         heal = run.nemesis.cut_from_nodes("n2")
         wait_for("the end of a watch", was_told)
         heal()
@@ -77,12 +77,12 @@ def test_a_front_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: 
         wait_for("a silent watch", lambda found: no_silent_watch(Evidence(b"/lab/1", 1, [], found)))
         heal()
 
-    settings = Settings(1, 0.0, pause_seconds=0.1, fronts={"n1": "tests.lab.deaf_front"})
+    settings = Settings(1, 0.0, pause_seconds=0.1, proxies={"n1": "tests.lab.deaf_proxy"})
     with lab_run(tmp_path, settings, lambda _: None) as run:
         warn_if_missing(run.reason)
         run.play_round(trouble if run.is_isolated else lambda: None, is_last=False)
     assert bool(run.report.complaints) == run.is_isolated
-    assert all("silent watches: the watch at the front of n1" in each for each in run.report.complaints)
+    assert all("silent watches: the watch at the proxy of n1" in each for each in run.report.complaints)
 
 
 def test_a_machine_that_stands_still_uses_up_no_patience(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -157,7 +157,7 @@ def the_last_event_never_comes(evidence: Evidence) -> None:
     del evidence.round.watches[0].batches[-1]
 
 
-def a_front_ignores_that_a_leader_is_required(evidence: Evidence) -> None:
+def a_proxy_ignores_that_a_leader_is_required(evidence: Evidence) -> None:
     glances = [100.0 + number for number in range(MOST_SILENT_GLANCES + 2)]
     evidence.round.silences.append(Silence("the watch", glances))
     evidence.round.calls += [Call(Seen("c", "put", TALLY, at, returned=at + 0.5)) for at in glances]
@@ -202,7 +202,7 @@ BUGS: dict[Callable[[Evidence], None], str] = {
     an_acknowledged_put_is_lost: "nothing lost",
     an_event_is_lost: "watches",
     the_last_event_never_comes: "watches",
-    a_front_ignores_that_a_leader_is_required: "silent watches",
+    a_proxy_ignores_that_a_leader_is_required: "silent watches",
     a_token_falls: "lock tokens",
     an_old_token_writes: "lock tokens",
     a_lock_has_two_holders: "one holder",
@@ -225,9 +225,9 @@ def test_a_removal_that_only_a_read_names_is_that_of_the_delete_without_an_answe
     assert complaints_of(evidence) == {}
 
 
-def test_a_watch_may_be_silent_while_nothing_is_committed_or_its_front_does_not_answer() -> None:
+def test_a_watch_may_be_silent_while_nothing_is_committed_or_its_proxy_does_not_answer() -> None:
     evidence = honest()
-    a_front_ignores_that_a_leader_is_required(evidence)
+    a_proxy_ignores_that_a_leader_is_required(evidence)
     [silence] = evidence.round.silences
     unanswered = [silence.glances[0], silence.glances[-1]]
     for glances in (unanswered, [at + 1000 for at in silence.glances]):

@@ -97,7 +97,7 @@ inline meet(n) {
         MAY_WRITE && !HAS(FOUNDERS, _pid) && OWN(n).cluster && SERVES(OWN(n).cluster) ->
         c = OWN(n).cluster;
         plan[c].places = plan[c].places & ~BIT(_pid) | opened & BIT(_pid);
-        k = plan[c].voters & ~RUNNING(c);       /* the steward takes the vote of a silent voter first */
+        k = plan[c].voters & ~RUNNING(c);       /* the autopilot takes the vote of a silent voter first */
         plan[c].voters = plan[c].voters & ~(_pid == 3 -> (k -> k : 1) : 0) | BIT(_pid);
         printf("n%d is admitted, and gets a vote\n", _pid + 1);
         make_directory(OWN(n).cluster)

@@ -1,4 +1,4 @@
-/* Who counts for a majority, while volumes vanish and return and the steward changes the members.
+/* Who counts for a majority, while volumes vanish and return and the autopilot changes the members.
  *
  * n1 to n3 vote at first, and n4 is a learner. A step is what one node does with one message. A message that
  * is lost or late is a step that is not taken, so there are no cuts, crashes or timers here: a leader may be
@@ -56,7 +56,7 @@ hidden byte k, e, counted;
 #define IS_AFTER_SNAPSHOT(n) (disk[n].last == committed && entry[committed].term > entry[committed - 1].term)
 #define ASKS(n)         (!disk[n].has_identity || \
                          !IS_IN(entry[committed], n) && !(BUG_COMPARE_INDEXES && IS_AFTER_SNAPSHOT(n)))
-/* kvstore/seeds/steward.py. A hold is an alarm. The last ticket stands for "once in a day". */
+/* kvstore/seeds/autopilot.py. A hold is an alarm. The last ticket stands for "once in a day". */
 #define IS_OFFERED(at, n) (disk[n].ticket && ID_IN(at, n) == disk[n].ticket)
 #define IS_HELD(by, n)  (!QUORUM(OWN(by), MEMBERS(OWN(by)) & ~BIT(n)) || !disk[n].ticket && drawn[n] == IDS - 1)
 

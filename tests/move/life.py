@@ -16,7 +16,7 @@ from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.to_etcd import MARGIN
 from tests.etcd.rounding_client import watch_and_compare
 from tests.harness.waiting import wait_for
-from tests.kubernetes.api_server import ApiServer, Caller, FrontedCluster, Refused
+from tests.kubernetes.api_server import ApiServer, Caller, ProxiedCluster, Refused
 from tests.kubernetes.campaign import config_map
 from tests.move import stores
 from tests.move.stores import Address, assent, etcdctl, side_of, url_of
@@ -76,7 +76,7 @@ class Life:
         self._address = stack.enter_context(closing(Address()))
         self._server = ApiServer(programs, directory / "server", [self._address.address])
         self._etcd = stack.enter_context(stores.new_etcd(directory / "etcd"))
-        self._restored = FrontedCluster(directory / "restored")
+        self._restored = ProxiedCluster(directory / "restored")
         self._url = url_of(self._etcd)  # of the store that serves
         self.steps = (
             self.kubernetes_and_a_lock_live_on_etcd,
@@ -149,7 +149,7 @@ class Life:
         return "and reads the lock"
 
     def they_move_to_assent_with_an_import(self) -> str:
-        cluster = self._stack.enter_context(FrontedCluster(self._directory / "imported"))
+        cluster = self._stack.enter_context(ProxiedCluster(self._directory / "imported"))
         self._stack.callback(self._server.stop)  # before its store
         url, source = url_of(cluster), f"--from-etcd={self._url}"
         seconds = _timed(lambda: assent(cluster, "import", source, "--prepare"))

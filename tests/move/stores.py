@@ -20,7 +20,7 @@ from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import wait_until_served
 from tests.harness.process_cluster import ROOT
-from tests.kubernetes.api_server import FrontedCluster
+from tests.kubernetes.api_server import ProxiedCluster
 
 WAIT_SECONDS = 120.0
 
@@ -86,7 +86,7 @@ def _run(*command: object) -> str:
     return done.stdout
 
 
-def assent(cluster: FrontedCluster, *words: object) -> str:
+def assent(cluster: ProxiedCluster, *words: object) -> str:
     return _run(sys.executable, "-m", "kvstore.cli", f"--endpoints={','.join(cluster.endpoints)}", *words)
 
 
@@ -98,7 +98,7 @@ def new_etcd(directory: Path) -> EtcdCluster:
     return EtcdCluster(BUILD / "etcd", directory, size=1)
 
 
-def url_of(store: EtcdCluster | FrontedCluster) -> str:
+def url_of(store: EtcdCluster | ProxiedCluster) -> str:
     if isinstance(store, EtcdCluster):
         return store.urls["e1"]
     url = f"http://{store.etcd['n1']}"
@@ -106,7 +106,7 @@ def url_of(store: EtcdCluster | FrontedCluster) -> str:
     return url
 
 
-def restore(cluster: FrontedCluster, file: Path) -> None:
+def restore(cluster: ProxiedCluster, file: Path) -> None:
     """Fills the data directories of a cluster that has not started."""
     members = ",".join(f"{name}={endpoint}" for name, endpoint in cluster.peer_endpoints.items())
     for name in cluster.names:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from bench.deployed.programs import go_load
 from tests.harness.waiting import wait_for
-from tests.kubernetes.api_server import FrontedCluster
+from tests.kubernetes.api_server import ProxiedCluster
 from tests.move import stores
 from tests.move.stores import Address, etcdctl, side_of, url_of
 
@@ -44,7 +44,7 @@ def live_through_a_restore(directory: Path, *, from_etcd: bool) -> str:
     with ExitStack() as stack:
         address = stack.enter_context(closing(Address()))
         url, file = f"http://{address.address}", directory / "snapshot"
-        with stores.new_etcd(directory / "old") if from_etcd else FrontedCluster(directory / "old", 1) as old:
+        with stores.new_etcd(directory / "old") if from_etcd else ProxiedCluster(directory / "old", 1) as old:
             address.lead_to(url_of(old))
             holder, leaving, asking, watching = (
                 Contender(stack, url, "/lock", 9 - each) for each in range(4)
@@ -57,7 +57,7 @@ def live_through_a_restore(directory: Path, *, from_etcd: bool) -> str:
             time.sleep(0.5)  # for the event to reach the socket of the stopped process
             address.lead_to(None)
             etcdctl(url_of(old), "snapshot", "save", file)
-        new = FrontedCluster(directory / "new", 1)
+        new = ProxiedCluster(directory / "new", 1)
         stores.restore(new, file)
         stack.enter_context(new)
         address.lead_to(url_of(new))

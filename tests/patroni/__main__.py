@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.kubernetes.api_server import FrontedCluster
+from tests.kubernetes.api_server import ProxiedCluster
 from tests.patroni.databases import Databases, user_of_databases
 
 WAIT_SECONDS = 30.0  # for a node of Assent
@@ -33,7 +33,7 @@ def main() -> int:
     directory = Path(tempfile.mkdtemp(prefix="assent-patroni-"))
     directory.chmod(0o755)
     try:
-        with FrontedCluster(directory / "nodes") as cluster:
+        with ProxiedCluster(directory / "nodes") as cluster:
             databases = Databases(
                 options.patroni, options.postgres, directory / "databases", list(cluster.etcd.values())
             )
@@ -50,17 +50,17 @@ def main() -> int:
 
 
 @contextmanager
-def without_leader(cluster: FrontedCluster) -> Iterator[str]:
-    """Kills the leader of Assent, with its front, and starts both again at the end. Yields its name."""
+def without_leader(cluster: ProxiedCluster) -> Iterator[str]:
+    """Kills the leader of Assent, with its proxy, and starts both again at the end. Yields its name."""
     leader = cluster.wait_for_leader(WAIT_SECONDS)
     cluster.kill(leader)
     yield leader
     cluster.start(leader)
     cluster.wait_until_caught_up(leader, WAIT_SECONDS)
-    cluster.wait_for(f"the front of {leader}", lambda: has_front(cluster, leader), WAIT_SECONDS)
+    cluster.wait_for(f"the proxy of {leader}", lambda: has_proxy(cluster, leader), WAIT_SECONDS)
 
 
-def has_front(cluster: FrontedCluster, name: str) -> bool:
+def has_proxy(cluster: ProxiedCluster, name: str) -> bool:
     """Whether this node takes connections of etcd's clients."""
     host, _, port = cluster.etcd[name].partition(":")
     try:
@@ -70,7 +70,7 @@ def has_front(cluster: FrontedCluster, name: str) -> bool:
     return True
 
 
-def play(cluster: FrontedCluster, databases: Databases) -> None:
+def play(cluster: ProxiedCluster, databases: Databases) -> None:
     began = time.monotonic()
 
     def tell(what: str) -> None:
@@ -88,9 +88,9 @@ def play(cluster: FrontedCluster, databases: Databases) -> None:
     tell(f"the leader of Assent is killed, and one of two databases is elected: {first}")
 
     with without_leader(cluster) as killed:
-        # The front ends a little later than its node. Patroni refuses a switchover if the first node that it
+        # The proxy ends a little later than its node. Patroni refuses a switchover if the first node that it
         # tells does not answer.
-        cluster.wait_for(f"the end of {killed}'s front", lambda: not has_front(cluster, killed), WAIT_SECONDS)
+        cluster.wait_for(f"the end of {killed}'s proxy", lambda: not has_proxy(cluster, killed), WAIT_SECONDS)
         databases.wait_for_contact(first)
         databases.switch_over(first, second)
         databases.wait_for_leader({second})

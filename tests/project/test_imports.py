@@ -33,7 +33,7 @@ RAFT_INTERFACES = ("raft.state_machine", "raft.storage", "raft.fence_mark", "raf
 SERVICE = ("kvstore.protocol_codes", "kvstore.durations", "kvstore.errors", "kvstore.protocol")
 # What clients need of their machine.
 MACHINE = ("kvstore.client_lease_clock", "kvstore.default_endpoints", "kvstore.key_files")
-FRONT = (
+PROXY = (
     "kvstore.process.headroom",
     "kvstore.process.memory_limit",
     "kvstore.protocol_codes",
@@ -259,14 +259,14 @@ TABLE = {
         for name in ("beat", "broker", "entries")
     },
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
-    "kvstore/etcd": Room((*FRONT, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
+    "kvstore/etcd": Room((*PROXY, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
     "kvstore/etcd/proto": Room(
         ("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii", "sys"}
     ),
     "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
-    "kvstore/etcd/services": Room((*FRONT, "kvstore.process.passwords", "kvstore.protocol.leases"), ANYTHING),
+    "kvstore/etcd/services": Room((*PROXY, "kvstore.process.passwords", "kvstore.protocol.leases"), ANYTHING),
     "kvstore/etcd/server": Room(
-        (*FRONT, "kvstore.process.listen", "kvstore.process.tls"), ANYTHING | {"h11"}
+        (*PROXY, "kvstore.process.listen", "kvstore.process.tls"), ANYTHING | {"h11"}
     ),
     "kvstore/health": Room(("kvstore.protocol_codes", "kvstore.client", "kvstore.health")),
     "kvstore/http": Room(

@@ -46,6 +46,6 @@ def test_no_private_member_of_a_client_is_used(folder: str) -> None:
 
 
 def test_an_intrusion_is_seen() -> None:
-    assert intrusions("front.client_of(caller)._ask(call)") == ["front.client_of(caller)._ask"]
+    assert intrusions("proxy.client_of(caller)._ask(call)") == ["proxy.client_of(caller)._ask"]
     assert intrusions("self._client._engine.watches") == ["self._client._engine"]
     assert intrusions("self._ask(self._client.lowlevel.timeout_seconds)") == []

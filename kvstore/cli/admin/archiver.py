@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kvstore.archive.place import Place
     from kvstore.archive.policy import Policy
     from kvstore.archive.service import Service
-    from kvstore.archive.succession import Seat
+    from kvstore.archive.succession import ClusterFolder
 
 GIVE_UP_SECONDS = 600
 MOST_CLUSTERS = (
@@ -68,20 +68,21 @@ def follow(invocation: Invocation, root: Place, options: Mapping[str, int | None
     When the nodes turn out to be of a restored cluster, it goes on with that one.
     """
     from kvstore.archive.owner import OtherCluster
-    from kvstore.archive.succession import Seat
+    from kvstore.archive.succession import ClusterFolder
     from kvstore.client import ClusterMismatch
 
     tell_encryption(f"the archive {root.address} is", root.key_id, once=pace.once)
     root.write_every_seconds = pace.write_every or root.write_every_seconds
-    seat = Seat.last_in(root)
-    policy = _policy_of(seat.place, options)
+    folder = ClusterFolder.last_in(root)
+    policy = _policy_of(folder.place, options)
     for _ in range(MOST_CLUSTERS):
         try:
-            return _follow(invocation, seat, policy, pace)
+            return _follow(invocation, folder, policy, pace)
         except OtherCluster as other:
-            seat = Seat.of(root, other.cluster, other.replaced, policy)
+            folder = ClusterFolder.of(root, other.cluster, other.replaced, policy)
             warn(
-                f"the nodes are of the cluster {other.cluster.cluster_id}, so {seat.place.address} is written"
+                f"the nodes are of the cluster {other.cluster.cluster_id}, "
+                f"so {folder.place.address} is written"
             )
         except ClusterMismatch:
             if pace.once:
@@ -89,11 +90,11 @@ def follow(invocation: Invocation, root: Place, options: Mapping[str, int | None
     raise click.UsageError("the nodes of --endpoints are of several clusters: name only those of one")
 
 
-def _follow(invocation: Invocation, seat: Seat, policy: Policy, pace: Pace) -> int:
+def _follow(invocation: Invocation, folder: ClusterFolder, policy: Policy, pace: Pace) -> int:
     from kvstore.archive.service import Service
 
     def on_base(base: Base) -> None:
-        address = seat.place.address
+        address = folder.place.address
         if invocation.write_out == "json":
             output.write_json({"file": f"{address}/{base.name}", "revision": base.mark.revision})
         else:
@@ -102,7 +103,7 @@ def _follow(invocation: Invocation, seat: Seat, policy: Policy, pace: Pace) -> i
 
     # New clients, because a client speaks only to the cluster that it has met first.
     with invocation.client() as one, invocation.client() as other:
-        service = Service((one, other), invocation.endpoints, seat, policy, warn=warn, on_base=on_base)
+        service = Service((one, other), invocation.endpoints, folder, policy, warn=warn, on_base=on_base)
         if pace.once:
             service.once()
             return exit_codes.OK

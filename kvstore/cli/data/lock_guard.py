@@ -213,7 +213,7 @@ def _stop_own_group(number: int) -> None:
     signal.signal(number, handler)
 
 
-def _move_terminal(owner: int | None, heir: int) -> bool:
+def _move_terminal(owner: int | None, successor: int) -> bool:
     """Gives the terminal from one process group to another. False if the owner does not have it.
 
     The owner None is any group in which nothing lives.
@@ -228,7 +228,7 @@ def _move_terminal(owner: int | None, heir: int) -> bool:
             return False
         # This signal would stop a background process that takes the terminal.
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)
-        os.tcsetpgrp(terminal, heir)
+        os.tcsetpgrp(terminal, successor)
         return True
     finally:
         os.close(terminal)

@@ -19,7 +19,7 @@ from kvstore.cli.params import parse_address
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, ClusterMismatch
-    from kvstore.etcd.front import Front
+    from kvstore.etcd.proxy import Proxy
     from kvstore.etcd.server.server import Server
     from kvstore.protocol.endpoints import Endpoint
 
@@ -104,20 +104,20 @@ def etcd(
     """
     from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
     from kvstore.etcd.counters import CallCounters
-    from kvstore.etcd.front import Front
+    from kvstore.etcd.proxy import Proxy
     from kvstore.etcd.server.server import MOST_CONNECTIONS, Server
     from kvstore.etcd.server.workers import Processes
     from kvstore.etcd.services.table import BY_PATH
     from kvstore.process.logs import configure
     from kvstore.process.loop import ending_if_stuck, new_loop
-    from kvstore.process.open_files import connections_of_front
+    from kvstore.process.open_files import connections_of_proxy
 
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
     danger = "" if may_be_open else _DANGER_OF_LOGINS if needs_login else _DANGER
     configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
     certificate = load_certificate(tls_cert, tls_key, tls_client_ca)
-    most_connections = connections_of_front(MOST_CONNECTIONS)
+    most_connections = connections_of_proxy(MOST_CONNECTIONS)
     ending = ending_signals()
     lifeline = 0 if beside else None  # the node holds the other end of this pipe
     listeners = open_port(listen, danger, lifeline, processes)
@@ -133,8 +133,8 @@ def etcd(
     def make_server(client: AsyncClient, listener: socket.socket) -> Server:
         if door is not None:
             client.lowlevel.use_door(door)
-        front = Front(client, beside or "", url, needs_login=needs_login, traffic=traffic)
-        return Server(front, listener, certificate, most_connections)
+        proxy = Proxy(client, beside or "", url, needs_login=needs_login, traffic=traffic)
+        return Server(proxy, listener, certificate, most_connections)
 
     if processes == 1:
         serve(0, lifeline)
@@ -174,38 +174,38 @@ async def _serve(
                 listener.close()
                 serving.cancel()
             await server.stop()
-            await server.front.close()
+            await server.proxy.close()
             if not stopping.is_set():
                 serving.result()
     log.info("stopped")
 
 
 async def _serve_cluster(invocation: Invocation, server: Server) -> None:
-    """Returns when a restored cluster has taken the place of the front's.
+    """Returns when a restored cluster has taken the place of the proxy's.
 
     Raises ClusterMismatch or RevisionWentBack for a cluster that is behind the former one: clients would miss
     its changes, and notice nothing.
     """
     from kvstore.etcd.contact import BEAT_SECONDS
 
-    front = server.front
-    await _start(front, server, invocation.endpoints)
+    proxy = server.proxy
+    await _start(proxy, server, invocation.endpoints)
     revision = 0
     while not revision:
         await asyncio.sleep(BEAT_SECONDS)
-        mismatch, went_back = front.contact.other_cluster(), front.contact.went_back
+        mismatch, went_back = proxy.contact.other_cluster(), proxy.contact.went_back
         if mismatch is not None:
             revision = await _revision_of(invocation, mismatch)
         else:
-            revision = front.contact.raised_to if went_back is None else went_back.found_revision
-    front.retire(revision)
+            revision = proxy.contact.raised_to if went_back is None else went_back.found_revision
+    proxy.retire(revision)
     await asyncio.sleep(_FAREWELL_SECONDS)
-    error = went_back or (mismatch if revision < front.revision else None)
+    error = went_back or (mismatch if revision < proxy.revision else None)
     if error is not None:
         log.error(
             "event=cluster_replaced revision=%d is below %d, which clients have seen: restart them, and then "
             "this proxy",
-            *(revision, max(front.revision, went_back.known_revision if went_back else 0)),
+            *(revision, max(proxy.revision, went_back.known_revision if went_back else 0)),
         )
         raise error
     log.warning(
@@ -226,10 +226,10 @@ async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
     return 0
 
 
-async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> None:
+async def _start(proxy: Proxy, server: Server, endpoints: tuple[str, ...]) -> None:
     """Listens at once: a probe must not mistake an outage of the cluster for a failure of this program.
 
-    A front beside a node listens only once that node has answered. While the node loads its store, clients
+    A proxy beside a node listens only once that node has answered. While the node loads its store, clients
     are better off at another address that they know.
     """
     from kvstore.process.memory import collect_and_freeze, keep_freed_memory, use_large_pages
@@ -238,16 +238,16 @@ async def _start(front: Front, server: Server, endpoints: tuple[str, ...]) -> No
         await server.start()
         log.info("started pid=%d listen=%s try=%r", os.getpid(), server.address, server.example)
 
-    if not front.is_beside_node:
+    if not proxy.is_beside_node:
         await listen()
-    starting = asyncio.create_task(front.start())
+    starting = asyncio.create_task(proxy.start())
     await asyncio.wait([starting], timeout=_SILENCE_SECONDS)
     if not starting.done():
         log.warning("event=no_answer endpoints=%s waits for a node", ",".join(endpoints))
         await starting
-        log.info("event=answered node=%s", front.node)
+        log.info("event=answered node=%s", proxy.node)
     starting.result()
-    if front.is_beside_node:
+    if proxy.is_beside_node:
         await listen()
     collect_and_freeze()
     keep_freed_memory()

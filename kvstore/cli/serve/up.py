@@ -77,7 +77,7 @@ def up(
         with _Nodes(cluster, {"etcd": etcd_addresses, "http": pages}) as running:
             running.await_service()
             _greet(cluster, pages)
-            ctx.exit(running.watch_over(Fronts(cluster, etcd_addresses)))
+            ctx.exit(running.watch_over(Proxies(cluster, etcd_addresses)))
 
 
 @contextmanager
@@ -147,7 +147,7 @@ def _greet(cluster: LocalCluster, pages: dict[str, str]) -> None:
         click.echo(f"  assent {command}")
 
 
-class Fronts:
+class Proxies:
     """Announces the etcd addresses once they accept connections. Their processes start after the nodes."""
 
     def __init__(self, cluster: LocalCluster, addresses: Mapping[str, str]) -> None:
@@ -279,10 +279,10 @@ class _Nodes:
         lines = file.read_text("utf-8", "replace").splitlines()[-_LOG_LINES:]
         return "\n  ".join([f"The end of {file}:", *lines])
 
-    def watch_over(self, fronts: Fronts) -> int:
+    def watch_over(self, proxies: Proxies) -> int:
         """Restarts nodes that are killed. Returns an exit code when no node is left."""
         while self._processes or self._restart_at:
-            fronts.look(self._processes)
+            proxies.look(self._processes)
             for name, process in list(self._processes.items()):
                 code = process.poll()
                 if code is None:

@@ -1,4 +1,4 @@
-"""Why a front is not well, for `/health`, `/livez` and `/readyz`. Their queries mean the same as in etcd."""
+"""Why a proxy is not well, for `/health`, `/livez` and `/readyz`. Their queries mean the same as in etcd."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from urllib.parse import parse_qs
 from kvstore import client as assent
 from kvstore.etcd.contact import revision_call
 from kvstore.etcd.errors import NO_LEADER, refusal_of
-from kvstore.etcd.front import Front
 from kvstore.etcd.proto.admin import AlarmType
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services.maintenance import alarms_of
 
 HEALTH_SECONDS: Final = 2.0
 
 _READY: Final = ("data_corruption", "serializable_read", "linearizable_read", "non_learner")
-# etcd's names for the checks of each path. A front also serves beside a learner, and no restart of a front
+# etcd's names for the checks of each path. A proxy also serves beside a learner, and no restart of a proxy
 # mends a node. So `non_learner` and the check of `/livez` always pass.
 CHECKS: Final = {
     "/livez": ("serializable_read",),
@@ -37,7 +37,7 @@ def praise(path: str, query: str) -> str:
     return "".join(f"[+]{name} ok\n" for name in _checks(path, query) if is_verbose) + "ok"
 
 
-async def illness(front: Front, path: str, query: str) -> str:
+async def illness(proxy: Proxy, path: str, query: str) -> str:
     """Returns the reason, or an empty string if all is well."""
     if path.startswith("/livez") or path == "/readyz/non_learner":
         return ""
@@ -52,15 +52,15 @@ async def illness(front: Front, path: str, query: str) -> str:
         harmful = {AlarmType.CORRUPT} if "data_corruption" in checks else set()
     try:
         async with asyncio.timeout(HEALTH_SECONDS):
-            await front.client.lowlevel.ask(
+            await proxy.client.lowlevel.ask(
                 revision_call("local" if is_local else "linearizable"), HEALTH_SECONDS
             )
-            status = await front.client.status(timeout_seconds=HEALTH_SECONDS)
+            status = await proxy.client.status(timeout_seconds=HEALTH_SECONDS)
     except TimeoutError:
         return NO_LEADER[1]
     except assent.AssentError as error:
         return refusal_of(error).text
-    for alarm in alarms_of(front, status):
+    for alarm in alarms_of(proxy, status):
         if alarm.alarm in harmful and alarm.alarm.name not in excluded:
             return f"ALARM {alarm.alarm.name}"
     return ""

@@ -28,12 +28,12 @@ from kvstore.etcd.errors import (
     Refusal,
     refusal_of,
 )
-from kvstore.etcd.front import Front
 from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted
 from kvstore.etcd.http2.frames import ErrorCode
 from kvstore.etcd.http2.responses import MAX_TAKE_BYTES, envelope
 from kvstore.etcd.http2.rules import Headers as Http2Headers
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, Chunks, LongAnswer, Method
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server import grpc
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers
@@ -61,11 +61,11 @@ class Http2Protocol(Connection):
     """Serves one client until either side closes the connection."""
 
     def __init__(
-        self, others: set[Connection], front: Front, methods: Mapping[str, Method], gateway: Gateway
+        self, others: set[Connection], proxy: Proxy, methods: Mapping[str, Method], gateway: Gateway
     ) -> None:
         super().__init__(others)
-        self._front = front
-        self._traffic = front.traffic
+        self._proxy = proxy
+        self._traffic = proxy.traffic
         self._methods = methods
         self._gateway = gateway
         self._loop = asyncio.get_running_loop()
@@ -305,14 +305,14 @@ class Http2Protocol(Connection):
         call.data = data
         self._note_caller(call.caller)
         try:
-            answer = self._quick_call(call, data) or self._front.begin(
+            answer = self._quick_call(call, data) or self._proxy.begin(
                 call.method, call.decoded(), call.caller
             )
             if isinstance(answer, Call):
                 answer.token = stream_id, call
-                share, seconds = self._front.turns.of(call.caller), call.caller.wait_seconds
+                share, seconds = self._proxy.turns.of(call.caller), call.caller.wait_seconds
                 if answer.kind == STALE_READ:
-                    self._front.own_writes.submit(share, answer, self._on_call_end, seconds)
+                    self._proxy.own_writes.submit(share, answer, self._on_call_end, seconds)
                 else:
                     share.submit(answer, self._on_call_end, seconds)
                 return
@@ -326,8 +326,8 @@ class Http2Protocol(Connection):
         path = quick.BY_PATH.get(call.method.path)
         if path is None or not data.startswith(grpc.frame_head(max(len(data) - grpc.HEAD_BYTES, 0))):
             return None
-        answer = path(self._front, data[grpc.HEAD_BYTES :])
-        return answer if answer is not None and self._front.lets_pass(call.caller) else None
+        answer = path(self._proxy, data[grpc.HEAD_BYTES :])
+        return answer if answer is not None and self._proxy.lets_pass(call.caller) else None
 
     def _await(self, stream_id: int, call: _Unary, answer: Awaitable[Any]) -> None:
         self._work[stream_id] = answering = asyncio.ensure_future(answer)
@@ -336,7 +336,7 @@ class Http2Protocol(Connection):
     def _on_call_end(self, ended: Call) -> None:
         stream_id, call = ended.token
         if isinstance(ended.error, TooLarge) and call.method.in_pieces and self._is_awaited(stream_id):
-            self._await(stream_id, call, call.method.in_pieces(self._front, call.decoded(), call.caller))
+            self._await(stream_id, call, call.method.in_pieces(self._proxy, call.decoded(), call.caller))
         else:
             self._answer(stream_id, call, ended.value, ended.error)
 
@@ -365,7 +365,7 @@ class Http2Protocol(Connection):
             self._respond(stream_id, message)
         elif isinstance(error, Overloaded) and method.is_one_step and self._may_repeat(stream_id, call):
             self._await(
-                stream_id, call, self._front.answer_when_possible(method, call.decoded(), call.caller)
+                stream_id, call, self._proxy.answer_when_possible(method, call.decoded(), call.caller)
             )
             return
         else:
@@ -488,7 +488,7 @@ class Http2Protocol(Connection):
         with self._traffic.call(method.path) as outcome:
             try:
                 async with asyncio.timeout(caller.timeout_seconds) as timeout:
-                    await self._front.converse(method, messages(), send, caller)
+                    await self._proxy.converse(method, messages(), send, caller)
             except Exception as error:
                 refusal = _refusal(method.path, error)
                 if timeout.expired():

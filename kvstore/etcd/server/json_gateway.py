@@ -17,11 +17,11 @@ from typing import Any, Final
 
 from kvstore.client import Overloaded
 from kvstore.etcd.errors import OK, RESOURCE_EXHAUSTED, UNFINISHED, UNKNOWN, Refusal, refusal_of
-from kvstore.etcd.front import CLUSTER_VERSION, VERSION, Front
 from kvstore.etcd.method import Caller, LongAnswer, Method
 from kvstore.etcd.proto.codec import MAX_MESSAGES, Malformed, decode
 from kvstore.etcd.proto.fields import Message
 from kvstore.etcd.proto.json_mapping import Rounded, Unfinished, first_value, from_json, to_json
+from kvstore.etcd.proxy import CLUSTER_VERSION, VERSION, Proxy
 from kvstore.etcd.server import health, metrics
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.grpc import timeout_seconds
@@ -86,8 +86,8 @@ class Exchange(ABC):
 class Gateway:
     """Answers the requests of any number of connections."""
 
-    def __init__(self, front: Front, methods: Mapping[str, Method]) -> None:
-        self._front = front
+    def __init__(self, proxy: Proxy, methods: Mapping[str, Method]) -> None:
+        self._proxy = proxy
         self._methods = methods
 
     async def answer(self, exchange: Exchange) -> None:
@@ -107,7 +107,7 @@ class Gateway:
         elif exchange.verb != "POST":
             await exchange.respond(HTTPStatus.METHOD_NOT_ALLOWED, b"Method Not Allowed\n", _TEXT)
         else:
-            with self._front.traffic.call(method.path) as outcome:
+            with self._proxy.traffic.call(method.path) as outcome:
                 outcome.code = await (self._converse if method.converse else self._call)(exchange, method)
 
     async def _call(self, exchange: Exchange, method: Method) -> int:
@@ -136,7 +136,7 @@ class Gateway:
             try:
                 async for piece in _pieces(method.response, parts):
                     await exchange.send(piece)
-                    await self._front.turns.give_way()
+                    await self._proxy.turns.give_way()
             except Exception as error:  # the rest could not be read
                 refusal = refusal_of(error)
                 await exchange.send(last_line(refusal))
@@ -145,11 +145,11 @@ class Gateway:
 
     async def _answer(self, method: Method, request: Any, caller: Caller) -> Any:
         try:
-            return await self._front.answer(method, request, caller)
+            return await self._proxy.answer(method, request, caller)
         except Overloaded:
             if not method.is_one_step:
                 raise
-            return await self._front.answer_when_possible(method, request, caller)
+            return await self._proxy.answer_when_possible(method, request, caller)
 
     async def _converse(self, exchange: Exchange, method: Method) -> int:
         """Answers a streaming call with one line for each message. Returns the gRPC status code."""
@@ -165,7 +165,7 @@ class Gateway:
         exchange.is_stream = True
         messages = _Messages(exchange, method.request).each()
         try:
-            await self._front.converse(method, messages, send, _caller(exchange))
+            await self._proxy.converse(method, messages, send, _caller(exchange))
         except Exception as error:
             refusal = refusal_of(error)
             if has_begun:
@@ -184,11 +184,11 @@ class Gateway:
         elif path == "/version":
             await exchange.respond(HTTPStatus.OK, _dump(_VERSIONS), _JSON)
         elif path == "/metrics":
-            measured = (await metrics.text_of(self._front)).encode()
+            measured = (await metrics.text_of(self._proxy)).encode()
             await exchange.respond(HTTPStatus.OK, measured, ("Content-Type", metrics.CONTENT_TYPE))
         else:
             query = exchange.path.partition("?")[2]
-            reason = await health.illness(self._front, path, query)
+            reason = await health.illness(self._proxy, path, query)
             status = HTTPStatus.SERVICE_UNAVAILABLE if reason else HTTPStatus.OK
             if path == "/health":
                 answer = _dump({"health": "false" if reason else "true", "reason": reason})

@@ -1,6 +1,6 @@
 """Answers `/metrics` with etcd's names, so that dashboards and alerts made for etcd keep working.
 
-The figures are those of the node beside this front, and calls as this front counts them. What only etcd has,
+The figures are those of the node beside this proxy, and calls as this proxy counts them. What only etcd has,
 such as the commits of its file, is left out. `assent http` has Assent's own names.
 """
 
@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 from kvstore import client as assent
 from kvstore.etcd.counters import RECEIVED_BYTES, SENT_BYTES, WATCHES
 from kvstore.etcd.errors import OK
-from kvstore.etcd.front import CLUSTER_VERSION, LEARNERS, VERSION, Front
 from kvstore.etcd.method import Caller
+from kvstore.etcd.proxy import CLUSTER_VERSION, LEARNERS, VERSION, Proxy
 from kvstore.etcd.services.maintenance import own_status
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
@@ -71,25 +71,25 @@ Sample = tuple[str, Labels, object]
 """The suffix of the series name, the labels, and the value."""
 
 
-async def text_of(front: Front) -> str:
-    """Returns the page. If the node is silent, it reports no leader and only the front's own figures."""
+async def text_of(proxy: Proxy) -> str:
+    """Returns the page. If the node is silent, it reports no leader and only the proxy's own figures."""
     measured: Mapping[str, Any] = {"raft_has_leader": 0}
     lines: list[str] = []
     try:
-        status = await own_status(front, Caller(timeout_seconds=NODE_SECONDS))
-        if status.node == front.node or not front.is_beside_node:  # alerts must see that its node is silent
+        status = await own_status(proxy, Caller(timeout_seconds=NODE_SECONDS))
+        if status.node == proxy.node or not proxy.is_beside_node:  # alerts must see that its node is silent
             endpoint = status.way_to(status.node, status.client_endpoint)
-            measured = await front.client.metrics(endpoint, timeout_seconds=NODE_SECONDS)
+            measured = await proxy.client.metrics(endpoint, timeout_seconds=NODE_SECONDS)
             lines += _family("etcd_server_is_learner", "gauge", [("", {}, int(status.member in LEARNERS))])
     except assent.AssentError:
         pass  # a node of version 0.1.0 has no metrics
-    if front.contact.is_lost:
+    if proxy.contact.is_lost:
         measured = {**measured, "raft_has_leader": 0}
     for row in _ROWS:
         if row.source in measured:
             lines += _family(row.name, row.kind, _samples(row, measured[row.source]))
     lines += _special(measured)
-    lines += _about_calls(front)
+    lines += _about_calls(proxy)
     return "\n".join(lines) + "\n"
 
 
@@ -118,8 +118,8 @@ def _special(measured: Mapping[str, Any]) -> Iterator[str]:
         yield from _family("etcd_server_proposals_failed_total", "counter", [("", {}, failed)])
 
 
-def _about_calls(front: Front) -> Iterator[str]:
-    traffic = front.traffic
+def _about_calls(proxy: Proxy) -> Iterator[str]:
+    traffic = proxy.traffic
     # Dashboards subtract the streams that have ended from those that have begun, and need both series.
     streams = [path for path, method in BY_PATH.items() if method.converse is not None]
     begun = dict.fromkeys(streams, 0) | dict(traffic.started)

@@ -15,7 +15,7 @@ from contextvars import copy_context
 from time import monotonic
 from typing import Final
 
-from kvstore.etcd.front import Front
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server.connection import Connection, address_text
 from kvstore.etcd.server.http1 import Http1Protocol
 from kvstore.etcd.server.http2 import Http2Protocol
@@ -42,18 +42,18 @@ _EVERY_ADDRESS: Final = ("0.0.0.0", "::")  # wildcards: a server listens there, 
 
 
 class Server:
-    """Serves any number of clients through one front."""
+    """Serves any number of clients through one proxy."""
 
     def __init__(
         self,
-        front: Front,
+        proxy: Proxy,
         listener: socket.socket,
         certificate: Certificate | None = None,
         most_connections: int = MOST_CONNECTIONS,
     ) -> None:
         """The socket is bound, and begins to listen in start()."""
-        self.front = front
-        self.gateway = Gateway(front, table.BY_GATEWAY_PATH)
+        self.proxy = proxy
+        self.gateway = Gateway(proxy, table.BY_GATEWAY_PATH)
         self.connections: set[Connection] = set()  # including those still in the TLS handshake
         self._shaking_hands: set[asyncio.Task[object]] = set()
         self._most_connections = most_connections
@@ -85,7 +85,7 @@ class Server:
             host, port, *_ = self._listener.getsockname()
             raise AddressUnusable(explain(host, port, error)) from None
         self._listener.setblocking(False)
-        self.front.unread.readers = self.connections
+        self.proxy.unread.readers = self.connections
         self._await_connections()
         if self._certificate is not None:
             self._renewing = asyncio.create_task(self._renew(self._certificate))
@@ -201,7 +201,7 @@ class FirstBytes(Connection):
         server = self._server
         protocol: Connection
         if self._data.startswith(_HTTP_2):
-            protocol = Http2Protocol(server.connections, server.front, table.BY_PATH, server.gateway)
+            protocol = Http2Protocol(server.connections, server.proxy, table.BY_PATH, server.gateway)
         else:
             protocol = Http1Protocol(server.connections, server.gateway)
         self.connection_lost(None)

@@ -15,11 +15,11 @@ from kvstore import client as assent
 from kvstore.client import Right, User
 from kvstore.client.aio.rehashing import with_new_hash
 from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NO_NAME, WRONG_PASSWORD, Refusal
-from kvstore.etcd.front import Front
 from kvstore.etcd.identity import FRESH_SECONDS
 from kvstore.etcd.method import Answer, Caller, Method
 from kvstore.etcd.proto import admin as messages
 from kvstore.etcd.proto.admin import Permission, PermissionType
+from kvstore.etcd.proxy import Proxy
 from kvstore.process.passwords import BcryptMissing, hashed, is_from_etcd, rehashed
 from kvstore.protocol.users import ROLE, ROOT
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
@@ -58,65 +58,65 @@ async def _unless(error: type[Exception], refusal: tuple[int, str], call: Awaita
 
 
 async def status(
-    front: Front, request: messages.AuthStatusRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthStatusRequest, caller: Caller
 ) -> messages.AuthStatusResponse:
-    await front.logins.learn(ROOT)
+    await proxy.logins.learn(ROOT)
     return messages.AuthStatusResponse(
-        header=front.header(), enabled=front.logins.must_log_in, authRevision=max(front.logins.revision, 1)
+        header=proxy.header(), enabled=proxy.logins.must_log_in, authRevision=max(proxy.logins.revision, 1)
     )
 
 
 async def enable(
-    front: Front, request: messages.AuthEnableRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthEnableRequest, caller: Caller
 ) -> messages.AuthEnableResponse:
-    """Answers only after all fronts have stopped serving clients that are not logged in."""
-    root = await front.logins.learn(ROOT)
+    """Answers only after all proxies have stopped serving clients that are not logged in."""
+    root = await proxy.logins.learn(ROOT)
     if root is None:
         raise Refusal(*NO_ROOT)
     if ROOT not in _roles_of(root):
         raise Refusal(*NOT_ROOT)
-    await front.client_of(caller).users.require_login()
+    await proxy.client_of(caller).users.require_login()
     await asyncio.sleep(FRESH_SECONDS)
-    await front.logins.learn(ROOT)
-    return messages.AuthEnableResponse(header=front.header())
+    await proxy.logins.learn(ROOT)
+    return messages.AuthEnableResponse(header=proxy.header())
 
 
 async def disable(
-    front: Front, request: messages.AuthDisableRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthDisableRequest, caller: Caller
 ) -> messages.AuthDisableResponse:
-    await front.client_of(caller).users.require_login(required=False)
-    await front.logins.learn(ROOT)
-    return messages.AuthDisableResponse(header=front.header())
+    await proxy.client_of(caller).users.require_login(required=False)
+    await proxy.logins.learn(ROOT)
+    return messages.AuthDisableResponse(header=proxy.header())
 
 
 async def authenticate(
-    front: Front, request: messages.AuthenticateRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthenticateRequest, caller: Caller
 ) -> messages.AuthenticateResponse:
-    if front.logins.needs_login is False:
+    if proxy.logins.needs_login is False:
         raise Refusal(*NOT_ENABLED)
-    user = await front.logins.learn(request.name) if request.name else None
-    if not front.logins.must_log_in:
+    user = await proxy.logins.learn(request.name) if request.name else None
+    if not proxy.logins.must_log_in:
         raise Refusal(*NOT_ENABLED)
     password_hash = b"" if user is None else user.password
-    on_wrong = partial(front.logins.note_wrong_password, request.name, caller)
+    on_wrong = partial(proxy.logins.note_wrong_password, request.name, caller)
     try:
-        is_right = await front.password_checks.is_right(
+        is_right = await proxy.password_checks.is_right(
             request.name, request.password, password_hash, on_wrong
         )
     except BcryptMissing as missing:
         raise Refusal(FAILED_PRECONDITION, f"etcdserver: {missing}") from None
     if is_right and user is not None and is_from_etcd(password_hash):
-        user = await front.password_checks.once(user, partial(_rehash, front, user, request.password))
+        user = await proxy.password_checks.once(user, partial(_rehash, proxy, user, request.password))
     if not is_right or user is None:
         raise Refusal(*WRONG_PASSWORD)
-    return messages.AuthenticateResponse(header=front.header(), token=front.logins.token_for(user))
+    return messages.AuthenticateResponse(header=proxy.header(), token=proxy.logins.token_for(user))
 
 
-async def _rehash(front: Front, user: User, password: str) -> User | None:
-    """Tokens are signed with the stored hash, so the front must know the new one before it issues any."""
-    new_hash = await front.passwords.run(rehashed, password, user.password)
-    changed = await with_new_hash(front.client, user, new_hash)
-    await front.logins.learn(user.name)
+async def _rehash(proxy: Proxy, user: User, password: str) -> User | None:
+    """Tokens are signed with the stored hash, so the proxy must know the new one before it issues any."""
+    new_hash = await proxy.passwords.run(rehashed, password, user.password)
+    changed = await with_new_hash(proxy.client, user, new_hash)
+    await proxy.logins.learn(user.name)
     return changed
 
 
@@ -138,7 +138,7 @@ def _roles_of(user: User) -> list[str]:
 
 
 async def user_add(
-    front: Front, request: messages.AuthUserAddRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserAddRequest, caller: Caller
 ) -> messages.AuthUserAddResponse:
     """A user with an empty password has none, and so cannot log in with it."""
     if not request.name:
@@ -147,82 +147,82 @@ async def user_add(
         raise Refusal(INVALID_ARGUMENT, f"etcdserver: the name of a user cannot begin with {ROLE!r}")
     if request.hashedPassword and not request.password:
         raise Refusal(*HASH_GIVEN)
-    users = front.client_of(caller).users
+    users = proxy.client_of(caller).users
     has_password = request.password and not (request.options and request.options.no_password)
-    password_hash = await front.passwords.run(hashed, request.password) if has_password else b""
+    password_hash = await proxy.passwords.run(hashed, request.password) if has_password else b""
     await _unless(assent.UserExists, USER_EXISTS, users.add(request.name))
     if password_hash:
         await users.set_password(request.name, password_hash)
-    await front.logins.learn(request.name)
-    return messages.AuthUserAddResponse(header=front.header())
+    await proxy.logins.learn(request.name)
+    return messages.AuthUserAddResponse(header=proxy.header())
 
 
 async def user_get(
-    front: Front, request: messages.AuthUserGetRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserGetRequest, caller: Caller
 ) -> messages.AuthUserGetResponse:
-    asked = front.client_of(caller).users.show(_known(request.name))
+    asked = proxy.client_of(caller).users.show(_known(request.name))
     user = await _unless(assent.UserNotFound, USER_NOT_FOUND, asked)
-    return messages.AuthUserGetResponse(header=front.header(), roles=_roles_of(user))
+    return messages.AuthUserGetResponse(header=proxy.header(), roles=_roles_of(user))
 
 
 async def user_list(
-    front: Front, request: messages.AuthUserListRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserListRequest, caller: Caller
 ) -> messages.AuthUserListResponse:
-    names = [user.name for user in (await front.client_of(caller).users.list()).users]
+    names = [user.name for user in (await proxy.client_of(caller).users.list()).users]
     found = sorted(name for name in names if not name.startswith(ROLE))
-    return messages.AuthUserListResponse(header=front.header(), users=found)
+    return messages.AuthUserListResponse(header=proxy.header(), users=found)
 
 
 async def user_delete(
-    front: Front, request: messages.AuthUserDeleteRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserDeleteRequest, caller: Caller
 ) -> messages.AuthUserDeleteResponse:
-    if front.logins.must_log_in and request.name == ROOT:
+    if proxy.logins.must_log_in and request.name == ROOT:
         raise Refusal(*INVALID_CHANGE)
-    removal = front.client_of(caller).users.remove(_known(request.name))
+    removal = proxy.client_of(caller).users.remove(_known(request.name))
     await _unless(assent.UserNotFound, USER_NOT_FOUND, removal)
-    await front.logins.learn(request.name)
-    return messages.AuthUserDeleteResponse(header=front.header())
+    await proxy.logins.learn(request.name)
+    return messages.AuthUserDeleteResponse(header=proxy.header())
 
 
 async def user_change_password(
-    front: Front, request: messages.AuthUserChangePasswordRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserChangePasswordRequest, caller: Caller
 ) -> messages.AuthUserChangePasswordResponse:
     """Also invalidates all tokens of the user."""
     name = _known(request.name)
     if request.hashedPassword and not request.password:
         raise Refusal(*HASH_GIVEN)
-    password_hash = await front.passwords.run(hashed, request.password) if request.password else b""
-    change = front.client_of(caller).users.set_password(name, password_hash)
+    password_hash = await proxy.passwords.run(hashed, request.password) if request.password else b""
+    change = proxy.client_of(caller).users.set_password(name, password_hash)
     await _unless(assent.UserNotFound, USER_NOT_FOUND, change)
-    await front.logins.learn(name)
-    return messages.AuthUserChangePasswordResponse(header=front.header())
+    await proxy.logins.learn(name)
+    return messages.AuthUserChangePasswordResponse(header=proxy.header())
 
 
 async def user_grant_role(
-    front: Front, request: messages.AuthUserGrantRoleRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserGrantRoleRequest, caller: Caller
 ) -> messages.AuthUserGrantRoleResponse:
-    users, name = front.client_of(caller).users, _known(request.user)
+    users, name = proxy.client_of(caller).users, _known(request.user)
     if request.role == ROOT:
         await _unless(assent.UserNotFound, USER_NOT_FOUND, users.grant(name, admin=True))
     else:
         await _unless(assent.UserNotFound, USER_NOT_FOUND, users.show(name))
         await _unless(assent.UserNotFound, ROLE_NOT_FOUND, users.include(name, ROLE + request.role))
-    return messages.AuthUserGrantRoleResponse(header=front.header())
+    return messages.AuthUserGrantRoleResponse(header=proxy.header())
 
 
 async def user_revoke_role(
-    front: Front, request: messages.AuthUserRevokeRoleRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthUserRevokeRoleRequest, caller: Caller
 ) -> messages.AuthUserRevokeRoleResponse:
-    if front.logins.must_log_in and request.name == request.role == ROOT:
+    if proxy.logins.must_log_in and request.name == request.role == ROOT:
         raise Refusal(*INVALID_CHANGE)
-    users, name = front.client_of(caller).users, _known(request.name)
+    users, name = proxy.client_of(caller).users, _known(request.name)
     change = users.exclude(name, ROLE + request.role)
     has_changed = (await _unless(assent.UserNotFound, USER_NOT_FOUND, change)).changed
     if request.role == ROOT:
         has_changed |= (await users.revoke(name, admin=True)).changed
     if not has_changed:
         raise Refusal(*ROLE_NOT_GRANTED)
-    return messages.AuthUserRevokeRoleResponse(header=front.header())
+    return messages.AuthUserRevokeRoleResponse(header=proxy.header())
 
 
 # ---------------------------------------------------------------- roles
@@ -242,24 +242,24 @@ def _permissions(right: Right) -> Iterator[Permission]:
 
 
 async def role_add(
-    front: Front, request: messages.AuthRoleAddRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleAddRequest, caller: Caller
 ) -> messages.AuthRoleAddResponse:
     if not request.name:
         raise Refusal(*NO_ROLE_NAME)
-    addition = front.client_of(caller).users.add(ROLE + request.name, admin=request.name == ROOT)
+    addition = proxy.client_of(caller).users.add(ROLE + request.name, admin=request.name == ROOT)
     await _unless(assent.UserExists, ROLE_EXISTS, addition)
-    return messages.AuthRoleAddResponse(header=front.header())
+    return messages.AuthRoleAddResponse(header=proxy.header())
 
 
 async def role_get(
-    front: Front, request: messages.AuthRoleGetRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleGetRequest, caller: Caller
 ) -> messages.AuthRoleGetResponse:
     """A user may also see the permissions of its own roles."""
-    client = front.client_of(caller)
+    client = proxy.client_of(caller)
     if caller.user_name:
-        user = await front.logins.learn(caller.user_name)
+        user = await proxy.logins.learn(caller.user_name)
         if user is not None and request.role in _roles_of(user):
-            client = front.client
+            client = proxy.client
     asked = client.users.show(ROLE + request.role)
     role = await _unless(assent.UserNotFound, ROLE_NOT_FOUND, asked)
     if request.role == ROOT:
@@ -267,34 +267,34 @@ async def role_get(
     else:
         found = [permission for right in role.rights for permission in _permissions(right)]
         found.sort(key=lambda permission: permission.key)
-    return messages.AuthRoleGetResponse(header=front.header(), perm=found)
+    return messages.AuthRoleGetResponse(header=proxy.header(), perm=found)
 
 
 async def role_list(
-    front: Front, request: messages.AuthRoleListRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleListRequest, caller: Caller
 ) -> messages.AuthRoleListResponse:
-    names = [user.name for user in (await front.client_of(caller).users.list()).users]
+    names = [user.name for user in (await proxy.client_of(caller).users.list()).users]
     found = sorted(name.removeprefix(ROLE) for name in names if name.startswith(ROLE))
-    return messages.AuthRoleListResponse(header=front.header(), roles=found)
+    return messages.AuthRoleListResponse(header=proxy.header(), roles=found)
 
 
 async def role_delete(
-    front: Front, request: messages.AuthRoleDeleteRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleDeleteRequest, caller: Caller
 ) -> messages.AuthRoleDeleteResponse:
-    if front.logins.must_log_in and request.role == ROOT:
+    if proxy.logins.must_log_in and request.role == ROOT:
         raise Refusal(*INVALID_CHANGE)
-    removal = front.client_of(caller).users.remove(ROLE + request.role)
+    removal = proxy.client_of(caller).users.remove(ROLE + request.role)
     await _unless(assent.UserNotFound, ROLE_NOT_FOUND, removal)
-    return messages.AuthRoleDeleteResponse(header=front.header())
+    return messages.AuthRoleDeleteResponse(header=proxy.header())
 
 
 async def role_grant_permission(
-    front: Front, request: messages.AuthRoleGrantPermissionRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleGrantPermissionRequest, caller: Caller
 ) -> messages.AuthRoleGrantPermissionResponse:
     """Replaces what the role may do with exactly this range."""
     if request.perm is None:
         raise Refusal(*NO_PERMISSION)
-    users, name = front.client_of(caller).users, ROLE + request.name
+    users, name = proxy.client_of(caller).users, ROLE + request.name
     place = KEY_RANGE, request.perm.key or b"\0", request.perm.range_end
     allows = _ALLOWS.get(request.perm.permType)
     if allows is None:
@@ -305,17 +305,17 @@ async def role_grant_permission(
     await _unless(assent.UserNotFound, ROLE_NOT_FOUND, granting)
     if allows != _BOTH:
         await users.revoke(name, rights=[Right(_BOTH & ~allows, *place)])
-    return messages.AuthRoleGrantPermissionResponse(header=front.header())
+    return messages.AuthRoleGrantPermissionResponse(header=proxy.header())
 
 
 async def role_revoke_permission(
-    front: Front, request: messages.AuthRoleRevokePermissionRequest, caller: Caller
+    proxy: Proxy, request: messages.AuthRoleRevokePermissionRequest, caller: Caller
 ) -> messages.AuthRoleRevokePermissionResponse:
     right = Right(_BOTH, KEY_RANGE, request.key or b"\0", request.range_end)
-    revoking = front.client_of(caller).users.revoke(ROLE + request.role, rights=[right])
+    revoking = proxy.client_of(caller).users.revoke(ROLE + request.role, rights=[right])
     if not (await _unless(assent.UserNotFound, ROLE_NOT_FOUND, revoking)).changed:
         raise Refusal(*NOT_GRANTED)
-    return messages.AuthRoleRevokePermissionResponse(header=front.header())
+    return messages.AuthRoleRevokePermissionResponse(header=proxy.header())
 
 
 def _method(name: str, gateway_name: str, answer: Answer, *, is_open: bool = False) -> Method:

@@ -1,6 +1,6 @@
-"""The service Cluster: the members, by numbers, and where clients reach the front of each.
+"""The service Cluster: the members, by numbers, and where clients reach the proxy of each.
 
-Each node reports the address of its own front, so a member list needs an answer from every node. While a node
+Each node reports the address of its own proxy, so a member list needs an answer from every node. While a node
 is silent, its last answer is used.
 
 Assent adds a member by name and peer endpoint, etcd by a URL alone. So the URL may include the name, as in
@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 from kvstore import client as assent
 from kvstore.client import Membership, NodeStatus
 from kvstore.etcd.errors import FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, Refusal
-from kvstore.etcd.front import LEARNERS, Front, client_endpoints, member_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.admin import (
     Member,
@@ -33,6 +32,7 @@ from kvstore.etcd.proto.admin import (
     MemberUpdateResponse,
 )
 from kvstore.etcd.proto.messages import ResponseHeader
+from kvstore.etcd.proxy import LEARNERS, Proxy, client_endpoints, member_number
 
 # How long to wait for a new voter to catch up. Then the client is answered, and the member is promoted later.
 VOTE_SECONDS: Final = 1.0
@@ -47,37 +47,37 @@ _REFUSED: Final = {
 }
 
 
-async def member_list(front: Front, request: MemberListRequest, caller: Caller) -> MemberListResponse:
+async def member_list(proxy: Proxy, request: MemberListRequest, caller: Caller) -> MemberListResponse:
     if request.linearizable:
-        members = (await front.client.cluster.members(timeout_seconds=caller.wait_seconds)).members
+        members = (await proxy.client.cluster.members(timeout_seconds=caller.wait_seconds)).members
     else:
-        members = await _members_as_known(front, caller)
-    return MemberListResponse(header=_header(front), members=await _described(front, members))
+        members = await _members_as_known(proxy, caller)
+    return MemberListResponse(header=_header(proxy), members=await _described(proxy, members))
 
 
-async def member_add(front: Front, request: MemberAddRequest, caller: Caller) -> MemberAddResponse:
+async def member_add(proxy: Proxy, request: MemberAddRequest, caller: Caller) -> MemberAddResponse:
     """Answers as soon as the node is a member. Unless it is a learner, it gets its vote automatically."""
     place = _place(request.peerURLs)
-    cluster = front.client_of(caller).cluster
+    cluster = proxy.client_of(caller).cluster
     members = (await cluster.members(timeout_seconds=caller.wait_seconds)).members
     if any(member.peer_endpoint == place.endpoint for member in members):
         raise Refusal(*_URL_EXISTS)
-    name = place.name or await _waiting_at(front, members, place)
+    name = place.name or await _waiting_at(proxy, members, place)
     adding = cluster.add_member(name, place.endpoint, learner=request.isLearner, timeout_seconds=VOTE_SECONDS)
     try:
-        found = await _changed(front, adding)
+        found = await _changed(proxy, adding)
     except assent.ChangeUnfinished:
         members = (await cluster.members(timeout_seconds=caller.wait_seconds)).members
-        found = await _described(front, members)
+        found = await _described(proxy, members)
     added = next(member for member in found if member.name == name)
-    return MemberAddResponse(header=_header(front), member=added, members=found)
+    return MemberAddResponse(header=_header(proxy), member=added, members=found)
 
 
-async def _waiting_at(front: Front, members: Iterable[assent.Member], place: _Place) -> str:
+async def _waiting_at(proxy: Proxy, members: Iterable[assent.Member], place: _Place) -> str:
     """Returns the name of the node waiting at `place` to be added. Raises Refusal if no member knows one."""
-    await asyncio.gather(*(front.ask_node(member.name, member.client_endpoint) for member in members))
+    await asyncio.gather(*(proxy.ask_node(member.name, member.client_endpoint) for member in members))
     for member in members:
-        status = front.statuses.get(member.name)
+        status = proxy.statuses.get(member.name)
         for name, endpoint in (status.waiting if status is not None else {}).items():
             if endpoint == place.endpoint:
                 return name
@@ -85,32 +85,32 @@ async def _waiting_at(front: Front, members: Iterable[assent.Member], place: _Pl
     raise Refusal(FAILED_PRECONDITION, f"etcdserver: {text}")
 
 
-async def member_remove(front: Front, request: MemberRemoveRequest, caller: Caller) -> MemberRemoveResponse:
-    member = await _member(front, request.ID, caller)
-    change = front.client_of(caller).cluster.remove_member(member.name, timeout_seconds=caller.wait_seconds)
-    return MemberRemoveResponse(header=_header(front), members=await _changed(front, change))
+async def member_remove(proxy: Proxy, request: MemberRemoveRequest, caller: Caller) -> MemberRemoveResponse:
+    member = await _member(proxy, request.ID, caller)
+    change = proxy.client_of(caller).cluster.remove_member(member.name, timeout_seconds=caller.wait_seconds)
+    return MemberRemoveResponse(header=_header(proxy), members=await _changed(proxy, change))
 
 
-async def member_update(front: Front, request: MemberUpdateRequest, caller: Caller) -> MemberUpdateResponse:
-    member = await _member(front, request.ID, caller)
+async def member_update(proxy: Proxy, request: MemberUpdateRequest, caller: Caller) -> MemberUpdateResponse:
+    member = await _member(proxy, request.ID, caller)
     place = _place(request.peerURLs)
     try:
-        change = front.client_of(caller).cluster.update_member(
+        change = proxy.client_of(caller).cluster.update_member(
             member.name, place.endpoint, timeout_seconds=caller.wait_seconds
         )
     except assent.BadRequest:
         raise Refusal(*_BAD_URLS) from None
-    return MemberUpdateResponse(header=_header(front), members=await _changed(front, change))
+    return MemberUpdateResponse(header=_header(proxy), members=await _changed(proxy, change))
 
 
 async def member_promote(
-    front: Front, request: MemberPromoteRequest, caller: Caller
+    proxy: Proxy, request: MemberPromoteRequest, caller: Caller
 ) -> MemberPromoteResponse:
-    member = await _member(front, request.ID, caller)
+    member = await _member(proxy, request.ID, caller)
     if member.role not in LEARNERS:
         raise Refusal(FAILED_PRECONDITION, "etcdserver: can only promote a learner member")
-    change = front.client_of(caller).cluster.promote_member(member.name, timeout_seconds=caller.wait_seconds)
-    return MemberPromoteResponse(header=_header(front), members=await _changed(front, change))
+    change = proxy.client_of(caller).cluster.promote_member(member.name, timeout_seconds=caller.wait_seconds)
+    return MemberPromoteResponse(header=_header(proxy), members=await _changed(proxy, change))
 
 
 class _Place(NamedTuple):
@@ -136,51 +136,51 @@ def _place(urls: list[str]) -> _Place:
     raise Refusal(*_BAD_URLS)
 
 
-def _header(front: Front) -> ResponseHeader:
+def _header(proxy: Proxy) -> ResponseHeader:
     """Returns a header without a revision, as etcd does for these calls."""
-    header = front.header()
+    header = proxy.header()
     del header.revision
     return header
 
 
-async def _member(front: Front, number: int, caller: Caller) -> assent.Member:
-    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
+async def _member(proxy: Proxy, number: int, caller: Caller) -> assent.Member:
+    membership = await proxy.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
     for member in membership.members:
         if member_number(member.name) == number:
             return member
     raise Refusal(NOT_FOUND, "etcdserver: member not found")
 
 
-async def _changed(front: Front, change: Awaitable[Membership]) -> list[Member]:
+async def _changed(proxy: Proxy, change: Awaitable[Membership]) -> list[Member]:
     """Waits until the change is done, and returns the members after it."""
     try:
         membership = await change
     except assent.ChangeRefused as error:
         raise Refusal(FAILED_PRECONDITION, _REFUSED.get(error.reason, f"etcdserver: {error}")) from None
-    return await _described(front, membership.members)
+    return await _described(proxy, membership.members)
 
 
 # ---------------------------------------------------------------- what the nodes report
 
 
-async def _members_as_known(front: Front, caller: Caller) -> list[assent.Member]:
+async def _members_as_known(proxy: Proxy, caller: Caller) -> list[assent.Member]:
     """Returns the members as any one node knows them, so no leader is needed."""
-    status = await front.client.status(timeout_seconds=caller.wait_seconds)
+    status = await proxy.client.status(timeout_seconds=caller.wait_seconds)
     clients = client_endpoints(status)
     return [assent.Member(name, role, "", clients[name]) for name, role in status.members.items()]
 
 
-async def _described(front: Front, members: Iterable[assent.Member]) -> list[Member]:
+async def _described(proxy: Proxy, members: Iterable[assent.Member]) -> list[Member]:
     """Returns the members as etcd messages, completed with the status that each node reports."""
     found = list(members)
-    await asyncio.gather(*(front.ask_node(member.name, member.client_endpoint) for member in found))
-    return sorted((_description(front, member) for member in found), key=lambda member: member.ID)
+    await asyncio.gather(*(proxy.ask_node(member.name, member.client_endpoint) for member in found))
+    return sorted((_description(proxy, member) for member in found), key=lambda member: member.ID)
 
 
-def _description(front: Front, member: assent.Member) -> Member:
-    status: NodeStatus | None = front.statuses.get(member.name)
+def _description(proxy: Proxy, member: assent.Member) -> Member:
+    status: NodeStatus | None = proxy.statuses.get(member.name)
     peer_endpoint = member.peer_endpoint or (status.peer_endpoint if status is not None else "")
-    url = (status.etcd if status is not None else "") or (front.url if member.name == front.node else "")
+    url = (status.etcd if status is not None else "") or (proxy.url if member.name == proxy.node else "")
     return Member(
         ID=member_number(member.name),
         name=member.name,
@@ -198,7 +198,7 @@ METHODS: Final = (
         MemberListRequest,
         MemberListResponse,
         member_list,
-        is_open=True,  # so that a client finds a front at which it can log in
+        is_open=True,  # so that a client finds a proxy at which it can log in
     ),
     Method(
         "/etcdserverpb.Cluster/MemberAdd",

@@ -11,9 +11,9 @@ from enum import IntEnum
 from typing import Final
 
 from kvstore.etcd.errors import NOT_FOUND, Refusal
-from kvstore.etcd.front import Front
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.fields import STRING, Message, field
+from kvstore.etcd.proxy import Proxy
 
 
 class ServingStatus(IntEnum):
@@ -31,14 +31,14 @@ class HealthCheckResponse(Message):
     status: ServingStatus = field(1, ServingStatus)
 
 
-async def check(front: Front, request: HealthCheckRequest, caller: Caller) -> HealthCheckResponse:
+async def check(proxy: Proxy, request: HealthCheckRequest, caller: Caller) -> HealthCheckResponse:
     if request.service:
         raise Refusal(NOT_FOUND, "unknown service")
     return HealthCheckResponse(status=ServingStatus.SERVING)
 
 
 async def watch(
-    front: Front,
+    proxy: Proxy,
     requests: AsyncIterator[HealthCheckRequest],
     send: Callable[[HealthCheckResponse], Awaitable[None]],
     caller: Caller,

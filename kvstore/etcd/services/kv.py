@@ -27,12 +27,6 @@ from kvstore.client.results import (
     decode_range,
 )
 from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, NO_MEMORY, TOO_LARGE, Refusal
-from kvstore.etcd.front import (
-    ASK_AGAIN_SECONDS,
-    OVERLOAD_SECONDS,
-    Front,
-    lease_number,
-)
 from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, LongAnswer, Method
 from kvstore.etcd.proto import messages
 from kvstore.etcd.proto.codec import varint
@@ -42,6 +36,12 @@ from kvstore.etcd.proto.messages import (
     RangeResponse,
     SortOrder,
     SortTarget,
+)
+from kvstore.etcd.proxy import (
+    ASK_AGAIN_SECONDS,
+    OVERLOAD_SECONDS,
+    Proxy,
+    lease_number,
 )
 from kvstore.etcd.services import repeated
 from kvstore.etcd.services.checks import check_key, check_put
@@ -68,57 +68,57 @@ Item = TypeVar("Item")
 
 
 def range_keys(
-    front: Front, request: RangeRequest, caller: Caller
+    proxy: Proxy, request: RangeRequest, caller: Caller
 ) -> Awaitable[bytes | list[bytes] | LongAnswer] | Call:
     if request.range_end and request.limit != 1:  # one record always fits into an answer
-        return _range_of_many(front, request, caller)
+        return _range_of_many(proxy, request, caller)
     if request.max_create_revision > 0 and request.range_end and request.sort_order == SortOrder.DESCEND:
-        return _who_is_before(front, request, caller)
+        return _who_is_before(proxy, request, caller)
     if request.__dict__.keys() <= _PLAIN_FIELDS:  # as most are
         call = kv.key_call(request.key, is_local=request.serializable)
     else:
         call = first_page(request)  # and the only one
     if request.range_end and caller.user and not request.serializable:  # as a contender for a lock reads
-        call.decode = partial(_noted_answer, front, caller.user, request, front.logins.revision)
+        call.decode = partial(_noted_answer, proxy, caller.user, request, proxy.logins.revision)
     else:
-        call.decode = partial(read_answer, front)
+        call.decode = partial(read_answer, proxy)
     return call
 
 
-async def _who_is_before(front: Front, request: RangeRequest, caller: Caller) -> bytes:
+async def _who_is_before(proxy: Proxy, request: RangeRequest, caller: Caller) -> bytes:
     """Answers a waiter of etcd's Go client, which takes the lock if no key is older than its own.
 
     It remembers the revision of its key. A restore or an import creates the whole queue anew, so that each
     waiter would find nobody before it. Such a waiter is told that its revision is compacted.
     """
-    users_revision = front.logins.revision
-    found: RangeResult = await front.ask(first_page(request), caller)
+    users_revision = proxy.logins.revision
+    found: RangeResult = await proxy.ask(first_page(request), caller)
     beyond = request.max_create_revision + LEAP_REVISIONS
     if not found.items and found.revision > beyond and request.sort_target == SortTarget.CREATE:
         span = kv.key_range(request.key, request.range_end)
         oldest = kv.range_call(span, _consistency(request), limit=1, keys_only=True, sort_by="create")
-        for item in (await front.ask(oldest, caller)).items:
+        for item in (await proxy.ask(oldest, caller)).items:
             if item.create_revision > beyond and queue_of(item.key, item.lease) is not None:
                 raise Refusal(*COMPACTED)
     if caller.user and not request.serializable:
-        front.readers.note(caller.user, request.key, request.range_end, users_revision)
-    return range_answer(front.encoded_header(found.revision), found)
+        proxy.readers.note(caller.user, request.key, request.range_end, users_revision)
+    return range_answer(proxy.encoded_header(found.revision), found)
 
 
 def _noted_answer(
-    front: Front, user: int, request: RangeRequest, users_revision: int, result: list[Any]
+    proxy: Proxy, user: int, request: RangeRequest, users_revision: int, result: list[Any]
 ) -> bytes:
-    front.readers.note(user, request.key, request.range_end, users_revision)
-    return read_answer(front, result)
+    proxy.readers.note(user, request.key, request.range_end, users_revision)
+    return read_answer(proxy, result)
 
 
-def read_answer(front: Front, result: list[Any]) -> bytes:
+def read_answer(proxy: Proxy, result: list[Any]) -> bytes:
     found = decode_range(result)
-    return range_answer(front.encoded_header(found.revision), found)
+    return range_answer(proxy.encoded_header(found.revision), found)
 
 
 async def _range_of_many(
-    front: Front, request: RangeRequest, caller: Caller
+    proxy: Proxy, request: RangeRequest, caller: Caller
 ) -> bytes | list[bytes] | LongAnswer:
     """Reads a range. Starts over if a page cannot be read at the revision of the first page, because that was
     compacted or the node lags behind."""
@@ -127,28 +127,28 @@ async def _range_of_many(
         attempts -= 1
         try:
             if request.sort_target:
-                found = await _read_sorted(front, request, caller)
-                return _response_in_parts(front, found, await _encode_in_turns(front, found.items))
-            return await repeated.read(front, request, caller) or await _read_by_key(front, request, caller)
+                found = await _read_sorted(proxy, request, caller)
+                return _response_in_parts(proxy, found, await _encode_in_turns(proxy, found.items))
+            return await repeated.read(proxy, request, caller) or await _read_by_key(proxy, request, caller)
         except (client.Compacted, client.FutureRevision):
             if not attempts:
                 raise
 
 
-async def _encode_in_turns(front: Front, items: list[client.KeyValue]) -> list[bytes]:
+async def _encode_in_turns(proxy: Proxy, items: list[client.KeyValue]) -> list[bytes]:
     """Encodes a list of any length while emptying it. Other calls pass between its pages."""
     pages = range(0, len(items), PAGE_RECORDS)
     parts: list[bytes] = []
     left = _taken(items)
     for first in pages:
         if first:
-            await front.turns.give_way()
+            await proxy.turns.give_way()
         parts += record_parts(islice(left, PAGE_RECORDS))
     return parts
 
 
 async def _read_by_key(
-    front: Front, request: RangeRequest, caller: Caller
+    proxy: Proxy, request: RangeRequest, caller: Caller
 ) -> bytes | list[bytes] | LongAnswer:
     """Reads a range page by page. Keeps the answer as encoded bytes, and only one page as records.
 
@@ -158,11 +158,11 @@ async def _read_by_key(
     kvs: list[bytes] = []
     held = counted = count = 0
     unheld: RangeRequest | None = None
-    async for page, rest in _pages(front, request, caller):
+    async for page, rest in _pages(proxy, request, caller):
         parts = record_parts(page.items)
         count, page.items = count + len(page.items), []
         size = sum(map(len, parts))
-        if unheld is None and rest is not None and not front.has_plenty_of_memory():
+        if unheld is None and rest is not None and not proxy.has_plenty_of_memory():
             unheld = RangeRequest()
             unheld.__dict__.update(request.__dict__, revision=rest.revision)
             kvs, held, counted = [], 0, held
@@ -176,19 +176,19 @@ async def _read_by_key(
         parts.clear()  # the next page may have to wait
     if unheld is None:
         if held <= MAX_RANGE_REPLY_BYTES:
-            repeated.note(front, request, count, held)
-        return _response_in_parts(front, page, kvs)
-    first, last = range_response(front.encoded_header(page.revision), [], more=page.more, count=page.count)
+            repeated.note(proxy, request, count, held)
+        return _response_in_parts(proxy, page, kvs)
+    first, last = range_response(proxy.encoded_header(page.revision), [], more=page.more, count=page.count)
     size = len(first) + held + counted + len(last)
-    return LongAnswer(size, _read_again(front, unheld, caller, [first, *kvs], last))
+    return LongAnswer(size, _read_again(proxy, unheld, caller, [first, *kvs], last))
 
 
 async def _read_again(
-    front: Front, unheld: RangeRequest, caller: Caller, held: list[bytes], last: bytes
+    proxy: Proxy, unheld: RangeRequest, caller: Caller, held: list[bytes], last: bytes
 ) -> AsyncGenerator[bytes]:
     for part in _taken(held):
         yield part
-    async for page, _ in _pages(front, unheld, caller, has_begun=True):
+    async for page, _ in _pages(proxy, unheld, caller, has_begun=True):
         parts, page.items = record_parts(page.items), []
         for part in _taken(parts):
             yield part
@@ -202,9 +202,9 @@ def _taken(items: list[Item]) -> Iterator[Item]:
         yield items.pop()
 
 
-def _response_in_parts(front: Front, found: RangeResult, kvs: list[bytes]) -> bytes | list[bytes]:
+def _response_in_parts(proxy: Proxy, found: RangeResult, kvs: list[bytes]) -> bytes | list[bytes]:
     """Only a long answer stays in parts."""
-    header = front.encoded_header(found.revision)
+    header = proxy.encoded_header(found.revision)
     response = range_response(header, kvs, more=found.more, count=found.count)
     return response if len(kvs) > 1 else b"".join(response)
 
@@ -217,13 +217,13 @@ def range_answer(header: bytes, found: RangeResult) -> bytes:
 
 
 async def _pages(
-    front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool = False
+    proxy: Proxy, request: RangeRequest, caller: Caller, *, has_begun: bool = False
 ) -> AsyncIterator[tuple[RangeResult, RangeRequest | None]]:
     """Yields each page of a range, together with the request for the rest.
 
     All pages carry the first page's count and revision. `has_begun`: part of the answer is already sent."""
-    first = next_page(front, request, caller, has_begun=True) if has_begun else None
-    page = await (first or front.ask_page(first_page(request), caller))
+    first = next_page(proxy, request, caller, has_begun=True) if has_begun else None
+    page = await (first or proxy.ask_page(first_page(request), caller))
     revision, count = page.revision, page.count
     while True:
         page.revision, page.count = revision, count
@@ -232,10 +232,10 @@ async def _pages(
         if rest is None:
             return
         request = rest
-        page = await next_page(front, request, caller, has_begun=has_begun)
+        page = await next_page(proxy, request, caller, has_begun=has_begun)
 
 
-async def next_page(front: Front, request: RangeRequest, caller: Caller, *, has_begun: bool) -> RangeResult:
+async def next_page(proxy: Proxy, request: RangeRequest, caller: Caller, *, has_begun: bool) -> RangeResult:
     """Reads a page, retrying while the cluster is overloaded. If it is too late to start over, also retries
     while the node lags behind."""
     passing = (client.Overloaded, client.FutureRevision) if has_begun else (client.Overloaded,)
@@ -243,7 +243,7 @@ async def next_page(front: Front, request: RangeRequest, caller: Caller, *, has_
     caller.pages_since = caller.pages_since or monotonic()
     while True:
         try:
-            return await front.ask_page(first_page(request, uncounted=True), caller)
+            return await proxy.ask_page(first_page(request, uncounted=True), caller)
         except passing:
             if monotonic() > until:
                 raise
@@ -305,21 +305,21 @@ def range_options(request: RangeRequest) -> dict[str, Any]:
     return options
 
 
-async def read_whole(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+async def read_whole(proxy: Proxy, request: RangeRequest, caller: Caller) -> RangeResult:
     """Reads a range of any size into memory. Raises Refusal if it does not fit."""
     if request.sort_target:
-        return await _read_sorted(front, request, caller)
-    return await _collect(front, request, caller)
+        return await _read_sorted(proxy, request, caller)
+    return await _collect(proxy, request, caller)
 
 
-async def _collect(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+async def _collect(proxy: Proxy, request: RangeRequest, caller: Caller) -> RangeResult:
     """Refuses a range of several pages unless the memory has room for the copies that encoding it makes."""
     items: list[client.KeyValue] = []
     size_bytes = 0
-    async for found, rest in _pages(front, request, caller):
+    async for found, rest in _pages(proxy, request, caller):
         items += found.items
         size_bytes += sum(len(item.key) + len(item.value) for item in found.items)
-        if rest is not None and not front.has_plenty_of_memory(COPIES * size_bytes):
+        if rest is not None and not proxy.has_plenty_of_memory(COPIES * size_bytes):
             items.clear()  # the refusal refers to this frame
             found.items = []
             raise Refusal(*NO_MEMORY)
@@ -327,10 +327,10 @@ async def _collect(front: Front, request: RangeRequest, caller: Caller) -> Range
     return found
 
 
-async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
+async def _read_sorted(proxy: Proxy, request: RangeRequest, caller: Caller) -> RangeResult:
     """Reads a sorted range. The node sorts what fits into one answer; larger results are sorted here."""
     try:
-        found = await front.ask_page(first_page(request), caller)
+        found = await proxy.ask_page(first_page(request), caller)
         if not found.more or 0 < request.limit <= len(found.items):
             return found
         found.items = []
@@ -339,7 +339,7 @@ async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> R
     by_key = RangeRequest()
     by_key.__dict__.update(request.__dict__, limit=0, sort_target=0, sort_order=0)
     by_key.keys_only = request.keys_only and request.sort_target != SortTarget.VALUE
-    found = await _collect(front, by_key, caller)
+    found = await _collect(proxy, by_key, caller)
     items = found.items
     # Equal records stay in the order of their keys, also in a descending order.
     items.sort(
@@ -355,7 +355,7 @@ async def _read_sorted(front: Front, request: RangeRequest, caller: Caller) -> R
 # ---------------------------------------------------------------- Put, DeleteRange, Compact
 
 
-def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
+def put(proxy: Proxy, request: messages.PutRequest, caller: Caller) -> Call:
     call = kv.put_call(
         request.key,
         request.value,
@@ -364,39 +364,39 @@ def put(front: Front, request: messages.PutRequest, caller: Caller) -> Call:
         ignore_value=request.ignore_value,
         ignore_lease=request.ignore_lease,
     )
-    call.decode = partial(put_answer, front)
+    call.decode = partial(put_answer, proxy)
     return call
 
 
-def put_answer(front: Front, result: list[Any]) -> bytes:
+def put_answer(proxy: Proxy, result: list[Any]) -> bytes:
     done = decode_put(result)
-    front.own_writes.note(done.revision)
-    header = front.encoded_header(done.revision)
+    proxy.own_writes.note(done.revision)
+    header = proxy.encoded_header(done.revision)
     if done.previous is None:
         return header
     return header + records(SECOND, [done.previous])
 
 
-def delete_range(front: Front, request: messages.DeleteRangeRequest, caller: Caller) -> Call:
+def delete_range(proxy: Proxy, request: messages.DeleteRangeRequest, caller: Caller) -> Call:
     call = kv.delete_call(*kv.key_range(request.key, request.range_end), request.prev_kv)
-    call.decode = partial(_decode_delete, front)
+    call.decode = partial(_decode_delete, proxy)
     return call
 
 
-def _decode_delete(front: Front, result: list[Any]) -> bytes:
+def _decode_delete(proxy: Proxy, result: list[Any]) -> bytes:
     done = decode_delete(result)
-    front.own_writes.note(done.revision)
-    return delete_answer(front.encoded_header(done.revision), done)
+    proxy.own_writes.note(done.revision)
+    return delete_answer(proxy.encoded_header(done.revision), done)
 
 
-async def _delete_in_pieces(front: Front, request: messages.DeleteRangeRequest, caller: Caller) -> bytes:
+async def _delete_in_pieces(proxy: Proxy, request: messages.DeleteRangeRequest, caller: Caller) -> bytes:
     """Deletes a range that is too large for one command, each piece in a revision of its own."""
     if request.prev_kv:
         raise Refusal(*TOO_LARGE)
     steps = tree.delete_steps([(request.key, request.range_end)])
-    gone = await front.client_of(caller).lowlevel.run(steps, caller.wait_seconds)
-    front.own_writes.note(gone.revision)
-    return delete_answer(front.encoded_header(gone.revision), DeleteResult(gone.revision, gone.deleted, []))
+    gone = await proxy.client_of(caller).lowlevel.run(steps, caller.wait_seconds)
+    proxy.own_writes.note(gone.revision)
+    return delete_answer(proxy.encoded_header(gone.revision), DeleteResult(gone.revision, gone.deleted, []))
 
 
 def delete_answer(header: bytes, done: DeleteResult) -> bytes:
@@ -406,12 +406,12 @@ def delete_answer(header: bytes, done: DeleteResult) -> bytes:
 
 
 async def compact(
-    front: Front, request: messages.CompactionRequest, caller: Caller
+    proxy: Proxy, request: messages.CompactionRequest, caller: Caller
 ) -> messages.CompactionResponse:
     if request.revision <= 0:
         raise Refusal(*COMPACTED)
-    done: CompactResult = await front.ask(kv.compact_call(request.revision), caller)
-    return messages.CompactionResponse(header=front.header(done.revision))
+    done: CompactResult = await proxy.ask(kv.compact_call(request.revision), caller)
+    return messages.CompactionResponse(header=proxy.header(done.revision))
 
 
 METHODS: Final = (

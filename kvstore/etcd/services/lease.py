@@ -13,7 +13,6 @@ from typing import Final
 from kvstore.client import LeaseNotFound, PermissionDenied
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
-from kvstore.etcd.front import Front, lease_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.messages import (
     LeaseGrantRequest,
@@ -28,40 +27,41 @@ from kvstore.etcd.proto.messages import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
+from kvstore.etcd.proxy import Proxy, lease_number
 from kvstore.etcd.services import ownerless
 
 MAX_OPEN_RENEWALS: Final = 1000  # of one stream
 
 
-async def grant(front: Front, request: LeaseGrantRequest, caller: Caller) -> LeaseGrantResponse:
+async def grant(proxy: Proxy, request: LeaseGrantRequest, caller: Caller) -> LeaseGrantResponse:
     ttl_seconds = min(max(request.TTL, 0), lease_calls.MAX_TTL_SECONDS)
-    granted: LeaseGranted = await front.ask(
+    granted: LeaseGranted = await proxy.ask(
         lease_calls.grant_call(ttl_seconds, lease_number(request.ID)), caller
     )
-    return LeaseGrantResponse(header=front.header(granted.revision), ID=granted.id, TTL=granted.ttl_seconds)
+    return LeaseGrantResponse(header=proxy.header(granted.revision), ID=granted.id, TTL=granted.ttl_seconds)
 
 
-async def revoke(front: Front, request: LeaseRevokeRequest, caller: Caller) -> LeaseRevokeResponse:
+async def revoke(proxy: Proxy, request: LeaseRevokeRequest, caller: Caller) -> LeaseRevokeResponse:
     if not request.ID:
         raise LeaseNotFound("no lease has this id")
     lease = lease_number(request.ID)
     try:
-        revoked: LeaseRevoked = await front.ask(lease_calls.revoke_call(lease), caller)
+        revoked: LeaseRevoked = await proxy.ask(lease_calls.revoke_call(lease), caller)
     except PermissionDenied:
-        if not caller.user:  # the front's own key lacks the right
+        if not caller.user:  # the proxy's own key lacks the right
             raise
-        revoked = await ownerless.revoke(front, lease, caller)
-    return LeaseRevokeResponse(header=front.header_of_write(revoked.revision))
+        revoked = await ownerless.revoke(proxy, lease, caller)
+    return LeaseRevokeResponse(header=proxy.header_of_write(revoked.revision))
 
 
 async def time_to_live(
-    front: Front, request: LeaseTimeToLiveRequest, caller: Caller
+    proxy: Proxy, request: LeaseTimeToLiveRequest, caller: Caller
 ) -> LeaseTimeToLiveResponse:
     if not request.ID:
-        return LeaseTimeToLiveResponse(header=front.header(), ID=request.ID, TTL=-1)
+        return LeaseTimeToLiveResponse(header=proxy.header(), ID=request.ID, TTL=-1)
     call = lease_calls.lease_info_call(lease_number(request.ID), "linearizable", keys=request.keys)
-    info: LeaseInfo = await front.ask(call, caller)
-    header = front.header(info.revision)
+    info: LeaseInfo = await proxy.ask(call, caller)
+    header = proxy.header(info.revision)
     if info.remaining_seconds is None:
         return LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=-1)
     return LeaseTimeToLiveResponse(
@@ -73,15 +73,15 @@ async def time_to_live(
     )
 
 
-async def leases(front: Front, request: LeaseLeasesRequest, caller: Caller) -> LeaseLeasesResponse:
-    found: LeaseList = await front.ask(lease_calls.leases_call("linearizable"), caller)
+async def leases(proxy: Proxy, request: LeaseLeasesRequest, caller: Caller) -> LeaseLeasesResponse:
+    found: LeaseList = await proxy.ask(lease_calls.leases_call("linearizable"), caller)
     return LeaseLeasesResponse(
-        header=front.header(found.revision), leases=[LeaseStatus(ID=number) for number in found.ids]
+        header=proxy.header(found.revision), leases=[LeaseStatus(ID=number) for number in found.ids]
     )
 
 
 async def keep_alive(
-    front: Front,
+    proxy: Proxy,
     requests: AsyncIterator[LeaseKeepAliveRequest],
     send: Callable[[LeaseKeepAliveResponse], Awaitable[None]],
     caller: Caller,
@@ -91,20 +91,20 @@ async def keep_alive(
     A client may renew with an expired token. etcd requires no token here, so some clients do not log in again
     for a renewal, and would lose their leases.
     """
-    await front.identify(caller, any_age=True)
+    await proxy.identify(caller, any_age=True)
     open_renewals: asyncio.Queue[tuple[int, asyncio.Future[LeasesRenewed]] | None]
     open_renewals = asyncio.Queue(MAX_OPEN_RENEWALS)
 
     async def read() -> None:
         async for request in requests:
-            await open_renewals.put((request.ID, _renewal(front, request.ID, caller)))
+            await open_renewals.put((request.ID, _renewal(proxy, request.ID, caller)))
         await open_renewals.put(None)
 
     async def answer() -> None:
         while (renewal := await open_renewals.get()) is not None:
             number, renewing = renewal
             renewed = await renewing
-            header = front.header(renewed.revision)
+            header = proxy.header(renewed.revision)
             await send(LeaseKeepAliveResponse(header=header, ID=number, TTL=renewed.ttls[0]))
 
     try:
@@ -117,11 +117,11 @@ async def keep_alive(
                 left[1].cancel()
 
 
-def _renewal(front: Front, number: int, caller: Caller) -> asyncio.Future[LeasesRenewed]:
+def _renewal(proxy: Proxy, number: int, caller: Caller) -> asyncio.Future[LeasesRenewed]:
     if number:
-        return front.ask_at_once(lease_calls.keep_alive_call([lease_number(number)]), caller)
+        return proxy.ask_at_once(lease_calls.keep_alive_call([lease_number(number)]), caller)
     no_such_lease: asyncio.Future[LeasesRenewed] = asyncio.get_running_loop().create_future()
-    no_such_lease.set_result(LeasesRenewed(front.revision, [0]))
+    no_such_lease.set_result(LeasesRenewed(proxy.revision, [0]))
     return no_such_lease
 
 

@@ -22,7 +22,6 @@ from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
 from kvstore.client.results import DeleteResult, KeyValue, RangeResult
 from kvstore.client.steps import FOREVER
 from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN, Refusal, refusal_of
-from kvstore.etcd.front import Front, lease_number, record
 from kvstore.etcd.method import Answer, Caller, Method
 from kvstore.etcd.proto.messages import (
     CampaignRequest,
@@ -39,6 +38,7 @@ from kvstore.etcd.proto.messages import (
     UnlockRequest,
     UnlockResponse,
 )
+from kvstore.etcd.proxy import Proxy, lease_number, record
 
 TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
 LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended
@@ -52,13 +52,13 @@ NO_LEADER: Final = UNKNOWN, "election: no leader"
 LEADER_MISSING: Final = UNKNOWN, '"leader" field must be provided'
 
 
-def _with_unknown_code(answer: Callable[[Front, Any, Caller], Awaitable[Any]]) -> Answer:
+def _with_unknown_code(answer: Callable[[Proxy, Any, Caller], Awaitable[Any]]) -> Answer:
     """Keeps an error's text but not its code, as in etcd, where these services are clients of the others."""
 
     @wraps(answer)
-    async def answer_or_refuse(front: Front, request: Any, caller: Caller) -> Any:
+    async def answer_or_refuse(proxy: Proxy, request: Any, caller: Caller) -> Any:
         try:
-            return await answer(front, request, caller)
+            return await answer(proxy, request, caller)
         except Exception as error:
             refusal = refusal_of(error)
             if refusal.code in (UNAVAILABLE, DEADLINE_EXCEEDED):
@@ -72,7 +72,7 @@ def _with_unknown_code(answer: Callable[[Front, Any, Caller], Awaitable[Any]]) -
 
 
 class _LeaseOfClient:
-    """A lease that the contender itself keeps alive. The front does not know how long it lasts."""
+    """A lease that the contender itself keeps alive. The proxy does not know how long it lasts."""
 
     def __init__(self, number: int) -> None:
         self.id = number
@@ -82,12 +82,12 @@ class _LeaseOfClient:
 
 
 @asynccontextmanager
-async def _lease_of(front: Front, number: int, caller: Caller) -> AsyncIterator[KeptLease]:
+async def _lease_of(proxy: Proxy, number: int, caller: Caller) -> AsyncIterator[KeptLease]:
     """Yields the contender's lease, or grants one that is renewed while it waits and once afterwards."""
     if number:
         yield _LeaseOfClient(lease_number(number))
         return
-    client = front.client_of(caller)
+    client = proxy.client_of(caller)
     lease = await client.lease(TTL_SECONDS, timeout_seconds=caller.wait_seconds)
     try:
         yield lease
@@ -98,16 +98,16 @@ async def _lease_of(front: Front, number: int, caller: Caller) -> AsyncIterator[
     lease.release()
 
 
-async def _wait_for_turn(front: Front, place: Place, caller: Caller, lost: tuple[int, str]) -> None:
+async def _wait_for_turn(proxy: Proxy, place: Place, caller: Caller, lost: tuple[int, str]) -> None:
     """Raises `lost` if the place was lost meanwhile."""
     try:
         async with asyncio.timeout(caller.timeout_seconds):
-            await front.client_of(caller).lowlevel.run(place.wait_for_turn(lambda: FOREVER))
+            await proxy.client_of(caller).lowlevel.run(place.wait_for_turn(lambda: FOREVER))
     except NotHeld:
         raise Refusal(*(lost if place.token else LEASE_NOT_FOUND)) from None
     except BaseException as error:  # the client has gone, and others wait behind it
         if place.token and place.former is None:
-            _leave(front.ask(_deletion(place.key, place.token), Caller(user=caller.user)))
+            _leave(proxy.ask(_deletion(place.key, place.token), Caller(user=caller.user)))
         if isinstance(error, TimeoutError):
             raise Refusal(*TIMED_OUT) from None
         raise
@@ -126,43 +126,43 @@ def _deletion(key: bytes, token: int) -> Call:
 
 
 @_with_unknown_code
-async def lock(front: Front, request: LockRequest, caller: Caller) -> LockResponse:
-    async with _lease_of(front, request.lease, caller) as lease:
+async def lock(proxy: Proxy, request: LockRequest, caller: Caller) -> LockResponse:
+    async with _lease_of(proxy, request.lease, caller) as lease:
         place = Place(request.name, b"", lease, LOOK_AGAIN_SECONDS)
-        await _wait_for_turn(front, place, caller, LOCK_LOST)
-    return LockResponse(header=front.header_of_write(place.revision), key=place.key)
+        await _wait_for_turn(proxy, place, caller, LOCK_LOST)
+    return LockResponse(header=proxy.header_of_write(place.revision), key=place.key)
 
 
 @_with_unknown_code
-async def unlock(front: Front, request: UnlockRequest, caller: Caller) -> UnlockResponse:
-    done: DeleteResult = await front.ask(kv.delete_call(*kv.one_key(request.key), False), caller)
-    return UnlockResponse(header=front.header_of_write(done.revision))
+async def unlock(proxy: Proxy, request: UnlockRequest, caller: Caller) -> UnlockResponse:
+    done: DeleteResult = await proxy.ask(kv.delete_call(*kv.one_key(request.key), False), caller)
+    return UnlockResponse(header=proxy.header_of_write(done.revision))
 
 
 # ---------------------------------------------------------------- Election
 
 
 @_with_unknown_code
-async def campaign(front: Front, request: CampaignRequest, caller: Caller) -> CampaignResponse:
-    async with _lease_of(front, request.lease, caller) as lease:
+async def campaign(proxy: Proxy, request: CampaignRequest, caller: Caller) -> CampaignResponse:
+    async with _lease_of(proxy, request.lease, caller) as lease:
         place = Place(request.name, request.value, lease, LOOK_AGAIN_SECONDS)
-        await _wait_for_turn(front, place, caller, NOT_LEADER)
+        await _wait_for_turn(proxy, place, caller, NOT_LEADER)
     if place.former is not None and place.former.value != request.value:
-        await _proclaim(front, place.key, place.token, request.value, caller)
+        await _proclaim(proxy, place.key, place.token, request.value, caller)
     leader = LeaderKey(name=request.name, key=place.key, rev=place.token, lease=lease.id)
-    return CampaignResponse(header=front.header_of_write(place.revision), leader=leader)
+    return CampaignResponse(header=proxy.header_of_write(place.revision), leader=leader)
 
 
 @_with_unknown_code
-async def proclaim(front: Front, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
+async def proclaim(proxy: Proxy, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
     leader = _named(request.leader)
-    revision = await _proclaim(front, leader.key, leader.rev, request.value, caller)
-    return ProclaimResponse(header=front.header_of_write(revision))
+    revision = await _proclaim(proxy, leader.key, leader.rev, request.value, caller)
+    return ProclaimResponse(header=proxy.header_of_write(revision))
 
 
-async def _proclaim(front: Front, key: bytes, token: int, value: bytes, caller: Caller) -> int:
+async def _proclaim(proxy: Proxy, key: bytes, token: int, value: bytes, caller: Caller) -> int:
     change = transaction_call(queue.proclamation(key, token, value), "linearizable")
-    done: TxnResult = await front.ask(change, caller)
+    done: TxnResult = await proxy.ask(change, caller)
     if not done:
         raise Refusal(*NOT_LEADER)
     return done.revision
@@ -175,31 +175,31 @@ def _named(leader: LeaderKey | None) -> LeaderKey:
 
 
 @_with_unknown_code
-async def resign(front: Front, request: ResignRequest, caller: Caller) -> ResignResponse:
+async def resign(proxy: Proxy, request: ResignRequest, caller: Caller) -> ResignResponse:
     """Changes nothing if the contender is no longer the leader."""
     leader = _named(request.leader)
-    done: TxnResult = await front.ask(_deletion(leader.key, leader.rev), caller)
-    return ResignResponse(header=front.header_of_write(done.revision))
+    done: TxnResult = await proxy.ask(_deletion(leader.key, leader.rev), caller)
+    return ResignResponse(header=proxy.header_of_write(done.revision))
 
 
 @_with_unknown_code
-async def leader(front: Front, request: LeaderRequest, caller: Caller) -> LeaderResponse:
-    found = await _first_of_queue(front.client_of(caller), request.name, caller.wait_seconds)
+async def leader(proxy: Proxy, request: LeaderRequest, caller: Caller) -> LeaderResponse:
+    found = await _first_of_queue(proxy.client_of(caller), request.name, caller.wait_seconds)
     first = queue.first_of(found)
     if first is None:
         raise Refusal(*NO_LEADER)
-    return LeaderResponse(header=front.header(found.revision), kv=record(first))
+    return LeaderResponse(header=proxy.header(found.revision), kv=record(first))
 
 
 async def observe(
-    front: Front,
+    proxy: Proxy,
     requests: AsyncIterator[LeaderRequest],
     send: Callable[[LeaderResponse], Awaitable[None]],
     caller: Caller,
 ) -> None:
     """Sends the leader, now and after each change. Rapid changes may be skipped, but never the last one."""
     request = await anext(requests)
-    client = front.client_of(caller)
+    client = proxy.client_of(caller)
     told: KeyValue | None = None
     while True:
         found = await _first_of_queue(client, request.name, FOREVER)  # an outage does not end it
@@ -207,9 +207,9 @@ async def observe(
         if first is not None and first != told:
             told = first
             if caller.password_hash:
-                await front.logins.learn_up_to(found.revision)
-                await front.logins.check_password(caller)
-            await send(LeaderResponse(header=front.header(found.revision), kv=record(first)))
+                await proxy.logins.learn_up_to(found.revision)
+                await proxy.logins.check_password(caller)
+            await send(LeaderResponse(header=proxy.header(found.revision), kv=record(first)))
         with suppress(TimeoutError):
             async with asyncio.timeout(OBSERVE_SECONDS if caller.requires_leader else None):
                 await client.lowlevel.wait_for(queue.change_of_leader(request.name, first, found.revision))

@@ -1,4 +1,4 @@
-"""The service Maintenance: the status of the node beside this front, and the upkeep of the store.
+"""The service Maintenance: the status of the node beside this proxy, and the upkeep of the store.
 
 Assent compacts, defragments and clears alarms by itself. So some calls have little to do here.
 """
@@ -22,7 +22,6 @@ from kvstore.etcd.errors import (
     UNKNOWN,
     Refusal,
 )
-from kvstore.etcd.front import CLUSTER_VERSION, LEARNERS, VERSION, Front, member_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.admin import (
     AlarmAction,
@@ -47,9 +46,10 @@ from kvstore.etcd.proto.admin import (
     StatusRequest,
     StatusResponse,
 )
+from kvstore.etcd.proxy import CLUSTER_VERSION, LEARNERS, VERSION, Proxy, member_number
 from kvstore.process.memory_limit import is_kept_in_memory
 
-NODE_SECONDS: Final = 1.0  # how long to wait for the front's own node before another node's status is used
+NODE_SECONDS: Final = 1.0  # how long to wait for the proxy's own node before another node's status is used
 PART_BYTES: Final = 32 << 10  # of a snapshot
 # Clients detect a snapshot's trailing checksum by the size: a multiple of this, plus 32 bytes.
 BLOCK_BYTES: Final = 512
@@ -66,12 +66,12 @@ _NO_ROOM_FOR_BACKUP: Final = (
 _RECORD: Final = b"%b %b %d %d %d %d\n"  # as it is hashed
 
 
-async def status(front: Front, request: StatusRequest, caller: Caller) -> StatusResponse:
-    node = await own_status(front, caller)
-    errors = [f"memberID:{alarm.memberID} alarm:{alarm.alarm.name} " for alarm in alarms_of(front, node)]
+async def status(proxy: Proxy, request: StatusRequest, caller: Caller) -> StatusResponse:
+    node = await own_status(proxy, caller)
+    errors = [f"memberID:{alarm.memberID} alarm:{alarm.alarm.name} " for alarm in alarms_of(proxy, node)]
     size_bytes = max(node.store_bytes, LEAST_SIZE_BYTES)
     return StatusResponse(
-        header=front.header(node.revision),
+        header=proxy.header(node.revision),
         version=VERSION,
         dbSize=size_bytes,
         dbSizeInUse=size_bytes,
@@ -87,50 +87,50 @@ async def status(front: Front, request: StatusRequest, caller: Caller) -> Status
     )
 
 
-async def own_status(front: Front, caller: Caller) -> NodeStatus:
-    """Returns the status of the node beside this front, or of any other node if that one is silent."""
-    node = await front.client.status(timeout_seconds=caller.wait_seconds)
-    if node.node != front.node and (endpoint := node.peers.get(front.node)):
+async def own_status(proxy: Proxy, caller: Caller) -> NodeStatus:
+    """Returns the status of the node beside this proxy, or of any other node if that one is silent."""
+    node = await proxy.client.status(timeout_seconds=caller.wait_seconds)
+    if node.node != proxy.node and (endpoint := node.peers.get(proxy.node)):
         with suppress(assent.AssentError):
-            return await front.client.status(node.way_to(front.node, endpoint), timeout_seconds=NODE_SECONDS)
+            return await proxy.client.status(node.way_to(proxy.node, endpoint), timeout_seconds=NODE_SECONDS)
     return node
 
 
 # ---------------------------------------------------------------- alarms
 
 
-async def alarm(front: Front, request: AlarmRequest, caller: Caller) -> AlarmResponse:
+async def alarm(proxy: Proxy, request: AlarmRequest, caller: Caller) -> AlarmResponse:
     """Lists or changes alarms. The cluster's own alarms end with their cause, and cannot be deactivated."""
     named = request.memberID, request.alarm
     found: list[AlarmMember] = []
     if request.action == AlarmAction.GET:
-        found = alarms_of(front, await own_status(front, caller))
+        found = alarms_of(proxy, await own_status(proxy, caller))
         if request.alarm != AlarmType.NONE:
             found = [each for each in found if each.alarm == request.alarm]
     elif request.action in _ALARM_CHANGES and request.alarm in (AlarmType.NOSPACE, AlarmType.CORRUPT):
         if caller.user:  # 0: nobody has to log in
-            await front.client_of(caller).cluster.members()  # refused to users that may not operate
+            await proxy.client_of(caller).cluster.members()  # refused to users that may not operate
         if request.action == AlarmAction.ACTIVATE:
-            await front.alarms.activate(named)
-        if request.action == AlarmAction.ACTIVATE or await front.alarms.deactivate(named):
+            await proxy.alarms.activate(named)
+        if request.action == AlarmAction.ACTIVATE or await proxy.alarms.deactivate(named):
             found = [AlarmMember(memberID=request.memberID, alarm=request.alarm)]
-    return AlarmResponse(header=front.header(), alarms=found)
+    return AlarmResponse(header=proxy.header(), alarms=found)
 
 
-def alarms_of(front: Front, node: NodeStatus) -> list[AlarmMember]:
+def alarms_of(proxy: Proxy, node: NodeStatus) -> list[AlarmMember]:
     """Too little disk space and an exceeded quota are NOSPACE: the cluster then refuses new puts."""
     full = {*node.space_low, *([node.node] if node.quota_exceeded else [])}
-    known = {*front.alarms.active, *((member_number(name), AlarmType.NOSPACE) for name in full)}
+    known = {*proxy.alarms.active, *((member_number(name), AlarmType.NOSPACE) for name in full)}
     return [AlarmMember(memberID=number, alarm=kind) for number, kind in sorted(known)]
 
 
 # ---------------------------------------------------------------- the store as a whole
 
 
-async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -> DefragmentResponse:
+async def defragment(proxy: Proxy, request: DefragmentRequest, caller: Caller) -> DefragmentResponse:
     """Makes the node take a snapshot, which takes its log and all compacted values off its disk."""
-    node = await own_status(front, caller)
-    cluster = front.client_of(caller).cluster
+    node = await own_status(proxy, caller)
+    cluster = proxy.client_of(caller).cluster
     endpoint = node.way_to(node.node, node.client_endpoint)
     try:
         await cluster.take_snapshot(endpoint, purge=True)
@@ -139,30 +139,30 @@ async def defragment(front: Front, request: DefragmentRequest, caller: Caller) -
     return DefragmentResponse()
 
 
-async def hash_all(front: Front, request: HashRequest, caller: Caller) -> HashResponse:
-    revision, checksum = await _checksum(front, 0, caller)
-    return HashResponse(header=front.header(revision), hash=checksum)
+async def hash_all(proxy: Proxy, request: HashRequest, caller: Caller) -> HashResponse:
+    revision, checksum = await _checksum(proxy, 0, caller)
+    return HashResponse(header=proxy.header(revision), hash=checksum)
 
 
-async def hash_keys(front: Front, request: HashKVRequest, caller: Caller) -> HashKVResponse:
-    revision, checksum = await _checksum(front, request.revision, caller)
-    node = await own_status(front, caller)
+async def hash_keys(proxy: Proxy, request: HashKVRequest, caller: Caller) -> HashKVResponse:
+    revision, checksum = await _checksum(proxy, request.revision, caller)
+    node = await own_status(proxy, caller)
     return HashKVResponse(
-        header=front.header(revision),
+        header=proxy.header(revision),
         hash=checksum,
         compact_revision=node.compact_revision or NOT_COMPACTED,
         hash_revision=request.revision or revision,
     )
 
 
-async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, int]:
+async def _checksum(proxy: Proxy, revision: int, caller: Caller) -> tuple[int, int]:
     """Returns the store's revision, and a CRC-32 of all records as of `revision`, or of now if it is 0.
 
-    The checksum depends only on the records, so all fronts get the same. Computing it reads the whole store.
+    The checksum depends only on the records, so all proxies get the same. Computing it reads the whole store.
     """
     checksum, now = 1, 0  # clients take a hash of 0 for a failure
-    pages = front.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
-    async with front.hashing:  # each one holds a page
+    pages = proxy.client_of(caller).pages(b"", revision=revision, timeout_seconds=caller.wait_seconds)
+    async with proxy.hashing:  # each one holds a page
         async for page in pages:
             now = page.revision
             checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
@@ -170,7 +170,7 @@ async def _checksum(front: Front, revision: int, caller: Caller) -> tuple[int, i
 
 
 async def snapshot(
-    front: Front,
+    proxy: Proxy,
     requests: AsyncIterator[SnapshotRequest],
     send: Callable[[SnapshotResponse], Awaitable[None]],
     caller: Caller,
@@ -182,12 +182,12 @@ async def snapshot(
     is_in_memory = is_kept_in_memory(gettempdir())
 
     def check_room(saved_bytes: int, size_bytes: int) -> None:
-        if is_in_memory and saved_bytes and not front.has_plenty_of_memory(size_bytes - saved_bytes):
+        if is_in_memory and saved_bytes and not proxy.has_plenty_of_memory(size_bytes - saved_bytes):
             raise Refusal(RESOURCE_EXHAUSTED, _NO_ROOM_FOR_BACKUP)
 
     with TemporaryFile() as file:
         try:
-            saved = await front.client_of(caller).cluster.save_snapshot(file, on_progress=check_room)
+            saved = await proxy.client_of(caller).cluster.save_snapshot(file, on_progress=check_room)
         except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded, assent.SnapshotBroken) as error:
             raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # the text says what to do
         file.write(bytes(-saved.file_bytes % BLOCK_BYTES))
@@ -199,30 +199,30 @@ async def snapshot(
             left_bytes -= len(blob)
             await send(
                 SnapshotResponse(
-                    header=front.header(), remaining_bytes=left_bytes, blob=blob, version=CLUSTER_VERSION
+                    header=proxy.header(), remaining_bytes=left_bytes, blob=blob, version=CLUSTER_VERSION
                 )
             )
-    await send(SnapshotResponse(header=front.header(), blob=digest.digest(), version=CLUSTER_VERSION))
+    await send(SnapshotResponse(header=proxy.header(), blob=digest.digest(), version=CLUSTER_VERSION))
 
 
 # ---------------------------------------------------------------- leader and version
 
 
-async def move_leader(front: Front, request: MoveLeaderRequest, caller: Caller) -> MoveLeaderResponse:
-    membership = await front.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
+async def move_leader(proxy: Proxy, request: MoveLeaderRequest, caller: Caller) -> MoveLeaderResponse:
+    membership = await proxy.client_of(caller).cluster.members(timeout_seconds=caller.wait_seconds)
     for member in membership.members:
         if member_number(member.name) == request.targetID:
             break
     else:
         raise Refusal(FAILED_PRECONDITION, "etcdserver: bad leader transferee")
     try:
-        await front.client_of(caller).cluster.move_leader(member.name, timeout_seconds=caller.wait_seconds)
+        await proxy.client_of(caller).cluster.move_leader(member.name, timeout_seconds=caller.wait_seconds)
     except assent.ChangeRefused as error:
         raise Refusal(FAILED_PRECONDITION, f"etcdserver: bad leader transferee: {error}") from None
-    return MoveLeaderResponse(header=front.header())
+    return MoveLeaderResponse(header=proxy.header())
 
 
-async def downgrade(front: Front, request: DowngradeRequest, caller: Caller) -> DowngradeResponse:
+async def downgrade(proxy: Proxy, request: DowngradeRequest, caller: Caller) -> DowngradeResponse:
     """Always refuses: only one version of this API is served, so there is no target to downgrade to."""
     if not 0 <= request.action <= DowngradeAction.CANCEL:
         raise Refusal(UNKNOWN, "etcdserver: unknown method")

@@ -14,10 +14,10 @@ from kvstore import protocol_codes as codes
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import writing_call
-from kvstore.etcd.front import Front
 from kvstore.etcd.method import Caller
 from kvstore.etcd.proto.codec import Malformed, decode, read_varint, varint
 from kvstore.etcd.proto.messages import TxnRequest
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services.kv import put_answer, read_answer
 from kvstore.etcd.services.txn import txn
 
@@ -37,7 +37,7 @@ def _field(data: bytes, at: int, tag: int) -> tuple[bytes, int]:
     return data[at + 3 : end], end
 
 
-def put(front: Front, data: bytes) -> Call | None:
+def put(proxy: Proxy, data: bytes) -> Call | None:
     try:
         key, at = _field(data, 0, _FIRST)
         value, at = _field(data, at, _SECOND)
@@ -46,11 +46,11 @@ def put(front: Front, data: bytes) -> Call | None:
     if at != len(data) or not 0 < len(key) <= codes.MAX_KEY_BYTES:
         return None
     call = kv.put_call(key, value, False)
-    call.decode = partial(put_answer, front)
+    call.decode = partial(put_answer, proxy)
     return call
 
 
-def get(front: Front, data: bytes) -> Call | None:
+def get(proxy: Proxy, data: bytes) -> Call | None:
     try:
         key, at = _field(data, 0, _FIRST)
     except IndexError:
@@ -58,11 +58,11 @@ def get(front: Front, data: bytes) -> Call | None:
     if at != len(data) or not 0 < len(key) <= codes.MAX_KEY_BYTES:
         return None
     call = kv.key_call(key, is_local=False)
-    call.decode = partial(read_answer, front)
+    call.decode = partial(read_answer, proxy)
     return call
 
 
-def update(front: Front, data: bytes) -> Call | None:
+def update(proxy: Proxy, data: bytes) -> Call | None:
     """If a key has this mod_revision, put it. Otherwise get it, or do nothing."""
     try:
         compare, at = _field(data, 0, _FIRST)
@@ -87,18 +87,18 @@ def update(front: Front, data: bytes) -> Call | None:
         [(codes.COMPARE_MOD, codes.EQUAL, key, b"", revision)],
         [(codes.PUT, key, value, 0, 0)],
         [(codes.RANGE, key, b"", 0, 0, 0)] if gets else [],
-        partial(_update_answer, front, data),
+        partial(_update_answer, proxy, data),
     )
 
 
-def _update_answer(front: Front, data: bytes, result: list[Any]) -> bytes:
+def _update_answer(proxy: Proxy, data: bytes, result: list[Any]) -> bytes:
     revision = result[1] if len(result) > 2 and result[2] is True else None
     if (
         type(revision) is int
         and 0 < revision <= codes.MAX_INTEGER
         and result[3:] == [[[codes.OK, revision, None]]]
     ):
-        front.own_writes.note(revision)
+        proxy.own_writes.note(revision)
         number = varint(revision)
         size = len(number)
         sizes = (
@@ -106,14 +106,14 @@ def _update_answer(front: Front, data: bytes, result: list[Any]) -> bytes:
             size + 3,
             size + 1,
         )  # of the ResponseOp, of its PutResponse and of the header of that
-        return b"%b\x10\x01\x1a%c\x12%c\x0a%c\x18%b" % (front.encoded_header(revision), *sizes, number)
-    general = txn(front, decode(TxnRequest, data), Caller())
+        return b"%b\x10\x01\x1a%c\x12%c\x0a%c\x18%b" % (proxy.encoded_header(revision), *sizes, number)
+    general = txn(proxy, decode(TxnRequest, data), Caller())
     assert isinstance(general, Call), "it writes"
     answer: bytes = general.decode(result)
     return answer
 
 
-BY_PATH: Final[dict[str, Callable[[Front, bytes], Call | None]]] = {
+BY_PATH: Final[dict[str, Callable[[Proxy, bytes], Call | None]]] = {
     "/etcdserverpb.KV/Put": put,
     "/etcdserverpb.KV/Range": get,
     "/etcdserverpb.KV/Txn": update,

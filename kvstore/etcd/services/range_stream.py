@@ -1,4 +1,4 @@
-"""KV's RangeStream: the answer of a Range in many messages, of which the front holds one page at a time.
+"""KV's RangeStream: the answer of a Range in many messages, of which the proxy holds one page at a time.
 
 The chunks carry the records in their order. Only the last one has the header, `more` and `count`. It also has
 the last records: Kubernetes stops reading when its limit is reached, and refuses an empty chunk with `more`.
@@ -14,10 +14,10 @@ from typing import Final
 from kvstore import client
 from kvstore.client.results import RangeResult
 from kvstore.etcd.errors import UNIMPLEMENTED, Refusal
-from kvstore.etcd.front import Front
 from kvstore.etcd.method import Caller, Chunks, Method
 from kvstore.etcd.proto.encoders import range_response, record_parts, sized
 from kvstore.etcd.proto.messages import RangeRequest, RangeStreamResponse
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services import repeated
 from kvstore.etcd.services.checks import check_key
 from kvstore.etcd.services.kv import first_page, next_page, rest_of
@@ -30,37 +30,37 @@ _TOO_LARGE_TO_SORT: Final = (
 )
 
 
-async def range_stream(front: Front, request: RangeRequest, caller: Caller) -> Chunks:
+async def range_stream(proxy: Proxy, request: RangeRequest, caller: Caller) -> Chunks:
     """Reads the first page. The others are read as of its revision, when the client has room for them."""
     if request.sort_target:
-        return Chunks(_pages(front, request, caller, await _sorted_page(front, request, caller)))
+        return Chunks(_pages(proxy, request, caller, await _sorted_page(proxy, request, caller)))
     with suppress(client.Compacted, client.FutureRevision):  # perhaps only between its two reads
-        if response := await repeated.read(front, request, caller):
+        if response := await repeated.read(proxy, request, caller):
             return Chunks(_only(_last_chunks(response)))
-    return Chunks(_pages(front, request, caller, await front.ask_page(first_page(request), caller)))
+    return Chunks(_pages(proxy, request, caller, await proxy.ask_page(first_page(request), caller)))
 
 
-async def _sorted_page(front: Front, request: RangeRequest, caller: Caller) -> RangeResult:
-    """Refuses what a node cannot sort into one page, because the front would have to hold the whole range."""
+async def _sorted_page(proxy: Proxy, request: RangeRequest, caller: Caller) -> RangeResult:
+    """Refuses what a node cannot sort into one page, because the proxy would have to hold the whole range."""
     with suppress(client.TooLarge):
-        page = await front.ask_page(first_page(request), caller)
+        page = await proxy.ask_page(first_page(request), caller)
         if rest_of(request, page) is None:
             return page
     raise Refusal(*_TOO_LARGE_TO_SORT)
 
 
 async def _pages(
-    front: Front, request: RangeRequest, caller: Caller, page: RangeResult
+    proxy: Proxy, request: RangeRequest, caller: Caller, page: RangeResult
 ) -> AsyncGenerator[list[bytes]]:
     revision, count, asked = page.revision, page.count, request
     while (rest := rest_of(request, page)) is not None:
         yield _chunks(_take_records(page))
-        await front.logins.check_password(caller)
-        request, page = rest, await next_page(front, rest, caller, has_begun=True)
+        await proxy.logins.check_password(caller)
+        request, page = rest, await next_page(proxy, rest, caller, has_begun=True)
     records, parts = len(page.items), _take_records(page)
     if request is asked and request.range_end:  # a list of one page
-        repeated.note(front, request, records, sum(map(len, parts)))
-    header = front.encoded_header(revision)
+        repeated.note(proxy, request, records, sum(map(len, parts)))
+    header = proxy.encoded_header(revision)
     chunks = _last_chunks(range_response(header, parts, more=page.more, count=count))
     parts.clear()
     yield chunks

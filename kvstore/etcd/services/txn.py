@@ -20,12 +20,12 @@ from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import TxnResult
 from kvstore.client.results import DeleteResult, PutResult, RangeResult, decode_put, decode_range
 from kvstore.etcd.errors import INVALID_ARGUMENT, TIMED_OUT, TOO_LARGE, Refusal
-from kvstore.etcd.front import Front, lease_number
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto import messages
 from kvstore.etcd.proto.codec import varint
 from kvstore.etcd.proto.encoders import SECOND, records, sized
 from kvstore.etcd.proto.messages import RangeRequest
+from kvstore.etcd.proxy import Proxy, lease_number
 from kvstore.etcd.services.checks import check_transaction
 from kvstore.etcd.services.kv import ATTEMPTS, delete_answer, range_answer, range_options, read_whole
 
@@ -44,27 +44,27 @@ _SIGNS: Final = (codes.EQUAL, codes.GREATER, codes.LESS, codes.NOT_EQUAL)  # by 
 _NO_HEADER: Final = b"\x0a\x00"
 
 
-def txn(front: Front, request: messages.TxnRequest, caller: Caller) -> Awaitable[bytes] | Call:
+def txn(proxy: Proxy, request: messages.TxnRequest, caller: Caller) -> Awaitable[bytes] | Call:
     tree = _tree(request, {})
     if not tree.is_write:
-        return _read(front, request, caller, transactions.transaction_call(tree, _consistency(request)))
+        return _read(proxy, request, caller, transactions.transaction_call(tree, _consistency(request)))
     call = transactions.transaction_call(tree)
     decode = call.decode
-    call.decode = lambda result: _answer(front, decode(result))
+    call.decode = lambda result: _answer(proxy, decode(result))
     return call
 
 
-async def _read(front: Front, request: messages.TxnRequest, caller: Caller, call: Call) -> bytes:
+async def _read(proxy: Proxy, request: messages.TxnRequest, caller: Caller, call: Call) -> bytes:
     with suppress(client.TooLarge):
-        return _answer(front, await front.ask(call, caller))
-    return await _in_pieces(front, request, caller)
+        return _answer(proxy, await proxy.ask(call, caller))
+    return await _in_pieces(proxy, request, caller)
 
 
-async def _in_pieces(front: Front, request: messages.TxnRequest, caller: Caller) -> bytes:
+async def _in_pieces(proxy: Proxy, request: messages.TxnRequest, caller: Caller) -> bytes:
     """Answers a transaction that was too large, and so has changed nothing."""
     if not (later := _readable_later(request)):
         raise Refusal(*TOO_LARGE)
-    return _answer(front, await _run_and_read(front, request, caller, later))
+    return _answer(proxy, await _run_and_read(proxy, request, caller, later))
 
 
 def _consistency(request: messages.TxnRequest) -> kv.Consistency:
@@ -117,11 +117,11 @@ def _operation(request: messages.RequestOp, later: Later) -> client.Operation:
     return client.Operation.nested(*_tree(request.request_txn, later))
 
 
-def _answer(front: Front, done: TxnResult) -> bytes:
+def _answer(proxy: Proxy, done: TxnResult) -> bytes:
     has_changes = _has_changes(done)
     if has_changes:
-        front.own_writes.note(done.revision)
-    return _txn_answer(front.encoded_header(done.revision), done, done.revision - has_changes)
+        proxy.own_writes.note(done.revision)
+    return _txn_answer(proxy.encoded_header(done.revision), done, done.revision - has_changes)
 
 
 def _txn_answer(header: bytes, done: TxnResult, revision: int) -> bytes:
@@ -157,7 +157,7 @@ def _has_changes(result: object) -> bool:
 
 
 async def _run_and_read(
-    front: Front, request: messages.TxnRequest, caller: Caller, later: Later
+    proxy: Proxy, request: messages.TxnRequest, caller: Caller, later: Later
 ) -> TxnResult:
     """Runs the transaction, and then reads the ranges in `later`."""
     tree = _tree(request, later)
@@ -165,7 +165,7 @@ async def _run_and_read(
     attempts = ATTEMPTS
     while True:
         attempts -= 1
-        done: TxnResult = await front.ask(transactions.transaction_call(tree, consistency), caller)
+        done: TxnResult = await proxy.ask(transactions.transaction_call(tree, consistency), caller)
         before = done.revision - _has_changes(done)
         try:
             for read, found in _ranges(request, done):
@@ -175,7 +175,7 @@ async def _run_and_read(
                     past.__dict__.update(
                         read.__dict__, revision=revision, serializable=consistency == "local"
                     )
-                    whole = await read_whole(front, past, caller)
+                    whole = await read_whole(proxy, past, caller)
                     found.items, found.more, found.count = whole.items, whole.more, whole.count
             return done
         except (client.AssentError, Refusal) as error:

@@ -16,10 +16,10 @@ from kvstore import client
 from kvstore.etcd.counters import WATCHES
 from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, UNAVAILABLE, Refusal
 from kvstore.etcd.feeds import Feed
-from kvstore.etcd.front import Front
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller, Method
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services.watcher import (
     ALL_FROM_KEY,
     Outlet,
@@ -37,12 +37,12 @@ HOLD_SECONDS: Final = 2.0  # how long events may wait for the answer to a progre
 LOG_IN_NOW: Final = UNAVAILABLE, "etcdserver: clients have to log in from now on"
 
 
-async def watch(front: Front, requests: AsyncIterator[WatchRequest], send: Send, caller: Caller) -> None:
+async def watch(proxy: Proxy, requests: AsyncIterator[WatchRequest], send: Send, caller: Caller) -> None:
     """When the client ends its side, its watches go on."""
     stream = None
     try:
         async with asyncio.TaskGroup() as tasks:
-            stream = _Stream(Outlet(front, send, caller), tasks)
+            stream = _Stream(Outlet(proxy, send, caller), tasks)
             async for request in requests:
                 if request.create_request is not None:
                     await stream.create(request.create_request)
@@ -60,12 +60,12 @@ class _Stream:
 
     def __init__(self, outlet: Outlet, tasks: asyncio.TaskGroup) -> None:
         self._outlet = outlet
-        self._front = outlet.front
+        self._proxy = outlet.proxy
         self._caller = outlet.caller
         self._tasks = tasks
         self._watches: dict[int, Watcher] = {}
         self._following: dict[int, asyncio.Task[None]] = {}
-        self._counted: dict[int, tuple[str, Range]] = {}  # as the front's WatchCounts has each watch
+        self._counted: dict[int, tuple[str, Range]] = {}  # as the proxy's WatchCounts has each watch
         self._next_id = 0
         self._is_progress_asked = False
         self._reporting: asyncio.Task[None] | None = None
@@ -73,16 +73,16 @@ class _Stream:
 
     async def create(self, request: WatchCreateRequest) -> None:
         """Creates a watch, and answers once it can miss no event. So answers are in request order."""
-        front = self._front
-        known_revision = front.revision
+        proxy = self._proxy
+        known_revision = proxy.revision
         try:
-            await front.identify(self._caller, may_wait_long=True)
-            users_revision = front.logins.revision
+            await proxy.identify(self._caller, may_wait_long=True)
+            users_revision = proxy.logins.revision
             number, feed, is_wider = await self._open(request)
         except (client.RequestFailed, Refusal, ValueError) as error:
             await self._outlet.send(
                 WatchResponse(
-                    header=front.header(),
+                    header=proxy.header(),
                     watch_id=NO_WATCH,
                     created=True,
                     canceled=True,
@@ -92,11 +92,11 @@ class _Stream:
             return
         if request.start_revision:
             begins_after = request.start_revision - 1
-            header = front.header()
+            header = proxy.header()
         else:
-            # The watch begins after all that this front has answered, even if the watch's node lags behind.
+            # The watch begins after all that this proxy has answered, even if the watch's node lags behind.
             begins_after = max(feed.revision, known_revision)
-            header = front.header(begins_after)
+            header = proxy.header(begins_after)
         created = Watcher(self._outlet, number, feed, request, begins_after, users_revision)
         created.is_wider = is_wider
         self._watches[number] = created
@@ -107,24 +107,24 @@ class _Stream:
 
     async def _open(self, request: WatchCreateRequest) -> tuple[int, Feed, bool]:
         """Returns the id and the feed of a new watch, and whether that has more keys than were requested."""
-        front, caller, is_wider = self._front, self._caller, False
+        proxy, caller, is_wider = self._proxy, self._caller, False
         counted = caller.holder, (request.key, request.range_end, request.prev_kv)
-        front.watch_counts.add(
-            *counted, nodes=len(front.statuses) or 1, limit=front.logins.watch_limit(caller)
+        proxy.watch_counts.add(
+            *counted, nodes=len(proxy.statuses) or 1, limit=proxy.logins.watch_limit(caller)
         )
         with ExitStack() as undo:
-            undo.callback(front.watch_counts.remove, *counted)
+            undo.callback(proxy.watch_counts.remove, *counted)
             if caller.user:
-                front.client.lowlevel.watches.on_users = front.logins.hear
-            is_known = caller.user and front.readers.may_read(caller.user, request.key, front.logins.revision)
+                proxy.client.lowlevel.watches.on_users = proxy.logins.hear
+            is_known = caller.user and proxy.readers.may_read(caller.user, request.key, proxy.logins.revision)
             if request.range_end or not is_known:
-                await check_right(front, caller, request)
+                await check_right(proxy, caller, request)
             if request.range_end not in (b"", ALL_FROM_KEY) and request.range_end <= request.key:
                 raise client.WatchRangeEmpty("the range has no keys")  # before its id is looked at
             number = self._take_id(request.watch_id)
-            feed = tapped_feed(front, caller, request)
+            feed = tapped_feed(proxy, caller, request)
             if feed is None:
-                watching, is_wider = await _begin(front, request, caller)
+                watching, is_wider = await _begin(proxy, request, caller)
                 feed = Feed(watching)
             undo.pop_all()
         self._counted[number] = counted
@@ -132,11 +132,11 @@ class _Stream:
 
     async def _judge_again(self, users_revision: int) -> None:
         """Ends the watches that have lost their right, also if they have no events to send."""
-        front = self._front
+        proxy = self._proxy
         while True:
-            await front.logins.wait_for_change(users_revision)
-            users_revision = front.logins.revision
-            if self._caller.user == 0 and front.logins.must_log_in and self._watches:
+            await proxy.logins.wait_for_change(users_revision)
+            users_revision = proxy.logins.revision
+            if self._caller.user == 0 and proxy.logins.must_log_in and self._watches:
                 self._tasks.create_task(_refuse(LOG_IN_NOW))
                 return
             for watch in list(self._watches.values()):
@@ -153,13 +153,13 @@ class _Stream:
         return self._next_id - 1
 
     async def _follow(self, watch: Watcher) -> None:
-        self._front.traffic.row[WATCHES] += 1
+        self._proxy.traffic.row[WATCHES] += 1
         try:
             await watch.follow()
         finally:
-            self._front.traffic.row[WATCHES] -= 1
+            self._proxy.traffic.row[WATCHES] -= 1
             del self._watches[watch.number], self._following[watch.number]
-            self._front.watch_counts.remove(*self._counted.pop(watch.number))
+            self._proxy.watch_counts.remove(*self._counted.pop(watch.number))
 
     async def cancel(self, number: int) -> None:
         """Returns when the watch has ended, so the next request may use its id again."""
@@ -174,7 +174,7 @@ class _Stream:
         for watch in self._watches.values():
             watch.cancel()
         while self._counted:
-            self._front.watch_counts.remove(*self._counted.popitem()[1])
+            self._proxy.watch_counts.remove(*self._counted.popitem()[1])
 
     # -- progress ----------------------------------------------------------------------------------------
 
@@ -189,10 +189,10 @@ class _Stream:
         that revision come before the answer, and all later ones after it."""
         while self._is_progress_asked:
             self._is_progress_asked = False
-            revision = await self._front.newest_revision()
+            revision = await self._proxy.newest_revision()
             await self._catch_up(revision)
             future = max((each.begins_after for each in self._watches.values()), default=0)
-            if future > self._front.revision:
+            if future > self._proxy.revision:
                 continue  # as in etcd, no answer: that watch would resume before its beginning
             revision = max([revision, *(each.taken for each in self._watches.values())])
             if not await self._report_exactly(revision):
@@ -210,7 +210,7 @@ class _Stream:
             async with outlet.turn:
                 if any(each.is_behind(revision) or each.taken > revision for each in self._watches.values()):
                     return False
-                await outlet.write(WatchResponse(header=self._front.header(revision), watch_id=NO_WATCH))
+                await outlet.write(WatchResponse(header=self._proxy.header(revision), watch_id=NO_WATCH))
                 return True
         finally:
             outlet.limit = float("inf")
@@ -225,7 +225,7 @@ async def _refuse(refusal: tuple[int, str]) -> None:
     raise Refusal(*refusal)
 
 
-async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> tuple[client.AsyncWatch, bool]:
+async def _begin(proxy: Proxy, request: WatchCreateRequest, caller: Caller) -> tuple[client.AsyncWatch, bool]:
     """Returns an established watch, and whether its range is wider than the requested one.
 
     A node limits the number of ranges that are neither a key nor a prefix. The excess is watched by prefix.
@@ -242,7 +242,7 @@ async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> t
         "deletes": FilterType.NODELETE not in request.filters or not wants_puts,
         "timeout_seconds": NO_DEADLINE,  # an error would end all watches of the stream
     }
-    watching = front.contact.tie(front.client.watch(key, end=end, **options), caller.guard)
+    watching = proxy.contact.tie(proxy.client.watch(key, end=end, **options), caller.guard)
     try:
         with suppress(client.Compacted):  # follow() reports it, after the "created" response
             await watching
@@ -251,7 +251,7 @@ async def _begin(front: Front, request: WatchCreateRequest, caller: Caller) -> t
             raise
         common = takewhile(lambda pair: pair[0] == pair[1], zip(key, end))
         prefix = b"" if end == ALL_FROM_KEY else bytes(byte for byte, _ in common)
-        return await front.contact.tie(front.client.watch(prefix, prefix=True, **options), caller.guard), True
+        return await proxy.contact.tie(proxy.client.watch(prefix, prefix=True, **options), caller.guard), True
     return watching, False
 
 

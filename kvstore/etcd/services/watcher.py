@@ -20,11 +20,11 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of
 from kvstore.etcd.feeds import Feed, TappedFeed
-from kvstore.etcd.front import Front
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller
 from kvstore.etcd.proto.encoders import events_response
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
+from kvstore.etcd.proxy import Proxy
 from kvstore.protocol_codes import MAX_KEY_BYTES
 
 ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
@@ -49,8 +49,8 @@ _events_of = attrgetter("events")
 class Outlet:
     """What the watches of one stream share."""
 
-    def __init__(self, front: Front, send: Send, caller: Caller) -> None:
-        self.front = front
+    def __init__(self, proxy: Proxy, send: Send, caller: Caller) -> None:
+        self.proxy = proxy
         self.caller = caller
         self._send = send
         self.writes = 0  # that wait for the client to read
@@ -74,29 +74,29 @@ class Outlet:
             await self.write(response)
 
 
-async def check_right(front: Front, caller: Caller, request: WatchCreateRequest) -> None:
+async def check_right(proxy: Proxy, caller: Caller, request: WatchCreateRequest) -> None:
     """Lets the cluster check that the caller may read the range. Raises PermissionDenied."""
     if caller.user == 0:
         return
     span = request.key or b"\0", request.range_end
     call = kv.range_call(span, "linearizable", limit=1, keys_only=True, uncounted=True)
-    await _ask(front.client_of(caller), call)
+    await _ask(proxy.client_of(caller), call)
 
 
-def tapped_feed(front: Front, caller: Caller, request: WatchCreateRequest) -> Feed | None:
+def tapped_feed(proxy: Proxy, caller: Caller, request: WatchCreateRequest) -> Feed | None:
     """Returns a feed from a tap if the request is for the plain events of one key, and a tap has them."""
     key, start_revision = request.key, request.start_revision
     is_plain = not (request.range_end or request.prev_kv or request.progress_notify or request.filters)
-    if not (is_plain and start_revision > 0) or front.logins.needs_login is False:  # it may lack the right
+    if not (is_plain and start_revision > 0) or proxy.logins.needs_login is False:  # it may lack the right
         return None
-    if len(key) > MAX_KEY_BYTES or (tap := front.taps.serving(key)) is None:
+    if len(key) > MAX_KEY_BYTES or (tap := proxy.taps.serving(key)) is None:
         return None
 
     def watch_from(revision: int) -> client.AsyncWatch:
-        watching = front.client.watch(key, start_revision=revision, timeout_seconds=NO_DEADLINE)
-        return front.contact.tie(watching, caller.guard)
+        watching = proxy.client.watch(key, start_revision=revision, timeout_seconds=NO_DEADLINE)
+        return proxy.contact.tie(watching, caller.guard)
 
-    past = front.turns.of(caller).ask(kv.history_call(key, b"", start_revision, PAST_BYTES), None)
+    past = proxy.turns.of(caller).ask(kv.history_call(key, b"", start_revision, PAST_BYTES), None)
     return TappedFeed(tap, key, start_revision, past, watch_from)
 
 
@@ -132,7 +132,7 @@ class Watcher:
         self.taken = begins_after  # no response has a higher revision
         self.revision = begins_after  # all events up to here were sent
         self._outlet = outlet
-        self._front = outlet.front
+        self._proxy = outlet.proxy
         self._feed = feed
         self._request = request
         self._users_revision = users_revision
@@ -154,15 +154,15 @@ class Watcher:
         except client.Compacted as error:
             end.compact_revision = error.compact_revision
         except client.ClusterMismatch:
-            end.compact_revision = await self._front.successor_revision()
-        except client.PermissionDenied as error:  # the user in this front's key file has lost the right
+            end.compact_revision = await self._proxy.successor_revision()
+        except client.PermissionDenied as error:  # the user in this proxy's key file has lost the right
             end.cancel_reason = cancel_reason(error)
         finally:
             self._feed.cancel()
             for pending in (self._reminder, self._telling):
                 if pending is not None:
                     pending.cancel()
-        end.header = self._front.header()
+        end.header = self._proxy.header()
         await self._outlet.send(end)
         self._has_ended = True  # only now may progress go past what this watch has not sent
         self._has_moved.set()
@@ -174,11 +174,11 @@ class Watcher:
 
     async def judge(self) -> None:
         """Cancels the watch if its user may no longer read the range, or has got another password."""
-        logins, caller = self._front.logins, self._outlet.caller
+        logins, caller = self._proxy.logins, self._outlet.caller
         while self._users_revision != logins.revision and self._cancel_reason is None:
             users_revision = logins.revision
             try:
-                await check_right(self._front, caller, self._request)
+                await check_right(self._proxy, caller, self._request)
                 await logins.check_password(caller)
                 self._users_revision = users_revision
             except (client.PermissionDenied, Refusal) as error:
@@ -222,7 +222,7 @@ class Watcher:
                 break
             batches.append(queue[0])
             feed.take()
-        self._front.client.lowlevel.pump_soon()  # a watch that was full asks for more
+        self._proxy.client.lowlevel.pump_soon()  # a watch that was full asks for more
         return batches
 
     def _requested(self, batch: WatchBatch) -> WatchBatch:
@@ -234,7 +234,7 @@ class Watcher:
         )
 
     async def _send_events(self, batches: list[WatchBatch]) -> None:
-        outlet, logins, revision = self._outlet, self._front.logins, batches[-1].revision
+        outlet, logins, revision = self._outlet, self._proxy.logins, batches[-1].revision
         if self._request.prev_kv and any(map(_lacks_previous, chain(*map(_events_of, batches)))):
             batches = [await self._with_previous(WatchBatch(revision, [*chain(*map(_events_of, batches))]))]
         if outlet.caller.user and (
@@ -242,8 +242,8 @@ class Watcher:
         ):
             await logins.learn_up_to(revision)
             await self.judge()
-        header = self._front.encoded_header(revision)
-        events = [*chain(*map(self._front.event_writer.events, batches))]
+        header = self._proxy.encoded_header(revision)
+        events = [*chain(*map(self._proxy.event_writer.events, batches))]
         if self._request.fragment or outlet.turn.locked():
             async with outlet.turn:
                 for response in self._responses(header, events) if self._cancel_reason is None else ():
@@ -260,7 +260,7 @@ class Watcher:
             event = events[position]
             call = kv.range_call(kv.one_key(event.key), "linearizable", revision=event.mod_revision - 1)
             with suppress(client.Compacted):  # then etcd leaves it out, too
-                for previous in (await _ask(self._front.client, call)).items:
+                for previous in (await _ask(self._proxy.client, call)).items:
                     events[position] = event._replace(previous=previous)
 
         lacking = [position for position, event in enumerate(events) if _lacks_previous(event)]
@@ -318,7 +318,7 @@ class Watcher:
             if self.taken <= self.revision:  # otherwise events are on their way
                 self._told_at = monotonic()
                 await self._outlet.write(
-                    WatchResponse(header=self._front.header(self.taken), watch_id=self.number)
+                    WatchResponse(header=self._proxy.header(self.taken), watch_id=self.number)
                 )
 
 

@@ -39,7 +39,9 @@ def end_runs(client: Any, path: bytes, leases: Collection[str], why: str, now_ms
     return ended
 
 
-def _take_keys(path: bytes, leases: Collection[str], why: str, now_ms: int, heir: int) -> Steps[list[Entry]]:
+def _take_keys(
+    path: bytes, leases: Collection[str], why: str, now_ms: int, successor: int
+) -> Steps[list[Entry]]:
     attempts = 0
     while True:
         attempts += 1
@@ -54,7 +56,7 @@ def _take_keys(path: bytes, leases: Collection[str], why: str, now_ms: int, heir
         if not ended:
             return []
         state.running = [ended.get(entry.lease, entry) for entry in state.running]
-        puts = [Operation.put(path + STATE + b"/" + name.encode(), b"", lease=heir) for name in ended]
+        puts = [Operation.put(path + STATE + b"/" + name.encode(), b"", lease=successor) for name in ended]
         puts.append(Operation.put(path + STATE, state.encode()))
         if (yield from commit((seen.is_unchanged(),), tuple(puts))).succeeded:
             return list(ended.values())

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from kvstore.archive.owner import Owner
-from kvstore.archive.succession import Seat
+from kvstore.archive.succession import ClusterFolder
 from kvstore.node.first_state import restore_first_state
 from kvstore.protocol.history import version_bodies
 from kvstore.protocol.leases import raise_restored_body
@@ -35,7 +35,7 @@ def founded(source, data_dir, number, **more):
 
 
 class Cluster(World):
-    """Its archiver has a seat in the archive `root`. With `machine`, it is a restored cluster."""
+    """Its archiver has a folder in the archive `root`. With `machine`, it is a restored cluster."""
 
     def __init__(self, root, number=0xAA, machine=None, now_ms=None, **options):
         super().__init__(seed=number, **options)
@@ -51,16 +51,18 @@ class Cluster(World):
     def join(self):
         """Starts its archiver, which saves changes and no base yet."""
         replaced = [Owner(*each) for each in self.machine.history.descent.replaced]
-        self.seat = Seat.of(self.root, Owner(self.cluster_id, self.machine.origin), replaced, self.policy)
-        self.place = self.seat.place
+        self.cluster_folder = ClusterFolder.of(
+            self.root, Owner(self.cluster_id, self.machine.origin), replaced, self.policy
+        )
+        self.place = self.cluster_folder.place
         self.start()
         self.archiver.catch_up()
         return self
 
     def keep(self):
-        self.seat.mend()
+        self.cluster_folder.mend()
         super().keep()
-        self.seat.tend(self.policy, self.now_ms, lambda: self.is_serving, self.warnings.append)
+        self.cluster_folder.tend(self.policy, self.now_ms, lambda: self.is_serving, self.warnings.append)
 
     def live(self, rounds=2, seconds=1):
         for _ in range(rounds):

@@ -15,7 +15,7 @@ from kvstore.archive.expectation import Expectation
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import moment_of, store_at
-from kvstore.archive.succession import Seat
+from kvstore.archive.succession import ClusterFolder
 from kvstore.errors import NoLeader
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import set_time_body, time_body, version_bodies
@@ -346,7 +346,7 @@ def running(monkeypatch):
     world.service = service.Service(
         (world, world),
         ("n1",),
-        Seat(world.place),
+        ClusterFolder(world.place),
         world.policy,
         warn=world.warnings.append,
         on_base=lambda _: None,

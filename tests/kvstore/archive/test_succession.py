@@ -178,7 +178,7 @@ def test_an_archiver_mends_its_emptied_folder(site, loss):
     site.restores((second.join() if "restart" in loss else second).live())
 
 
-def test_an_unrelated_cluster_and_a_second_heir_are_refused(site):
+def test_an_unrelated_cluster_and_a_second_successor_are_refused(site):
     first = site.first()
     one, other = site.after(first), site.after(first)
     one.join().live()
@@ -190,7 +190,7 @@ def test_an_unrelated_cluster_and_a_second_heir_are_refused(site):
     site.restores(one)
 
 
-def test_two_heirs_that_come_at_once_need_a_person(site):
+def test_two_successors_that_come_at_once_need_a_person(site):
     first = site.first()
     one, other = site.after(first), site.after(first)
     one.join(), other.join()
@@ -202,7 +202,7 @@ def test_two_heirs_that_come_at_once_need_a_person(site):
 
 
 @pytest.mark.parametrize("right", ["old", "new"])
-def test_a_cluster_that_outlives_its_heir_s_arrival_needs_a_person(site, right):
+def test_a_cluster_that_outlives_its_successor_s_arrival_needs_a_person(site, right):
     old = site.first()
     new = site.after(old).join().live()
     old.is_serving = False
@@ -239,7 +239,7 @@ def test_the_files_of_lost_clusters_grow_old_as_all_others(site):
     site.restores(site.after(third).join().live())
 
 
-def test_a_moment_of_a_lost_cluster_lacks_the_users_that_its_heir_removed(site):
+def test_a_moment_of_a_lost_cluster_lacks_the_users_that_its_successor_removed(site):
     first = site.first()
     first.write(user_body(0, 0, 0, ADD_USER, "leaked"))
     first.live(3)
@@ -284,10 +284,10 @@ def test_an_archive_of_version_0_3_goes_on_and_stays_as_it_is(site):
     shutil.copytree(GOLDEN / "archive-1", site.path, dirs_exist_ok=True)
     before = {file: file.read_bytes() for file in site.path.iterdir()}
     expected = json.loads((GOLDEN / "archive-1.json").read_text())
-    heir = site.after(Cluster(None))
+    successor = site.after(Cluster(None))
     newest = expected["values"][str(expected["spans"][-1][1])]
-    assert {key.decode(): value.hex() for key, value in values(heir.machine).items()} == newest
-    site.restores(heir.join().live())
+    assert {key.decode(): value.hex() for key, value in values(successor.machine).items()} == newest
+    site.restores(successor.join().live())
     assert all(file.read_bytes() == data for file, data in before.items())
 
 

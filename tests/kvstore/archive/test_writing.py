@@ -14,7 +14,7 @@ from kvstore.archive.errors import NoSuchMoment, PlaceFailed, WrongArchive
 from kvstore.archive.place import ABANDONED_SECONDS, Directory, read_catalog
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import store_at
-from kvstore.archive.succession import Seat
+from kvstore.archive.succession import ClusterFolder
 from kvstore.errors import DeadlineExceeded, NoLeader
 from tests.harness.waiting import wait_for
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
@@ -284,7 +284,7 @@ def test_an_emptied_place_is_noticed_before_the_next_tidying(monkeypatch, can_wr
     running = service.Service(
         (world, world),
         ("n1",),
-        Seat(world.place),
+        ClusterFolder(world.place),
         world.policy,
         warn=world.warnings.append,
         on_base=lambda _: None,

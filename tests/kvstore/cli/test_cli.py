@@ -479,7 +479,7 @@ def test_a_record_is_not_mistaken_for_an_event() -> None:
 # ---- global options behind the command ----
 
 
-def test_global_options_may_stand_behind_the_command_and_go_before_those_in_front(
+def test_global_options_may_stand_behind_the_command_and_go_before_those_in_proxy(
     cluster: FakeCluster,
 ) -> None:
     run(cluster, "put", "/a", "30")

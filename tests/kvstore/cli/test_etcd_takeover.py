@@ -23,7 +23,7 @@ from kvstore.cli.transfer.from_etcd import MARGIN, TakenOver, take_over
 from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import AsyncClient, Client, Compacted, TooLarge
 from kvstore.errors import AssentError
-from kvstore.etcd.front import Front
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server.server import Server
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.nobody import nobody
@@ -31,7 +31,7 @@ from tests.nobody import nobody
 
 @contextmanager
 def gateway(cluster: FakeCluster) -> Iterator[str]:
-    """The address of a front before this cluster: to the import, it is an etcd."""
+    """The address of a proxy before this cluster: to the import, it is an etcd."""
     loop, started, stopping = asyncio.new_event_loop(), threading.Event(), asyncio.Event()
     for node in cluster.nodes.values():
         node.cluster_id = "7"
@@ -41,14 +41,14 @@ def gateway(cluster: FakeCluster) -> Iterator[str]:
 
     async def serve() -> None:
         async with AsyncClient(cluster.endpoints) as client:
-            front = Front(client)
-            await front.start()
-            server = Server(front, listener)
+            proxy = Proxy(client)
+            await proxy.start()
+            server = Server(proxy, listener)
             await server.start()
             started.set()
             await stopping.wait()
             await server.stop()
-            await front.close()
+            await proxy.close()
 
     thread = threading.Thread(target=loop.run_until_complete, args=[serve()])
     thread.start()

@@ -64,15 +64,15 @@ def test_it_waits_for_its_own_name_and_then_refuses_an_open_address_unless_insec
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def look_up(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
-        assert host == "front.test"
-        if "event=waiting_for_own_name host=front.test" not in caplog.text:
+        assert host == "proxy.test"
+        if "event=waiting_for_own_name host=proxy.test" not in caplog.text:
             raise socket.gaierror(socket.EAI_NONAME, "unknown")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, 0))]
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     monkeypatch.setattr(host_lookup, "_has_route", lambda _: True)
     monkeypatch.setattr("kvstore.node.await_own_names.is_own_address", lambda _: True)
-    ended = CliRunner().invoke(cli, [command, "--listen", "front.test:7399", *words])
+    ended = CliRunner().invoke(cli, [command, "--listen", "proxy.test:7399", *words])
     assert bound == expected
     assert ended.exit_code == (exit_codes.ADDRESS_UNUSABLE if expected else exit_codes.USAGE)
-    assert expected or f"front.test is {OPEN_ADDRESS}" in ended.output
+    assert expected or f"proxy.test is {OPEN_ADDRESS}" in ended.output

@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from kvstore.cli.serve.local_cluster import LocalCluster, existing_cluster
-from kvstore.cli.serve.up import Fronts
+from kvstore.cli.serve.up import Proxies
 from kvstore.client import Client, KeyRefused
 from kvstore.node.settings import derive_cluster_id
 from kvstore.testing.ports import free_ports
@@ -217,12 +217,12 @@ def test_users_hear_of_etcd_when_its_clients_can_connect(
     cluster = LocalCluster(tmp_path, 3, 7001)
     with nobody() as silent, nobody() as ended, socket.create_server(("127.0.0.1", 0)) as listener:
         serving = "{}:{}".format(*listener.getsockname())
-        fronts = Fronts(cluster, {"n1": silent, "n2": serving, "n3": ended})
-        fronts.look(["n1", "n2"])
+        proxies = Proxies(cluster, {"n1": silent, "n2": serving, "n3": ended})
+        proxies.look(["n1", "n2"])
         assert capsys.readouterr() == ("", "")
-        monkeypatch.setattr(fronts, "_until", 0.0)
-        fronts.look(["n1", "n2"])
-        fronts.look(["n1", "n2"])
+        monkeypatch.setattr(proxies, "_until", 0.0)
+        proxies.look(["n1", "n2"])
+        proxies.look(["n1", "n2"])
     said = capsys.readouterr()
     assert said.out == f"\nClients of etcd can use it, too:\n  etcdctl --endpoints={serving} get /greeting\n"
     assert said.err == f"\nn1 does not serve clients of etcd yet. {tmp_path / 'n1.log'} may say why.\n"

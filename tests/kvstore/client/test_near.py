@@ -1,4 +1,4 @@
-"""Reads at a near node, and what the core does for a front that serves several users."""
+"""Reads at a near node, and what the core does for a proxy that serves several users."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A front's server on a real socket: its certificates, and plain clients of it."""
+"""A proxy's server on a real socket: its certificates, and plain clients of it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from kvstore.etcd.proto.messages import PutRequest
 from kvstore.etcd.server.server import Server
 from kvstore.process.listen import bind
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.served_methods import GrpcClient
 
 CERTIFICATES = Path(__file__).with_name("certificates")
@@ -17,16 +17,16 @@ AUTHORITY = CERTIFICATES / "authority.pem"
 
 
 def with_server(scenario, certificate=None, **options):
-    async def main(called: CalledFront) -> None:
+    async def main(called: CalledProxy) -> None:
         [listener] = bind("127.0.0.1", 0)
-        server = Server(called.front, listener, certificate, **options)
+        server = Server(called.proxy, listener, certificate, **options)
         await server.start()
         try:
             await scenario(server, int(server.address.rpartition(":")[2]))
         finally:
             await server.stop()
 
-    with_front(main)
+    with_proxy(main)
 
 
 def trusting(certificate: str = "") -> ssl.SSLContext:

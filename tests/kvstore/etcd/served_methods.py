@@ -32,7 +32,7 @@ GOAWAY = 7  # the type of this frame
 
 
 class Desk:
-    """What the methods below saw, and when they may go on. It is their front."""
+    """What the methods below saw, and when they may go on. It is their proxy."""
 
     def __init__(self) -> None:
         self.callers: list[Caller] = []

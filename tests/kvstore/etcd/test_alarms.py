@@ -1,4 +1,4 @@
-"""Alarms that clients of etcd activate: all fronts know them, and refuse what they forbid."""
+"""Alarms that clients of etcd activate: all proxies know them, and refuse what they forbid."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kvstore.etcd.proto.messages import (
     RequestOp,
     TxnRequest,
 )
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import another
 
 PUT = RequestOp(request_put=PutRequest(key=b"a"))
@@ -38,32 +38,32 @@ DO_NOT_GROW = [
 
 
 async def alarms(
-    front: CalledFront, action: AlarmAction, kind: AlarmType, member: int = 7
+    proxy: CalledProxy, action: AlarmAction, kind: AlarmType, member: int = 7
 ) -> list[AlarmMember]:
     request = AlarmRequest(action=action, alarm=kind, memberID=member)
-    found: list[AlarmMember] = (await front.call("Maintenance/Alarm", request)).alarms
+    found: list[AlarmMember] = (await proxy.call("Maintenance/Alarm", request)).alarms
     return found
 
 
 @pytest.mark.parametrize(("action", "kind"), [(-1, AlarmType.NOSPACE), (3, 1), (1, -1), (1, 3)])
 def test_an_unknown_action_or_kind_changes_nothing(action, kind):
-    async def scenario(front: CalledFront) -> None:
-        assert await alarms(front, action, kind) == []
-        assert (await front.front.client.prefix(PREFIX)).items == []
+    async def scenario(proxy: CalledProxy) -> None:
+        assert await alarms(proxy, action, kind) == []
+        assert (await proxy.proxy.client.prefix(PREFIX)).items == []
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize(
     ("kind", "refusal", "refused", "allowed"),
     [(AlarmType.NOSPACE, NO_SPACE, GROW, DO_NOT_GROW), (AlarmType.CORRUPT, CORRUPT, GROW + DO_NOT_GROW, [])],
 )
-def test_an_alarm_counts_at_each_front_until_one_deactivates_it(kind, refusal, refused, allowed):
-    async def scenario(front: CalledFront) -> None:
-        await front.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60, ID=7))
-        async with another(front) as other:
+def test_an_alarm_counts_at_each_proxy_until_one_deactivates_it(kind, refusal, refused, allowed):
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60, ID=7))
+        async with another(proxy) as other:
             alarm = AlarmMember(memberID=7, alarm=kind)
-            assert await alarms(front, AlarmAction.ACTIVATE, kind) == [alarm]
+            assert await alarms(proxy, AlarmAction.ACTIVATE, kind) == [alarm]
             while await alarms(other, AlarmAction.GET, AlarmType.NONE) != [alarm]:
                 await asyncio.sleep(0.01)
             for path, request in refused:
@@ -79,8 +79,8 @@ def test_an_alarm_counts_at_each_front_until_one_deactivates_it(kind, refusal, r
             assert await alarms(other, AlarmAction.DEACTIVATE, kind, member=8) == []
             assert await alarms(other, AlarmAction.DEACTIVATE, kind) == [alarm]
             await other.call("KV/Put", PutRequest(key=b"a"))
-            while await alarms(front, AlarmAction.GET, AlarmType.NONE):
+            while await alarms(proxy, AlarmAction.GET, AlarmType.NONE):
                 await asyncio.sleep(0.01)
-            await front.call("KV/Put", PutRequest(key=b"a"))
+            await proxy.call("KV/Put", PutRequest(key=b"a"))
 
-    with_front(scenario)
+    with_proxy(scenario)

@@ -1,4 +1,4 @@
-"""No bound of a front belongs to one caller: watches, unread events and unread answers."""
+"""No bound of a proxy belongs to one caller: watches, unread events and unread answers."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ import pytest
 from kvstore.etcd import unread, watch_counts
 from kvstore.etcd.proto.admin import AuthEnableRequest
 from kvstore.etcd.proto.messages import WatchCancelRequest, WatchRequest
-from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.watch_calls import created, put, revisions_until
 
 
-async def stream_of(front, name):
-    await log_in(front, name, name[0])
-    return front.converse("Watch/Watch")
+async def stream_of(proxy, name):
+    await log_in(proxy, name, name[0])
+    return proxy.converse("Watch/Watch")
 
 
 @pytest.mark.parametrize("bound", ["MAX_RANGES", "MAX_WATCHES", "user limit"])
 def test_a_user_that_has_all_its_watches_is_refused_by_name_and_another_is_not(bound, monkeypatch):
-    async def scenario(front):
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        ann, root = await stream_of(front, "ann"), await stream_of(front, "root")
+    async def scenario(proxy):
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        ann, root = await stream_of(proxy, "ann"), await stream_of(proxy, "root")
         if bound == "user limit":
             monkeypatch.setattr(
-                front.front.logins, "watch_limit", lambda caller: 3 * (caller.user_name == "ann")
+                proxy.proxy.logins, "watch_limit", lambda caller: 3 * (caller.user_name == "ann")
             )
         else:
             monkeypatch.setattr(watch_counts, bound, 3)
@@ -37,28 +37,28 @@ def test_a_user_that_has_all_its_watches_is_refused_by_name_and_another_is_not(b
             assert not (await created(ann, key=b"a%d" % number)).canceled
         assert "too many requests: user ann" in (await created(ann, key=b"a3")).cancel_reason
         assert not (await created(root, key=b"a3")).canceled
-        assert front.front.limits()[0][3:] == ("user ann", 3)
+        assert proxy.proxy.limits()[0][3:] == ("user ann", 3)
         ann.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
         assert (await ann.next()).canceled
         assert not (await created(ann, key=b"a3")).canceled
         for stream in (ann, root):
             stream.running.cancel()
         await asyncio.wait([ann.running, root.running])
-        assert not front.front.watch_counts.watches
+        assert not proxy.proxy.watch_counts.watches
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_watches_that_are_not_read_lose_their_queues_and_miss_nothing(monkeypatch):
     monkeypatch.setattr(unread, "MAX_EVENT_BYTES", 100_000)
 
-    async def scenario(front):
-        streams = [front.converse("Watch/Watch") for _ in range(4)]
+    async def scenario(proxy):
+        streams = [proxy.converse("Watch/Watch") for _ in range(4)]
         for stream in streams:
             await created(stream, key=b"a")
             stream.can_read.clear()
-        revisions = [await put(front, b"a", b"x" * 20_000) for _ in range(60)]
-        watches = front.front.client.lowlevel.watches
+        revisions = [await put(proxy, b"a", b"x" * 20_000) for _ in range(60)]
+        watches = proxy.proxy.client.lowlevel.watches
         while sum(watch.queued_bytes for watch in watches.active()) > 200_000:
             await asyncio.sleep(0.01)
         for stream in streams:
@@ -66,7 +66,7 @@ def test_watches_that_are_not_read_lose_their_queues_and_miss_nothing(monkeypatc
             assert await revisions_until(stream, revisions[-1]) == revisions
             stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @dataclass(eq=False)
@@ -100,14 +100,14 @@ def test_the_caller_that_holds_most_unread_answers_loses_connections_that_are_st
 
 
 def test_a_stream_that_is_not_read_has_one_response_encoded_however_many_watches_it_has():
-    async def scenario(front):
-        stream, witness, encoded = front.converse("Watch/Watch"), front.converse("Watch/Watch"), []
+    async def scenario(proxy):
+        stream, witness, encoded = proxy.converse("Watch/Watch"), proxy.converse("Watch/Watch"), []
         for each in (*[stream] * 5, witness):
             await created(each, key=b"a")
-        events = front.front.event_writer.events
-        front.front.event_writer.events = lambda batch: encoded.append(batch) or events(batch)
+        events = proxy.proxy.event_writer.events
+        proxy.proxy.event_writer.events = lambda batch: encoded.append(batch) or events(batch)
         stream.can_read.clear()
-        await put(front, b"a")
+        await put(proxy, b"a")
         await witness.next()
         assert len(encoded) == 2
         stream.can_read.set()
@@ -115,4 +115,4 @@ def test_a_stream_that_is_not_read_has_one_response_encoded_however_many_watches
         for each in (stream, witness):
             each.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)

@@ -1,4 +1,4 @@
-"""A front that is out of touch with its cluster tells the clients that require a leader, and no others."""
+"""A proxy that is out of touch with its cluster tells the clients that require a leader, and no others."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from kvstore.etcd.proto.messages import (
 )
 from kvstore.etcd.services import lock
 from tests.harness.waiting import until
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.watch_calls import create, created, put, shown
 
 OBSERVE = "/v3electionpb.Election/Observe"
@@ -34,18 +34,18 @@ def quick_beats(monkeypatch):
     monkeypatch.setattr(contact, "STALLED_BEATS", 30)
 
 
-def demanding(front: CalledFront) -> CalledFront:
-    other = CalledFront(front.front, front.cluster)
+def demanding(proxy: CalledProxy) -> CalledProxy:
+    other = CalledProxy(proxy.proxy, proxy.cluster)
     other.headers["hasleader"] = "true"
     return other
 
 
 @pytest.mark.parametrize("fault", ["no leader", "hangs", "dead"])
 def test_without_a_leader_only_those_who_require_one_are_refused(quick_beats, fault):
-    async def scenario(front: CalledFront) -> None:
-        strict, cluster = demanding(front), front.cluster
-        lease = (await front.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=600))).ID
-        patient, watching = front.converse("Watch/Watch"), strict.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        strict, cluster = demanding(proxy), proxy.cluster
+        lease = (await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=600))).ID
+        patient, watching = proxy.converse("Watch/Watch"), strict.converse("Watch/Watch")
         renewing, observing = strict.converse("Lease/LeaseKeepAlive"), strict.converse(OBSERVE)
         await created(patient, key=b"a")
         await created(watching, key=b"a")
@@ -63,107 +63,107 @@ def test_without_a_leader_only_those_who_require_one_are_refused(quick_beats, fa
         assert await strict.refused("KV/Put", PutRequest(key=b"a"), 600) == NO_LEADER
         assert await strict.refused("KV/Range", LOCAL, 600) == NO_LEADER
         if fault == "no leader":
-            await front.call("KV/Range", LOCAL)
+            await proxy.call("KV/Range", LOCAL)
         heal("n1")
-        await until(lambda: not front.front.contact.is_lost)
+        await until(lambda: not proxy.proxy.contact.is_lost)
         revision = await put(strict, b"a")
         assert shown(await patient.next()) == (0, revision, [f"put a@{revision}"])
         patient.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.full
 def test_an_election_ends_no_stream():
-    async def scenario(front: CalledFront) -> None:
-        strict = demanding(front)
+    async def scenario(proxy: CalledProxy) -> None:
+        strict = demanding(proxy)
         stream = strict.converse("Watch/Watch")
         await created(stream, key=b"a")
-        front.cluster.kill("n1")
-        front.cluster.lead(None)
+        proxy.cluster.kill("n1")
+        proxy.cluster.lead(None)
         putting = asyncio.ensure_future(put(strict, b"a"))
-        await until(lambda: front.front.contact._silent_beats >= 2)
-        front.cluster.lead("n2")
+        await until(lambda: proxy.proxy.contact._silent_beats >= 2)
+        proxy.cluster.lead("n2")
         revision = await putting
         assert shown(await stream.next()) == (0, revision, [f"put a@{revision}"])
         stream.running.cancel()
 
-    with_front(scenario, nodes=3)
+    with_proxy(scenario, nodes=3)
 
 
 def test_a_watch_leaves_a_node_that_sends_heartbeats_and_applies_nothing(quick_beats):
-    async def scenario(front: CalledFront) -> None:
-        front.cluster.lead("n2")
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        proxy.cluster.lead("n2")
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=b"a")
-        front.cluster.nodes["n1"].lags = True
-        revision = await put(front, b"a")
+        proxy.cluster.nodes["n1"].lags = True
+        revision = await put(proxy, b"a")
         assert shown(await stream.next()) == (0, revision, [f"put a@{revision}"])
         stream.running.cancel()
 
-    with_front(scenario, nodes=2)
+    with_proxy(scenario, nodes=2)
 
 
 @pytest.mark.full
 def test_a_stream_ends_if_the_leader_answers_and_no_node_serves_its_watch(quick_beats, monkeypatch):
     monkeypatch.setattr(lock, "OBSERVE_SECONDS", 0.1)
 
-    async def scenario(front: CalledFront) -> None:
-        strict = demanding(front)
+    async def scenario(proxy: CalledProxy) -> None:
+        strict = demanding(proxy)
         stream, late, observing = (strict.converse(path) for path in ("Watch/Watch", "Watch/Watch", OBSERVE))
         observing.ask(LeaderRequest(name=b"e"))
         await created(stream, key=b"a")
-        front.cluster.nodes["n1"].publish = lambda frames: None
+        proxy.cluster.nodes["n1"].publish = lambda frames: None
         create(late, key=b"b")
-        await put(front, b"a")
+        await put(proxy, b"a")
         assert await stream.refusal() == await late.refusal() == NO_LEADER
-        await front.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"e", value=b"me"))
+        await proxy.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"e", value=b"me"))
         assert (await observing.next()).kv.value == b"me"
         observing.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_client_that_reads_slowly_keeps_its_stream(quick_beats):
-    async def scenario(front: CalledFront) -> None:
-        stream = demanding(front).converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        stream = demanding(proxy).converse("Watch/Watch")
         await created(stream, key=b"a")
         stream.can_read.clear()
-        front.cluster.do(
-            lambda: front.cluster.commit(
-                front.cluster.nodes["n1"], [protocol.put_body(0, 0, 0, b"a", b"")] * 3000
+        proxy.cluster.do(
+            lambda: proxy.cluster.commit(
+                proxy.cluster.nodes["n1"], [protocol.put_body(0, 0, 0, b"a", b"")] * 3000
             )
         )
-        last = await put(front, b"a")
-        await until(lambda: front.front.client._engine.core.counters["watch_overflows"] > 0)
+        last = await put(proxy, b"a")
+        await until(lambda: proxy.proxy.client._engine.core.counters["watch_overflows"] > 0)
         for _ in range(2 * contact.STALLED_BEATS):
-            front.front.contact._find_stalled()
+            proxy.proxy.contact._find_stalled()
         stream.can_read.set()
         while (await stream.next()).header.revision < last:
             pass
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.full
 def test_a_call_waits_for_a_leader_for_a_while_and_for_a_lock_without_end(quick_beats, monkeypatch):
     monkeypatch.setattr(method, "LEADER_SECONDS", 1.0)
 
-    async def scenario(front: CalledFront) -> None:
-        held = await front.call("/v3lockpb.Lock/Lock", LockRequest(name=b"l"))
+    async def scenario(proxy: CalledProxy) -> None:
+        held = await proxy.call("/v3lockpb.Lock/Lock", LockRequest(name=b"l"))
         waiting = asyncio.ensure_future(
-            demanding(front).call("/v3lockpb.Lock/Lock", LockRequest(name=b"l"), 600)
+            demanding(proxy).call("/v3lockpb.Lock/Lock", LockRequest(name=b"l"), 600)
         )
         queue = RangeRequest(key=b"l/", range_end=b"l0")
-        while (await front.call("KV/Range", queue)).count < 2:
+        while (await proxy.call("KV/Range", queue)).count < 2:
             await asyncio.sleep(0.01)
-        front.cluster.lead(None)
+        proxy.cluster.lead(None)
         calls = [("KV/Put", PutRequest(key=b"a")), ("KV/Range", RangeRequest(key=b"a")), ("KV/Range", queue)]
-        refusals = await asyncio.gather(*(front.refused(*call, 600) for call in calls))
+        refusals = await asyncio.gather(*(proxy.refused(*call, 600) for call in calls))
         assert {code for code, _ in refusals} == {NO_LEADER[0]}
-        front.cluster.lead("n1")
-        await front.call("/v3lockpb.Lock/Unlock", UnlockRequest(key=held.key))
+        proxy.cluster.lead("n1")
+        await proxy.call("/v3lockpb.Lock/Unlock", UnlockRequest(key=held.key))
         assert (await waiting).key != held.key
 
-    with_front(scenario)
+    with_proxy(scenario)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from random import Random
 
 from kvstore.client import Event, KeyValue, WatchBatch
-from kvstore.etcd.front import record
 from kvstore.etcd.proto import messages
 from kvstore.etcd.proto.codec import encode
 from kvstore.etcd.proto.encoders import (
@@ -19,6 +18,7 @@ from kvstore.etcd.proto.encoders import (
     response_of_one,
 )
 from kvstore.etcd.proto.messages import EventType, PutResponse, RangeResponse, ResponseHeader, WatchResponse
+from kvstore.etcd.proxy import record
 
 NUMBERS = (1, 127, 128, 16_383, 16_384, 2**21, 2**35, 2**63 - 1)
 

@@ -19,46 +19,46 @@ from kvstore.etcd.proto.messages import (
     WatchRequest,
 )
 from kvstore.etcd.services import watch
-from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.watch_calls import created, put, revisions_until, shown
 
 KEY = b"/locks/db/1"
 
 
-async def tapped(front, key=KEY):
-    while (tap := front.front.taps.serving(key)) is None:
+async def tapped(proxy, key=KEY):
+    while (tap := proxy.proxy.taps.serving(key)) is None:
         await asyncio.sleep(0.005)
     return tap
 
 
 def test_a_short_watch_needs_no_stream_of_its_own():
-    async def scenario(front):
-        first = await put(front, KEY)
-        await tapped(front)
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy):
+        first = await put(proxy, KEY)
+        await tapped(proxy)
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=KEY, start_revision=first)
-        await put(front, b"/locks/db/2")
-        last = await put(front, KEY)
+        await put(proxy, b"/locks/db/2")
+        last = await put(proxy, KEY)
         assert await revisions_until(stream, last) == [first, last]
-        assert not any(KEY in topic for topic in front.cluster.nodes["n1"]._topics)
+        assert not any(KEY in topic for topic in proxy.cluster.nodes["n1"]._topics)
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_each_watch_gets_each_revision_once_whatever_becomes_of_the_tap(seed, monkeypatch):
     monkeypatch.setattr(feeds, "BARRED_SECONDS", 0.0)
 
-    async def scenario(front):
+    async def scenario(proxy):
         rng, keys = Random(seed), [b"/locks/db/%d" % each for each in range(3)]
         written, watches, revision = {key: [] for key in keys}, [], 1
         for _ in range(150):
             key, choice = rng.choice(keys), rng.random()
             if choice < 0.2:
-                tap = await tapped(front)
-                stream, start = front.converse("Watch/Watch"), max(1, revision + rng.randint(-6, 3))
+                tap = await tapped(proxy)
+                stream, start = proxy.converse("Watch/Watch"), max(1, revision + rng.randint(-6, 3))
                 await created(stream, key=key, start_revision=start)
                 (stream.can_read.clear if rng.random() < 0.3 else stream.can_read.set)()
                 watches.append((stream, key, start))
@@ -67,47 +67,47 @@ def test_each_watch_gets_each_revision_once_whatever_becomes_of_the_tap(seed, mo
             elif choice < 0.27 and watches:
                 tap.running.cancel()
             else:
-                written[key].append(revision := await put(front, key))
+                written[key].append(revision := await put(proxy, key))
         for key in keys * 3:
-            written[key].append(await put(front, key))
+            written[key].append(await put(proxy, key))
         for stream, key, start in watches:
             stream.can_read.set()
             wanted = [each for each in written[key] if each >= start]
             assert await revisions_until(stream, wanted[-1]) == wanted
             stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_busy_directory_loses_its_tap_and_an_old_watch_goes_on_behind_a_compaction():
-    async def scenario(front):
-        tap = await tapped(front)
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy):
+        tap = await tapped(proxy)
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=KEY, start_revision=1)
-        await put(front, b"/locks/other")
-        await front.call("KV/Compact", CompactionRequest(revision=await put(front, b"/locks/other")))
-        await put(front, b"/locks/other", b"x" * 2 * feeds.FIRST_CREDIT_BYTES)
+        await put(proxy, b"/locks/other")
+        await proxy.call("KV/Compact", CompactionRequest(revision=await put(proxy, b"/locks/other")))
+        await put(proxy, b"/locks/other", b"x" * 2 * feeds.FIRST_CREDIT_BYTES)
         await tap.running
-        last = await put(front, KEY)
+        last = await put(proxy, KEY)
         assert await revisions_until(stream, last) == [last]
-        assert await tapped(front) is not tap, "the key's own directory is tapped instead"
-        late = front.converse("Watch/Watch")
+        assert await tapped(proxy) is not tap, "the key's own directory is tapped instead"
+        late = proxy.converse("Watch/Watch")
         await created(late, key=KEY, start_revision=1)
         assert (await late.next()).compact_revision == 3
         for each in (stream, late):
             each.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_tap_shows_nobody_more_than_its_user_may_read():
-    async def scenario(front):
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        await tapped(front, b"a/x")
-        await tapped(front, b"b/x")
-        stream, client = front.converse("Watch/Watch"), front.front.client
+    async def scenario(proxy):
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        await tapped(proxy, b"a/x")
+        await tapped(proxy, b"b/x")
+        stream, client = proxy.converse("Watch/Watch"), proxy.proxy.client
         assert "permission denied" in (await created(stream, key=b"b/x", start_revision=1)).cancel_reason
         await created(stream, key=b"a/x", start_revision=1)
         revision = (await client.put("a/x", "1")).revision
@@ -118,7 +118,7 @@ def test_a_tap_shows_nobody_more_than_its_user_may_read():
         assert end.canceled and not end.events
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def hold_back_pasts(monkeypatch):
@@ -135,14 +135,14 @@ def hold_back_pasts(monkeypatch):
 
 @pytest.mark.parametrize("outcome", ["lags", "cut", "future", "fails"])
 def test_a_watch_is_confirmed_before_its_past_is_read_and_misses_nothing_without_it(outcome, monkeypatch):
-    async def scenario(front):
-        first = await put(front, KEY)
-        await tapped(front)
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy):
+        first = await put(proxy, KEY)
+        await tapped(proxy)
+        stream = proxy.converse("Watch/Watch")
         with monkeypatch.context() as patch:
             held = hold_back_pasts(patch)
             assert not (await created(stream, key=KEY, start_revision=first)).canceled
-        last = await put(front, KEY)
+        last = await put(proxy, KEY)
         if outcome in ("lags", "cut"):
             revision = first - 1 if outcome == "lags" else last
             held[0].set_result(History(revision, 0, 0, outcome == "cut", []))
@@ -151,51 +151,51 @@ def test_a_watch_is_confirmed_before_its_past_is_read_and_misses_nothing_without
         assert await revisions_until(stream, last) == [first, last]
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_watch_whose_past_never_comes_can_be_cancelled(monkeypatch):
-    async def scenario(front):
-        await tapped(front)
+    async def scenario(proxy):
+        await tapped(proxy)
         hold_back_pasts(monkeypatch)
-        stream = front.converse("Watch/Watch")
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=KEY, start_revision=1)
         stream.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
         assert (await stream.next()).canceled
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_read_of_a_directory_shows_the_right_to_its_keys_until_rights_change(monkeypatch):
-    async def scenario(front):
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        checked, check_right, client = [], watch.check_right, front.front.client
+    async def scenario(proxy):
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        checked, check_right, client = [], watch.check_right, proxy.proxy.client
         monkeypatch.setattr(
             watch, "check_right", lambda *given: checked.append(given[2].key) or check_right(*given)
         )
-        stream = front.converse("Watch/Watch")
-        await front.call("KV/Range", RangeRequest(key=b"a/db/", range_end=b"a/db0", limit=1))
-        await front.call("KV/Range", RangeRequest(key=b"a/part/", range_end=b"a/part/m", limit=1))
-        await front.call(
+        stream = proxy.converse("Watch/Watch")
+        await proxy.call("KV/Range", RangeRequest(key=b"a/db/", range_end=b"a/db0", limit=1))
+        await proxy.call("KV/Range", RangeRequest(key=b"a/part/", range_end=b"a/part/m", limit=1))
+        await proxy.call(
             "KV/Range", RangeRequest(key=b"a/old/", range_end=b"a/old0", limit=1, serializable=True)
         )
         with pytest.raises(PermissionDenied):
-            await front.call("KV/Range", RangeRequest(key=b"b/", range_end=b"b0", limit=1))
+            await proxy.call("KV/Range", RangeRequest(key=b"b/", range_end=b"b0", limit=1))
         for key in (b"a/db/1", b"a/part/x", b"a/old/1", b"b/1"):
             assert (await created(stream, key=key, start_revision=1)).canceled == (key == b"b/1")
         assert (await created(stream, key=b"a/db/2", range_end=b"c")).canceled
         assert checked == [b"a/part/x", b"a/old/1", b"b/1", b"a/db/2"]
         await client.users.revoke("ann", write_prefix="a")
-        await front.front.logins.learn("ann")
-        late = front.converse("Watch/Watch")
+        await proxy.proxy.logins.learn("ann")
+        late = proxy.converse("Watch/Watch")
         assert "permission denied" in (await created(late, key=b"a/db/1", start_revision=1)).cancel_reason
         for each in (stream, late):
             each.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_the_right_of_one_user_is_not_that_of_another():

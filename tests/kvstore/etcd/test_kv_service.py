@@ -10,7 +10,6 @@ import pytest
 from kvstore import protocol
 from kvstore.client.ops.call import Call
 from kvstore.etcd.errors import INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, UNAVAILABLE
-from kvstore.etcd.front import MOST_UNSENT, member_number
 from kvstore.etcd.method import Caller
 from kvstore.etcd.proto.messages import (
     CompactionRequest,
@@ -28,120 +27,121 @@ from kvstore.etcd.proto.messages import (
     SortTarget,
     TxnRequest,
 )
+from kvstore.etcd.proxy import MOST_UNSENT, member_number
 from kvstore.etcd.services import kv
 from kvstore.state_machine import state_machine
 from tests.harness.client_clock import ClientClock
 from tests.kvstore.client.fake_server import Plan
-from tests.kvstore.etcd.called_front import CLUSTER_ID, CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CLUSTER_ID, CalledProxy, with_proxy
 
 ALL = b"\0"  # as key and range_end
 COMPACTED = (OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
 
 
-async def put(front: CalledFront, *names: str, **fields: Any) -> None:
+async def put(proxy: CalledProxy, *names: str, **fields: Any) -> None:
     for name in names:
-        await front.call("KV/Put", PutRequest(key=name.encode(), value=name.encode() * 2, **fields))
+        await proxy.call("KV/Put", PutRequest(key=name.encode(), value=name.encode() * 2, **fields))
 
 
-async def names(front: CalledFront, **fields: Any) -> list[str]:
-    found = await front.call("KV/Range", RangeRequest(**{"key": ALL, "range_end": ALL, **fields}))
+async def names(proxy: CalledProxy, **fields: Any) -> list[str]:
+    found = await proxy.call("KV/Range", RangeRequest(**{"key": ALL, "range_end": ALL, **fields}))
     return [item.key.decode() for item in found.kvs]
 
 
 def test_every_header_names_the_cluster_the_node_the_revision_and_the_term() -> None:
-    async def scenario(front: CalledFront) -> None:
-        answer = await front.call("KV/Put", PutRequest(key=b"a", value=b"1"))
+    async def scenario(proxy: CalledProxy) -> None:
+        answer = await proxy.call("KV/Put", PutRequest(key=b"a", value=b"1"))
         expected = ResponseHeader(
             cluster_id=CLUSTER_ID, member_id=member_number("n1"), revision=2, raft_term=1
         )
         assert answer.header == expected
         assert answer.prev_kv is None
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_put_returns_what_was_there_and_keeps_what_it_is_told_to_keep() -> None:
-    async def scenario(front: CalledFront) -> None:
-        await front.call("KV/Put", PutRequest(key=b"a", value=b"1"))
-        answer = await front.call("KV/Put", PutRequest(key=b"a", ignore_value=True, prev_kv=True))
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call("KV/Put", PutRequest(key=b"a", value=b"1"))
+        answer = await proxy.call("KV/Put", PutRequest(key=b"a", ignore_value=True, prev_kv=True))
         assert answer.prev_kv == KeyValue(key=b"a", create_revision=2, mod_revision=2, version=1, value=b"1")
-        found = await front.call("KV/Range", RangeRequest(key=b"a"))
+        found = await proxy.call("KV/Range", RangeRequest(key=b"a"))
         assert found.kvs == [KeyValue(key=b"a", create_revision=2, mod_revision=3, version=2, value=b"1")]
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_range_has_the_forms_of_etcd() -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "b", "a", "c", "a1")
-        assert await names(front) == ["a", "a1", "b", "c"]
-        assert await names(front, key=b"a", range_end=b"") == ["a"]
-        assert await names(front, key=b"a", range_end=b"b") == ["a", "a1"]
-        assert await names(front, key=b"b") == ["b", "c"]
-        assert await names(front, key=b"c", range_end=b"a") == []
-        assert await names(front, revision=3) == ["a", "b"]
-        assert await names(front, revision=-1, limit=-1) == ["a", "a1", "b", "c"]
-        assert await names(front, sort_order=SortOrder.DESCEND, limit=2) == ["c", "b"]
-        assert await names(front, sort_target=SortTarget.MOD) == ["b", "a", "c", "a1"]
-        assert await names(front, min_mod_revision=3, max_create_revision=4) == ["a", "c"]
-        assert await names(front, serializable=True, limit=1) == ["a"]
-        limited = await front.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, limit=3, keys_only=True))
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "b", "a", "c", "a1")
+        assert await names(proxy) == ["a", "a1", "b", "c"]
+        assert await names(proxy, key=b"a", range_end=b"") == ["a"]
+        assert await names(proxy, key=b"a", range_end=b"b") == ["a", "a1"]
+        assert await names(proxy, key=b"b") == ["b", "c"]
+        assert await names(proxy, key=b"c", range_end=b"a") == []
+        assert await names(proxy, revision=3) == ["a", "b"]
+        assert await names(proxy, revision=-1, limit=-1) == ["a", "a1", "b", "c"]
+        assert await names(proxy, sort_order=SortOrder.DESCEND, limit=2) == ["c", "b"]
+        assert await names(proxy, sort_target=SortTarget.MOD) == ["b", "a", "c", "a1"]
+        assert await names(proxy, min_mod_revision=3, max_create_revision=4) == ["a", "c"]
+        assert await names(proxy, serializable=True, limit=1) == ["a"]
+        limited = await proxy.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, limit=3, keys_only=True))
         assert (limited.more, limited.count, [item.value for item in limited.kvs]) == (True, 4, [b""] * 3)
-        counted = await front.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, count_only=True))
+        counted = await proxy.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, count_only=True))
         assert (counted.more, counted.count, counted.kvs) == (False, 4, [])
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize("number", [-6, -1, 5])
 def test_a_number_that_the_api_does_not_have_is_refused(number: int) -> None:
     """A negative one counted from the end of a table, or failed there."""
 
-    async def scenario(front: CalledFront) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
         for end in (b"", ALL):
             request = RangeRequest(key=b"a", range_end=end, sort_target=number)
-            refused = await front.refused("KV/Range", request)
+            refused = await proxy.refused("KV/Range", request)
             assert refused == (INVALID_ARGUMENT, "etcdserver: invalid sort option")
         for compare in (Compare(key=b"a", target=number), Compare(key=b"a", result=number)):
-            refused = await front.refused("KV/Txn", TxnRequest(compare=[compare]))
+            refused = await proxy.refused("KV/Txn", TxnRequest(compare=[compare]))
             assert refused == (INVALID_ARGUMENT, "etcdserver: invalid compare")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize("held", [kv.LONG_ANSWER_BYTES, 5_000_000, 0])
 def test_a_range_is_whole_though_a_node_cuts_its_answer(monkeypatch: pytest.MonkeyPatch, held: int) -> None:
-    """Also if the front holds only a part of it, and reads the rest again."""
+    """Also if the proxy holds only a part of it, and reads the rest again."""
     monkeypatch.setattr(kv, "LONG_ANSWER_BYTES", held)
 
-    async def scenario(front: CalledFront) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
         for number in range(11):
-            await front.call(
+            await proxy.call(
                 "KV/Put", PutRequest(key=b"%02d" % number, value=bytes([99 - number]) * 1_000_000)
             )
         expected = [f"{number:02}" for number in range(11)]
-        assert await names(front) == expected
-        assert await names(front, sort_order=SortOrder.DESCEND) == expected[::-1]
-        assert await names(front, sort_target=SortTarget.VALUE) == expected[::-1]
+        assert await names(proxy) == expected
+        assert await names(proxy, sort_order=SortOrder.DESCEND) == expected[::-1]
+        assert await names(proxy, sort_target=SortTarget.VALUE) == expected[::-1]
         assert (
-            await names(front, sort_target=SortTarget.MOD, sort_order=SortOrder.DESCEND, limit=9)
+            await names(proxy, sort_target=SortTarget.MOD, sort_order=SortOrder.DESCEND, limit=9)
             == expected[:1:-1]
         )
-        past = await front.call(
+        past = await proxy.call(
             "KV/Range", RangeRequest(key=ALL, range_end=ALL, revision=11, serializable=True)
         )
         assert ([int(item.key) for item in past.kvs], past.count) == (list(range(10)), 10)
-        limited = await front.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, limit=10))
+        limited = await proxy.call("KV/Range", RangeRequest(key=ALL, range_end=ALL, limit=10))
         assert (len(limited.kvs), limited.more, limited.count) == (10, True, 11)
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_long_range_is_read_again_if_its_revision_is_compacted(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(front: CalledFront) -> None:
-        client, ask = front.front.client, front.front.ask_page
+    async def scenario(proxy: CalledProxy) -> None:
+        client, ask = proxy.proxy.client, proxy.proxy.ask_page
         for number in range(9):
-            await front.call("KV/Put", PutRequest(key=b"%d" % number, value=b"x" * 1_000_000))
+            await proxy.call("KV/Put", PutRequest(key=b"%d" % number, value=b"x" * 1_000_000))
         pages: list[Call] = []
 
         async def ask_in_a_busy_store(call: Call, caller: Caller) -> Any:
@@ -151,34 +151,34 @@ def test_a_long_range_is_read_again_if_its_revision_is_compacted(monkeypatch: py
                 await client.compact((await client.put("8", "new")).revision)
             return await ask(call, caller)
 
-        monkeypatch.setattr(front.front, "ask_page", ask_in_a_busy_store)
-        found = await front.call("KV/Range", RangeRequest(key=ALL, range_end=ALL))
+        monkeypatch.setattr(proxy.proxy, "ask_page", ask_in_a_busy_store)
+        found = await proxy.call("KV/Range", RangeRequest(key=ALL, range_end=ALL))
         assert len(pages) > 3
         assert [item.key for item in found.kvs] == [b"%d" % number for number in range(9)]
         assert (found.kvs[0].value, found.kvs[8].value, found.header.revision) == (b"new", b"new", 12)
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_delete_of_more_keys_than_a_command_takes_goes_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (protocol, state_machine):
         monkeypatch.setattr(module, "MAX_DELETE_KEYS", 5)
 
-    async def scenario(front: CalledFront) -> None:
-        await put(front, *"abcdefghijkl")
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, *"abcdefghijkl")
         everything = {"key": ALL, "range_end": ALL}
-        whole = await front.refused("KV/DeleteRange", DeleteRangeRequest(prev_kv=True, **everything))
+        whole = await proxy.refused("KV/DeleteRange", DeleteRangeRequest(prev_kv=True, **everything))
         assert whole == (INVALID_ARGUMENT, "etcdserver: request is too large")
-        gone = await front.call("KV/DeleteRange", DeleteRangeRequest(**everything))
+        gone = await proxy.call("KV/DeleteRange", DeleteRangeRequest(**everything))
         assert (gone.deleted, gone.header.revision) == (12, 13 + 3)
-        assert await names(front) == []
+        assert await names(proxy) == []
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_transaction_answers_each_operation() -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a")
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a")
         held = KeyValue(key=b"a", create_revision=2, mod_revision=2, version=1, value=b"aa")
         nested = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"a"))])
         request = TxnRequest(
@@ -191,7 +191,7 @@ def test_a_transaction_answers_each_operation() -> None:
                 RequestOp(request_txn=nested),
             ],
         )
-        answer = await front.call("KV/Txn", request)
+        answer = await proxy.call("KV/Txn", request)
         assert (answer.succeeded, answer.header.revision) == (False, 3)
         read, written, deleted, inner = answer.responses
         assert read.response_range.kvs == [held]
@@ -199,11 +199,11 @@ def test_a_transaction_answers_each_operation() -> None:
         assert (deleted.response_delete_range.deleted, deleted.response_delete_range.prev_kvs) == (1, [held])
         assert inner.response_txn.succeeded
         assert inner.response_txn.responses[0].response_range.count == 0
-        assert await front.call("KV/Txn", TxnRequest()) == type(answer)(
-            header=front.front.header(3), succeeded=True, responses=list[ResponseOp]()
+        assert await proxy.call("KV/Txn", TxnRequest()) == type(answer)(
+            header=proxy.proxy.header(3), succeeded=True, responses=list[ResponseOp]()
         )
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize(
@@ -225,11 +225,11 @@ def test_a_transaction_answers_each_operation() -> None:
     ids=str,
 )
 def test_a_compare_holds_as_in_etcd(compare: Compare, holds: bool) -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a", "b")
-        assert (await front.call("KV/Txn", TxnRequest(compare=[compare]))).succeeded is holds
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a", "b")
+        assert (await proxy.call("KV/Txn", TxnRequest(compare=[compare]))).succeeded is holds
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 PUT_A = RequestOp(request_put=PutRequest(key=b"a"))
@@ -269,10 +269,10 @@ def inner(**lists: Any) -> RequestOp:
 def test_of_several_mistakes_the_one_that_etcd_finds_first_is_reported(
     request_: TxnRequest, text: str
 ) -> None:
-    async def scenario(front: CalledFront) -> None:
-        assert await front.refused("KV/Txn", request_) == (INVALID_ARGUMENT, f"etcdserver: {text}")
+    async def scenario(proxy: CalledProxy) -> None:
+        assert await proxy.refused("KV/Txn", request_) == (INVALID_ARGUMENT, f"etcdserver: {text}")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize(
@@ -334,60 +334,60 @@ def test_of_several_mistakes_the_one_that_etcd_finds_first_is_reported(
 def test_a_wrong_request_is_refused_in_the_words_of_etcd(
     path: str, request_: Any, code: int, text: str
 ) -> None:
-    async def scenario(front: CalledFront) -> None:
-        assert await front.refused(path, request_) == (code, text)
+    async def scenario(proxy: CalledProxy) -> None:
+        assert await proxy.refused(path, request_) == (code, text)
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_compacted_revision_is_refused() -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a", "b", "c")
-        await front.call("KV/Compact", CompactionRequest(revision=3))
-        assert await front.refused("KV/Compact", CompactionRequest(revision=3)) == COMPACTED
-        assert await front.refused("KV/Range", RangeRequest(key=b"a", revision=2)) == COMPACTED
-        assert await names(front, revision=3) == ["a", "b"]
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a", "b", "c")
+        await proxy.call("KV/Compact", CompactionRequest(revision=3))
+        assert await proxy.refused("KV/Compact", CompactionRequest(revision=3)) == COMPACTED
+        assert await proxy.refused("KV/Range", RangeRequest(key=b"a", revision=2)) == COMPACTED
+        assert await names(proxy, revision=3) == ["a", "b"]
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_read_that_may_be_old_needs_no_leader(client_clock: ClientClock) -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a", "b")
-        front.cluster.lead(None)
-        assert await names(front, serializable=True) == ["a", "b"]
-        assert await names(front, key=b"a", range_end=b"", serializable=True) == ["a"]
-        refused = await front.refused("KV/Range", RangeRequest(key=b"a"), timeout_seconds=0.2)
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a", "b")
+        proxy.cluster.lead(None)
+        assert await names(proxy, serializable=True) == ["a", "b"]
+        assert await names(proxy, key=b"a", range_end=b"", serializable=True) == ["a"]
+        refused = await proxy.refused("KV/Range", RangeRequest(key=b"a"), timeout_seconds=0.2)
         assert refused == (UNAVAILABLE, "etcdserver: no leader")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_put_without_a_leader_was_not_applied_and_one_without_an_answer_may_have_been(
     client_clock: ClientClock,
 ) -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a")
-        front.cluster.nodes["n1"].plan.extend([Plan.LOSE] * 50)
-        client_clock.advance_when(lambda: len(front.cluster.nodes["n1"].plan) < 50, 0.2)
-        lost = await front.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.2)
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a")
+        proxy.cluster.nodes["n1"].plan.extend([Plan.LOSE] * 50)
+        client_clock.advance_when(lambda: len(proxy.cluster.nodes["n1"].plan) < 50, 0.2)
+        lost = await proxy.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.2)
         assert lost == (UNAVAILABLE, "etcdserver: request timed out")
-        front.cluster.lead(None)
-        refused = await front.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.2)
+        proxy.cluster.lead(None)
+        refused = await proxy.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.2)
         assert refused == (UNAVAILABLE, "etcdserver: no leader")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_node_gets_many_calls_before_the_last_of_them_is_read() -> None:
-    async def scenario(front: CalledFront) -> None:
-        await put(front, "a")
-        [node] = front.cluster.nodes.values()
+    async def scenario(proxy: CalledProxy) -> None:
+        await put(proxy, "a")
+        [node] = proxy.cluster.nodes.values()
         before = len(node.seen)
-        await asyncio.gather(*(put(front, "a") for _ in range(3 * MOST_UNSENT + 1)))
+        await asyncio.gather(*(put(proxy, "a") for _ in range(3 * MOST_UNSENT + 1)))
         writes = [
             frame for frame in node.seen[before:] if frame.kind == protocol.WRITE
-        ]  # and the front asks for alarms
+        ]  # and the proxy asks for alarms
         assert [len(frame.bodies) for frame in writes] == [MOST_UNSENT] * 3 + [1]
 
-    with_front(scenario)
+    with_proxy(scenario)

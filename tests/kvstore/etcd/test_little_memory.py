@@ -21,7 +21,7 @@ from kvstore.etcd.services import kv, maintenance
 from kvstore.etcd.unread import STUCK_LOOKS, Unread
 from kvstore.process import headroom
 from kvstore.process.memory_limit import Memory
-from tests.kvstore.etcd.called_front import with_front
+from tests.kvstore.etcd.called_proxy import with_proxy
 
 ALL = {"key": b"a", "range_end": b"b"}
 
@@ -37,9 +37,9 @@ def free(monkeypatch):
     return mib
 
 
-async def filled(front, value=b"v"):
+async def filled(proxy, value=b"v"):
     for number in range(5):
-        await front.front.client.put(b"a%d" % number, value)
+        await proxy.proxy.client.put(b"a%d" % number, value)
 
 
 async def turns():
@@ -48,13 +48,13 @@ async def turns():
 
 
 def test_a_list_waits_for_memory_while_a_lease_is_renewed_and_then_has_one_revision(free):
-    async def scenario(front):
-        await filled(front)
-        lease = (await front.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))).ID
-        whole = await front.call("KV/Range", RangeRequest(**ALL))
+    async def scenario(proxy):
+        await filled(proxy)
+        lease = (await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))).ID
+        whole = await proxy.call("KV/Range", RangeRequest(**ALL))
         free[0] = 20
-        listing = asyncio.ensure_future(front.call("KV/Range", RangeRequest(**ALL)))
-        renewing = front.converse("Lease/LeaseKeepAlive")
+        listing = asyncio.ensure_future(proxy.call("KV/Range", RangeRequest(**ALL)))
+        renewing = proxy.converse("Lease/LeaseKeepAlive")
         renewing.ask(LeaseKeepAliveRequest(ID=lease))
         assert (await renewing.next()).TTL == 60
         await turns()
@@ -62,66 +62,66 @@ def test_a_list_waits_for_memory_while_a_lease_is_renewed_and_then_has_one_revis
         free[0] = 40
         assert await listing == whole
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_what_has_to_be_held_whole_is_refused_unless_it_has_one_page(free, monkeypatch):
-    async def scenario(front):
-        await filled(front, bytes(1 << 20))
+    async def scenario(proxy):
+        await filled(proxy, bytes(1 << 20))
         free[0] = 100
         by_value = RangeRequest(**ALL, sort_target=SortTarget.VALUE)
-        assert await front.refused("KV/Range", by_value) == NO_MEMORY
+        assert await proxy.refused("KV/Range", by_value) == NO_MEMORY
         txn = TxnRequest(success=[RequestOp(request_range=RangeRequest(**ALL))])
-        assert await front.refused("KV/Txn", txn) == NO_MEMORY
+        assert await proxy.refused("KV/Txn", txn) == NO_MEMORY
         by_value.range_end = b"a2"
-        assert len((await front.call("KV/Range", by_value)).kvs) == 2
+        assert len((await proxy.call("KV/Range", by_value)).kvs) == 2
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_large_value_is_read_again_when_there_is_room(free):
-    async def scenario(front):
-        await filled(front, bytes(100_000))
+    async def scenario(proxy):
+        await filled(proxy, bytes(100_000))
         free[0] = 20
-        reading = asyncio.ensure_future(front.call("KV/Range", RangeRequest(key=b"a1")))
-        assert not (await front.call("KV/Range", RangeRequest(key=b"small"))).kvs
+        reading = asyncio.ensure_future(proxy.call("KV/Range", RangeRequest(key=b"a1")))
+        assert not (await proxy.call("KV/Range", RangeRequest(key=b"small"))).kvs
         await turns()
         assert not reading.done()
         free[0] = 40
         assert len((await reading).kvs[0].value) == 100_000
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_watch_catches_up_when_there_is_room(free):
-    async def scenario(front):
-        await filled(front)
+    async def scenario(proxy):
+        await filled(proxy)
         free[0] = 20
-        stream, events = front.converse("Watch/Watch"), []
+        stream, events = proxy.converse("Watch/Watch"), []
         stream.ask(WatchRequest(create_request=WatchCreateRequest(**ALL, start_revision=1)))
-        while not front.front.client.lowlevel.watches._put_off:
+        while not proxy.proxy.client.lowlevel.watches._put_off:
             await turns()
         free[0] = 40
         while len(events) < 5:
             events += (await stream.next()).events
         assert [each.kv.key for each in events] == [b"a%d" % number for number in range(5)]
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_backup_is_refused_that_would_fill_the_memory_through_its_temporary_file(free, monkeypatch):
-    async def scenario(front):
+    async def scenario(proxy):
         async def save_snapshot(_, file, on_progress):
             on_progress(1, 900 << 20)
 
-        monkeypatch.setattr(type(front.front.client.cluster), "save_snapshot", save_snapshot)
+        monkeypatch.setattr(type(proxy.proxy.client.cluster), "save_snapshot", save_snapshot)
         monkeypatch.setattr(maintenance, "is_kept_in_memory", lambda directory: True)
-        stream = front.converse("Maintenance/Snapshot")
+        stream = proxy.converse("Maintenance/Snapshot")
         stream.ask(SnapshotRequest())
         code, text = await stream.refusal()
         assert code == RESOURCE_EXHAUSTED and "TMPDIR" in text
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_first_pages_go_first_then_the_oldest_range_and_a_wait_that_ends_leaves_nothing(free):

@@ -1,4 +1,4 @@
-"""Who may call: logins at several fronts, rights that change meanwhile, and fronts that are closed."""
+"""Who may call: logins at several proxies, rights that change meanwhile, and proxies that are closed."""
 
 from __future__ import annotations
 
@@ -51,33 +51,33 @@ from kvstore.etcd.services.auth import HASH_GIVEN, USER_NOT_FOUND
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.protocol_codes import KEY_RANGE, READS
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import add_users, another, fresh, log_in  # noqa: F401
 
 WHOLE = {"key": b"\0", "range_end": b"\0"}
 
 
-def test_a_token_is_good_at_each_front_until_the_password_changes():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        async with another(front) as other:
-            other.headers = front.headers
+def test_a_token_is_good_at_each_proxy_until_the_password_changes():
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        async with another(proxy) as other:
+            other.headers = proxy.headers
             await other.call("KV/Put", PutRequest(key=b"a"))
             assert await other.refused("KV/Put", PutRequest(key=b"b")) == DENIED
-            ann = front.headers
-            await log_in(front, "root", "r")
+            ann = proxy.headers
+            await log_in(proxy, "root", "r")
             change = AuthUserChangePasswordRequest(name="ann", password="a2")
-            await front.call("Auth/UserChangePassword", change)
-            front.headers = ann
-            assert await front.refused("KV/Range", RangeRequest(key=b"a")) == INVALID_TOKEN
+            await proxy.call("Auth/UserChangePassword", change)
+            proxy.headers = ann
+            assert await proxy.refused("KV/Range", RangeRequest(key=b"a")) == INVALID_TOKEN
             other.headers = ann
             with pytest.raises(Refusal, match="invalid auth token"):
                 while True:
                     await other.call("KV/Range", RangeRequest(key=b"a"))
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_token_lasts_as_long_as_it_is_used(monkeypatch):
@@ -89,87 +89,87 @@ def test_a_token_lasts_as_long_as_it_is_used(monkeypatch):
 
     clock = Clock()
 
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
         monkeypatch.setattr(identity, "time", clock)
         monkeypatch.setattr(identity, "monotonic", clock)
-        await log_in(front, "ann", "a")
+        await log_in(proxy, "ann", "a")
         for _ in range(3):
             clock.now += identity.TOKEN_SECONDS - 1
-            await front.call("KV/Put", PutRequest(key=b"a"))
-        async with another(front) as other:  # which has not seen it before
-            other.headers = front.headers
+            await proxy.call("KV/Put", PutRequest(key=b"a"))
+        async with another(proxy) as other:  # which has not seen it before
+            other.headers = proxy.headers
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
-        await front.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=60))
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=60))
         clock.now += identity.TOKEN_SECONDS + 1
-        assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
-        renewing = front.converse("Lease/LeaseKeepAlive")  # for which clients do not log in again
+        assert await proxy.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
+        renewing = proxy.converse("Lease/LeaseKeepAlive")  # for which clients do not log in again
         renewing.ask(LeaseKeepAliveRequest(ID=5))
         assert (await renewing.next()).TTL == 60
         renewing.ask(None)
         await renewing.running
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_tokens_whose_use_is_remembered_are_few(monkeypatch):
     monkeypatch.setattr(identity, "MOST_TOKENS", 2)
 
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
         for second in range(5):
             monkeypatch.setattr(identity, "time", lambda made_at=second: made_at)
-            await log_in(front, "ann", "a")
-            await front.call("KV/Put", PutRequest(key=b"a"))
-        assert len(front.front.logins._used_at) == 2
+            await log_in(proxy, "ann", "a")
+            await proxy.call("KV/Put", PutRequest(key=b"a"))
+        assert len(proxy.proxy.logins._used_at) == 2
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
-def test_a_front_heeds_that_another_one_has_enabled_authentication():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        async with another(front) as other:
+def test_a_proxy_heeds_that_another_one_has_enabled_authentication():
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        async with another(proxy) as other:
             watching = other.converse("Watch/Watch")
             watching.ask(WatchRequest(create_request=WatchCreateRequest(**WHOLE)))
             assert (await watching.next()).created
             await other.call("KV/Put", PutRequest(key=b"b"))
             assert (await watching.next()).events
-            await front.call("Auth/AuthEnable", AuthEnableRequest())
+            await proxy.call("Auth/AuthEnable", AuthEnableRequest())
             assert await other.refused("KV/Put", PutRequest(key=b"b")) == NO_NAME
             [ended] = await asyncio.gather(watching.running, return_exceptions=True)
             assert refusal_of(ended).code == UNAVAILABLE  # for which clients connect again, and log in
-        await log_in(front, "root", "r")
-        await front.call("Auth/AuthDisable", AuthDisableRequest())
-        front.headers = {}
-        await front.call("KV/Put", PutRequest(key=b"b"))
+        await log_in(proxy, "root", "r")
+        await proxy.call("Auth/AuthDisable", AuthDisableRequest())
+        proxy.headers = {}
+        await proxy.call("KV/Put", PutRequest(key=b"b"))
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_the_cluster_is_asked_again_before_a_call_has_to_wait_for_that(monkeypatch):
     monkeypatch.setattr(identity, "FRESH_SECONDS", 1000.0)
 
-    async def scenario(front: CalledFront) -> None:
-        await front.call("KV/Put", PutRequest(key=b"a"))
-        logins = front.front.logins
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call("KV/Put", PutRequest(key=b"a"))
+        logins = proxy.proxy.logins
         known_at = logins._known_at = monotonic() - 600.0
         assert logins.identify(Caller())
         while logins._known_at == known_at:
             await asyncio.sleep(0.001)
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_watch_ends_when_its_user_may_not_read_the_range_any_more():
-    async def scenario(front: CalledFront) -> None:
-        users = front.front.client.users
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        watching = front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        users = proxy.proxy.client.users
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        watching = proxy.converse("Watch/Watch")
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"b")))
         refused = await watching.next()
         assert refused.created and refused.canceled
@@ -182,86 +182,86 @@ def test_a_watch_ends_when_its_user_may_not_read_the_range_any_more():
         await users.revoke("ann", write_prefix="a")
         ended = await watching.next()
         assert (ended.watch_id, ended.canceled) == (0, True) and "permission denied" in ended.cancel_reason
-        await front.front.client.put("a", "not told")
-        await front.front.client.put("a1", "told")
+        await proxy.proxy.client.put("a", "not told")
+        await proxy.proxy.client.put("a1", "told")
         assert [event.kv.key for event in (await watching.next()).events] == [b"a1"]
         await users.remove("ann")
         assert (await watching.next()).canceled
         watching.ask(None)
         await watching.running
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_anybody_may_ask_whether_to_log_in():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        assert (await front.call("Auth/AuthStatus", AuthStatusRequest())).enabled
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        assert (await proxy.call("Auth/AuthStatus", AuthStatusRequest())).enabled
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_leases_and_locks_belong_to_the_user_that_made_them():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/UserAdd", AuthUserAddRequest(name="bob", password="b"))
-        await front.front.client.users.grant("bob", write_prefix="a")
-        await front.call("Lease/LeaseGrant", LeaseGrantRequest(ID=4, TTL=60))
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        await front.call("KV/Put", PutRequest(key=b"a", lease=4))  # which it had before it logged in
-        await front.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=60))
-        await front.call("KV/Put", PutRequest(key=b"a", lease=5))
-        locked = await front.call("/v3lockpb.Lock/Lock", LockRequest(name=b"a/lock"))
-        assert await front.refused("/v3lockpb.Lock/Lock", LockRequest(name=b"b")) == (2, DENIED[1])
-        await log_in(front, "bob", "b")
-        assert await front.refused("KV/Put", PutRequest(key=b"a2", lease=5)) == DENIED
-        assert await front.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=5)) == DENIED
-        [record] = (await front.call("KV/Range", RangeRequest(key=locked.key))).kvs
-        assert await front.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=record.lease)) == DENIED
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/UserAdd", AuthUserAddRequest(name="bob", password="b"))
+        await proxy.proxy.client.users.grant("bob", write_prefix="a")
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(ID=4, TTL=60))
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        await proxy.call("KV/Put", PutRequest(key=b"a", lease=4))  # which it had before it logged in
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=60))
+        await proxy.call("KV/Put", PutRequest(key=b"a", lease=5))
+        locked = await proxy.call("/v3lockpb.Lock/Lock", LockRequest(name=b"a/lock"))
+        assert await proxy.refused("/v3lockpb.Lock/Lock", LockRequest(name=b"b")) == (2, DENIED[1])
+        await log_in(proxy, "bob", "b")
+        assert await proxy.refused("KV/Put", PutRequest(key=b"a2", lease=5)) == DENIED
+        assert await proxy.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=5)) == DENIED
+        [record] = (await proxy.call("KV/Range", RangeRequest(key=locked.key))).kvs
+        assert await proxy.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=record.lease)) == DENIED
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_client_that_acts_for_a_user_has_only_its_rights():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        ann = await front.front.logins.learn("ann")
-        acting = ActingClient(front.front.client, ann.number)
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        ann = await proxy.proxy.logins.learn("ann")
+        acting = ActingClient(proxy.proxy.client, ann.number)
         await acting.put(b"a", b"")
         with pytest.raises(PermissionDenied):
             await acting.put(b"b", b"")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_the_name_in_a_certificate_stands_for_a_user():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        front.certified_name = "ann"
-        await front.call("KV/Put", PutRequest(key=b"a"))
-        assert await front.refused("KV/Put", PutRequest(key=b"b")) == DENIED
-        front.certified_name = "nobody"
-        assert await front.refused("KV/Put", PutRequest(key=b"a")) == DENIED
-        front.headers = {"token": "a.b.c"}  # counts more than the certificate
-        front.certified_name = "ann"
-        assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        proxy.certified_name = "ann"
+        await proxy.call("KV/Put", PutRequest(key=b"a"))
+        assert await proxy.refused("KV/Put", PutRequest(key=b"b")) == DENIED
+        proxy.certified_name = "nobody"
+        assert await proxy.refused("KV/Put", PutRequest(key=b"a")) == DENIED
+        proxy.headers = {"token": "a.b.c"}  # counts more than the certificate
+        proxy.certified_name = "ann"
+        assert await proxy.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
         for name, pause_seconds in (("ann", 3600), ("nobody", 3600), ("x" * 1000, 0)):
             monkeypatch.setattr(identity, "AUDIT_SECONDS", pause_seconds)
             request = AuthenticateRequest(name=name, password="secret")
-            assert await front.refused("Auth/Authenticate", request) == WRONG_PASSWORD
+            assert await proxy.refused("Auth/Authenticate", request) == WRONG_PASSWORD
 
-    with_front(scenario)
+    with_proxy(scenario)
     assert [each.getMessage() for each in caplog.records if each.name == "assent.audit"] == [
         "event=login_refused user='ann' passwords=1 address=192.0.2.1:5",
         f"event=login_refused user='{'x' * 99} passwords=2 address=192.0.2.1:5",
@@ -269,72 +269,72 @@ def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
     assert "secret" not in caplog.text
 
 
-def test_a_name_that_no_user_can_have_opens_no_front():
+def test_a_name_that_no_user_can_have_opens_no_proxy():
     """The cluster refuses to look for it, as a cluster without users does."""
 
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        async with another(front) as other:  # which knows nothing yet
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        async with another(proxy) as other:  # which knows nothing yet
             other.headers = {"token": str(sign("\n", 1000, b"hash"))}
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
             other.headers = {}
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == NO_NAME
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
-def test_a_front_does_not_believe_a_node_that_lags_behind():
+def test_a_proxy_does_not_believe_a_node_that_lags_behind():
     """The node has not heard that clients have to log in. Without a leader, it still serves old data."""
 
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        front.cluster.nodes["n2"].lags = True
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        async with another(front, "n2") as other:
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        proxy.cluster.nodes["n2"].lags = True
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        async with another(proxy, "n2") as other:
             assert await other.refused("KV/Put", PutRequest(key=b"a")) == NO_NAME
             other.certified_name = "ann"
             await other.call("KV/Range", RangeRequest(key=b"a"))
-            front.cluster.lead(None)
-            other.front.logins._known_at = other.front.logins._heard_at = 0.0
+            proxy.cluster.lead(None)
+            other.proxy.logins._known_at = other.proxy.logins._heard_at = 0.0
             await other.call("KV/Range", RangeRequest(key=b"a", serializable=True))
 
-    with_front(scenario, nodes=2)
+    with_proxy(scenario, nodes=2)
 
 
 def test_a_watch_that_is_asked_for_in_an_outage_begins_after_it():
-    async def scenario(front: CalledFront) -> None:
-        front.front.client._timeout_seconds = 0.1
-        watching = front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        proxy.proxy.client._timeout_seconds = 0.1
+        watching = proxy.converse("Watch/Watch")
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         assert (await watching.next()).created
-        front.cluster.nodes["n1"].is_mute = True
-        front.front.logins._known_at = 0.0
+        proxy.cluster.nodes["n1"].is_mute = True
+        proxy.proxy.logins._known_at = 0.0
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"b")))
         for _ in range(2):  # longer than any call waits
-            assert (await front.refused("KV/Put", PutRequest(key=b"a")))[0] == UNAVAILABLE
-        front.cluster.nodes["n1"].is_mute = False
+            assert (await proxy.refused("KV/Put", PutRequest(key=b"a")))[0] == UNAVAILABLE
+        proxy.cluster.nodes["n1"].is_mute = False
         begun = await watching.next()
         assert begun.created and not begun.canceled
         watching.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_role_is_nobody_that_could_log_in():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.front.client.users.add("role:all", admin=True)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        front.certified_name = "role:all"
-        assert await front.refused("KV/Put", PutRequest(key=b"a")) == DENIED
-        front.certified_name = "root"
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.proxy.client.users.add("role:all", admin=True)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        proxy.certified_name = "role:all"
+        assert await proxy.refused("KV/Put", PutRequest(key=b"a")) == DENIED
+        proxy.certified_name = "root"
         change = AuthUserChangePasswordRequest(name="role:all", password="p")
-        assert await front.refused("Auth/UserChangePassword", change) == USER_NOT_FOUND
+        assert await proxy.refused("Auth/UserChangePassword", change) == USER_NOT_FOUND
         addition = AuthUserAddRequest(name="role:x")
-        assert "cannot begin with 'role:'" in (await front.refused("Auth/UserAdd", addition))[1]
+        assert "cannot begin with 'role:'" in (await proxy.refused("Auth/UserAdd", addition))[1]
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 OPEN = {
@@ -347,11 +347,11 @@ OPEN = {
 }
 
 
-def test_a_closed_front_answers_nobody_that_has_not_logged_in():
+def test_a_closed_proxy_answers_nobody_that_has_not_logged_in():
     """A watch is refused by an answer, so that the other watches of its stream go on."""
 
-    async def scenario(front: CalledFront) -> None:
-        async with another(front, needs_login=True) as closed:
+    async def scenario(proxy: CalledProxy) -> None:
+        async with another(proxy, needs_login=True) as closed:
             for method in METHODS:
                 if method.path == "/etcdserverpb.Watch/Watch":
                     watching = closed.converse(method.path)
@@ -360,12 +360,12 @@ def test_a_closed_front_answers_nobody_that_has_not_logged_in():
                     watching.running.cancel()
                 elif method.path not in OPEN:
                     assert await refusal(closed, method) == NO_NAME, method.path
-            await add_users(front)
+            await add_users(proxy)
             await log_in(closed, "ann", "a")
             await closed.call("KV/Put", PutRequest(key=b"a"))
             assert (await closed.call("Auth/UserGet", AuthUserGetRequest(name="ann"))).roles == []
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 # What is wrong with a request by itself is reported before the login is missed.
@@ -378,12 +378,12 @@ async def nothing():
     yield
 
 
-async def refusal(front: CalledFront, method) -> tuple[int, str]:
+async def refusal(proxy: CalledProxy, method) -> tuple[int, str]:
     if method.converse is None:
         fields = {name: value for name, value in NEEDED.items() if name in method.request.FIELDS}
-        return await front.refused(method.path, method.request(**fields))
+        return await proxy.refused(method.path, method.request(**fields))
     try:
-        await front.front.converse(method, nothing(), None, Caller())
+        await proxy.proxy.converse(method, nothing(), None, Caller())
     except Exception as error:
         found = refusal_of(error)
         return found.code, found.text
@@ -392,40 +392,40 @@ async def refusal(front: CalledFront, method) -> tuple[int, str]:
 
 @pytest.mark.parametrize("kind", [-1, 3])
 def test_a_grant_of_an_unknown_kind_is_refused(kind):
-    async def scenario(front: CalledFront) -> None:
-        await front.front.client.users.add("role:r", read="/tree")
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.proxy.client.users.add("role:r", read="/tree")
         permission = Permission(permType=kind, key=b"a", range_end=b"b")
         grant = AuthRoleGrantPermissionRequest(name="r", perm=permission)
-        refused = await front.refused("Auth/RoleGrantPermission", grant)
+        refused = await proxy.refused("Auth/RoleGrantPermission", grant)
         assert refused == (INVALID_ARGUMENT, "etcdserver: invalid permission type")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_grant_replaces_what_the_role_may_do_with_the_range():
-    async def scenario(front: CalledFront) -> None:
-        users = front.front.client.users
+    async def scenario(proxy: CalledProxy) -> None:
+        users = proxy.proxy.client.users
         await users.add("role:r", read="/tree")
         for kind in (PermissionType.READWRITE, PermissionType.READ, PermissionType.WRITE):
             permission = Permission(permType=kind, key=b"a", range_end=b"b")
             grant = AuthRoleGrantPermissionRequest(name="r", perm=permission)
-            await front.call("Auth/RoleGrantPermission", grant)
-            [*tree, found] = (await front.call("Auth/RoleGet", AuthRoleGetRequest(role="r"))).perm
+            await proxy.call("Auth/RoleGrantPermission", grant)
+            [*tree, found] = (await proxy.call("Auth/RoleGet", AuthRoleGetRequest(role="r"))).perm
             assert found == permission
         assert [(each.key, each.range_end) for each in tree] == [(b"/tree", b""), (b"/tree/", b"/tree0")]
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.parametrize("change", ["removal", "password", "right"])
 def test_a_watch_gets_no_write_that_the_log_has_after_its_user_was_locked_out(change, monkeypatch):
-    async def scenario(front: CalledFront) -> None:
-        root = front.front.client
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
+    async def scenario(proxy: CalledProxy) -> None:
+        root = proxy.proxy.client
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
         monkeypatch.setattr(identity, "FRESH_SECONDS", 1000.0)  # so no polling finds it out
-        watching = front.converse("Watch/Watch")
+        watching = proxy.converse("Watch/Watch")
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         assert (await watching.next()).created
         await root.users.add("bob")
@@ -443,51 +443,51 @@ def test_a_watch_gets_no_write_that_the_log_has_after_its_user_was_locked_out(ch
         assert (INVALID_TOKEN if change == "password" else DENIED)[1] in ended.cancel_reason
         watching.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_an_observer_hears_of_no_leader_after_its_password_was_changed():
-    async def scenario(front: CalledFront) -> None:
-        root = front.front.client
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "ann", "a")
-        leader = (await front.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"a"))).leader
-        observing = front.converse("/v3electionpb.Election/Observe")
+    async def scenario(proxy: CalledProxy) -> None:
+        root = proxy.proxy.client
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        leader = (await proxy.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"a"))).leader
+        observing = proxy.converse("/v3electionpb.Election/Observe")
         observing.ask(LeaderRequest(name=b"a"))
         await observing.next()
         await root.users.set_password("ann", hashed("another"))
         await root.put(leader.key, "not told", ignore_lease=True)
         assert await observing.refusal() == INVALID_TOKEN and observing.answers.empty()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_token_may_follow_the_word_bearer_and_a_hash_is_no_password():
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
-        await log_in(front, "root", "r")
-        front.headers = {"authorization": f"Bearer {front.headers['token']}"}
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "root", "r")
+        proxy.headers = {"authorization": f"Bearer {proxy.headers['token']}"}
         change = AuthUserChangePasswordRequest(name="ann", hashedPassword="JDJh")
-        assert await front.refused("Auth/UserChangePassword", change) == HASH_GIVEN
+        assert await proxy.refused("Auth/UserChangePassword", change) == HASH_GIVEN
         addition = AuthUserAddRequest(name="bob", hashedPassword="JDJh")
-        assert await front.refused("Auth/UserAdd", addition) == HASH_GIVEN
-        await log_in(front, "ann", "a")
+        assert await proxy.refused("Auth/UserAdd", addition) == HASH_GIVEN
+        await log_in(proxy, "ann", "a")
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_the_log_names_the_clocks_when_a_token_is_from_the_future(caplog, monkeypatch):
-    async def scenario(front: CalledFront) -> None:
-        await add_users(front)
-        await front.call("Auth/AuthEnable", AuthEnableRequest())
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
         monkeypatch.setattr(identity, "time", lambda: 1600.0)
-        await log_in(front, "ann", "a")
+        await log_in(proxy, "ann", "a")
         monkeypatch.setattr(identity, "time", lambda: 1000.0)
         for _ in range(2):
-            assert await front.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
+            assert await proxy.refused("KV/Put", PutRequest(key=b"a")) == INVALID_TOKEN
 
-    with_front(scenario)
+    with_proxy(scenario)
     [line] = [each.getMessage() for each in caplog.records if each.name == "assent.audit"]
     assert "age_seconds=-600" in line and "clocks" in line

@@ -1,4 +1,4 @@
-"""How much memory a front takes for a long list, whose client reads it and keeps nothing."""
+"""How much memory a proxy takes for a long list, whose client reads it and keeps nothing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvstore.etcd.proto.messages import RangeRequest, SortOrder, SortTarget
 from kvstore.etcd.server.server import Server
 from kvstore.etcd.services import kv
 from kvstore.etcd.services.kv import LONG_ANSWER_BYTES
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.http2_client import (
     DATA,
     END_HEADERS,
@@ -87,7 +87,7 @@ async def most_bytes(reading: Awaitable[int]) -> int:
 @pytest.mark.full
 def test_a_long_list_takes_little_memory_unless_it_has_to_be_sorted():
     async def scenario(server: Server, port: int) -> None:
-        put, value = server.front.client.put, b"v" * VALUE_BYTES
+        put, value = server.proxy.client.put, b"v" * VALUE_BYTES
         firsts = range(0, KEYS, PAGE)
         for first in firsts:
             await asyncio.gather(*(put(b"a%04d" % key, value) for key in range(first, first + PAGE)))
@@ -117,19 +117,19 @@ def test_many_small_keys_are_handled_a_few_at_a_time(monkeypatch, options, wante
     monkeypatch.setattr(kv, "PAGE_RECORDS", 10)
     pages = []
 
-    async def scenario(called: CalledFront) -> None:
-        ask_page = called.front.ask_page
+    async def scenario(called: CalledProxy) -> None:
+        ask_page = called.proxy.ask_page
 
         async def counted(*arguments):
             page = await ask_page(*arguments)
             pages.append(len(page.items))
             return page
 
-        monkeypatch.setattr(called.front, "ask_page", counted)
-        await asyncio.gather(*(called.front.client.put(f"a{n:02}", f"{99 - n}") for n in range(25)))
+        monkeypatch.setattr(called.proxy, "ask_page", counted)
+        await asyncio.gather(*(called.proxy.client.put(f"a{n:02}", f"{99 - n}") for n in range(25)))
         found = await called.call("KV/Range", RangeRequest(key=b"a", range_end=b"b", **options))
         assert [each.key for each in found.kvs] == [b"a%02d" % n for n in wanted]
         assert (found.count, found.more) == (25, len(wanted) < 25)
 
-    with_front(scenario)
+    with_proxy(scenario)
     assert max(pages) == 10

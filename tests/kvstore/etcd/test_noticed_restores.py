@@ -1,4 +1,4 @@
-"""A front notices a restore that keeps the cluster's id, and takes nothing else for one."""
+"""A proxy notices a restore that keeps the cluster's id, and takes nothing else for one."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvstore.etcd.errors import COMPACTED
 from kvstore.etcd.proto.messages import RangeRequest, SortOrder, SortTarget
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 
 
 def before(revision: int, prefix: bytes = b"/lock") -> RangeRequest:
@@ -15,8 +15,8 @@ def before(revision: int, prefix: bytes = b"/lock") -> RangeRequest:
 
 
 def test_a_waiter_fails_only_if_its_queue_was_created_anew():
-    async def scenario(front: CalledFront) -> None:
-        client = front.front.client
+    async def scenario(proxy: CalledProxy) -> None:
+        client = proxy.proxy.client
 
         async def join(lease: int) -> int:
             return (await client.put(f"/lock/{lease}", "", lease=lease)).revision
@@ -25,13 +25,13 @@ def test_a_waiter_fails_only_if_its_queue_was_created_anew():
             await client.grant_lease(600, id=lease)
         holder, waiter = await join(1), await join(2)
         await client.cluster.raise_revision(10**9)  # as after a snapshot of etcd, whose keys stay as they are
-        assert [item.key for item in (await front.call("KV/Range", before(waiter))).kvs] == [b"/lock/1"]
-        assert not (await front.call("KV/Range", before(holder))).kvs
+        assert [item.key for item in (await proxy.call("KV/Range", before(waiter))).kvs] == [b"/lock/1"]
+        assert not (await proxy.call("KV/Range", before(holder))).kvs
         await client.delete_prefix("/lock/")
         new_holder, _ = await join(1), await join(2)
-        assert await front.refused("KV/Range", before(waiter)) == COMPACTED
-        assert not (await front.call("KV/Range", before(new_holder))).kvs
+        assert await proxy.refused("KV/Range", before(waiter)) == COMPACTED
+        assert not (await proxy.call("KV/Range", before(new_holder))).kvs
         await client.put("/plain/1", "")
-        assert not (await front.call("KV/Range", before(waiter, b"/plain"))).kvs
+        assert not (await proxy.call("KV/Range", before(waiter, b"/plain"))).kvs
 
-    with_front(scenario)
+    with_proxy(scenario)

@@ -24,7 +24,7 @@ from kvstore.etcd.services import quick
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.protocol import MalformedFrame
 
-FRONT = SimpleNamespace(own_writes=OwnWrites(CallCounters(), 1), encoded_header=HeaderWriter(7, 8, 3).header)
+PROXY = SimpleNamespace(own_writes=OwnWrites(CallCounters(), 1), encoded_header=HeaderWriter(7, 8, 3).header)
 NUMBERS = (0, 1, 127, 128, 16_384, 2**63 - 1, -1)
 SIZES = (0, 1, 1, 20, 20, 100, 127, 128, 4096, 4097, 16_383, 16_384)
 RECORD = [b"k", b"v", 2, 3, 1, 0]
@@ -78,13 +78,13 @@ def test_a_quick_path_does_what_the_general_one_does(path):
     for _ in range(1500):
         data = encode(any_request(rng, path))
         data = damaged(rng, data) if rng.random() < 0.5 else data
-        call = quick.BY_PATH[path](FRONT, data)
+        call = quick.BY_PATH[path](PROXY, data)
         if call is None:
             continue
         taken += 1
         request = decode(method.request, data)
         method.check(request)
-        general = method.answer(FRONT, request, Caller())
+        general = method.answer(PROXY, request, Caller())
         assert (call.kind, call.size_bytes) == (general.kind, general.size_bytes)
         assert call.next_body(1) == general.next_body(1)
         for result in results(rng.choice((2, 127, 128, 2**40, 2**63 - 1))):

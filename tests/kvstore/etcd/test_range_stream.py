@@ -21,7 +21,7 @@ from kvstore.etcd.services import kv
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.process.listen import bind
 from tests.harness.waiting import until
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import add_users, log_in
 from tests.kvstore.etcd.served_methods import GrpcClient, framed
 
@@ -41,10 +41,10 @@ def small_pages(monkeypatch):
 
 
 @asynccontextmanager
-async def served(called: CalledFront, value_bytes: int = LARGE_BYTES) -> AsyncIterator[Server]:
-    await asyncio.gather(*(called.front.client.put(b"k%02d" % n, b"v" * value_bytes) for n in range(KEYS)))
+async def served(called: CalledProxy, value_bytes: int = LARGE_BYTES) -> AsyncIterator[Server]:
+    await asyncio.gather(*(called.proxy.client.put(b"k%02d" % n, b"v" * value_bytes) for n in range(KEYS)))
     [listener] = bind("127.0.0.1", 0)
-    server = Server(called.front, listener)
+    server = Server(called.proxy, listener)
     await server.start()
     try:
         yield server
@@ -99,8 +99,8 @@ def random_request(rng: Random, revision: int) -> RangeRequest:
 def test_a_stream_equals_the_range_for_random_requests(seed, page_records, monkeypatch):
     monkeypatch.setattr(kv, "PAGE_RECORDS", page_records)
 
-    async def scenario(called: CalledFront) -> None:
-        rng, client = Random(seed), called.front.client
+    async def scenario(called: CalledProxy) -> None:
+        rng, client = Random(seed), called.proxy.client
         async with (
             served(called, 10) as server,
             grpc.aio.insecure_channel(server.address, OPTIONS) as channel,
@@ -118,33 +118,33 @@ def test_a_stream_equals_the_range_for_random_requests(seed, page_records, monke
                     else:
                         assert found == wanted, request
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
-def count_values(called: CalledFront, monkeypatch) -> list[int]:
+def count_values(called: CalledProxy, monkeypatch) -> list[int]:
     """Returns a list that gets the number of values in each page that comes from the cluster."""
-    ask, counts = called.front.ask_page, []
+    ask, counts = called.proxy.ask_page, []
 
     async def counting(call, caller):
         page = await ask(call, caller)
         counts.append(sum(bool(item.value) for item in page.items))
         return page
 
-    monkeypatch.setattr(called.front, "ask_page", counting)
+    monkeypatch.setattr(called.proxy, "ask_page", counting)
     return counts
 
 
 def test_only_the_changed_values_of_a_repeated_list_travel_again(monkeypatch):
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server, grpc.aio.insecure_channel(server.address, OPTIONS) as channel:
             counts, request = count_values(called, monkeypatch), RangeRequest(**WHOLE, limit=PAGE)
             assert await streamed(channel, request) == await streamed(channel, request)
-            await called.front.client.put(b"k01", b"new")
+            await called.proxy.client.put(b"k01", b"new")
             found = await streamed(channel, request)
             assert counts == [PAGE, 0, PAGE, 0, 1]
             assert (found.kvs[1].value, found.more, found.count) == (b"new", True, KEYS)
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 async def stalled(server: Server, streams: int = 1, **headers: str) -> tuple[GrpcClient, list[int]]:
@@ -166,19 +166,19 @@ def chunks_of(answer) -> list[RangeResponse]:
     return [decode(RangeStreamResponse, message).range_response for message in answer.messages]
 
 
-def ended(called: CalledFront, code: int) -> int:
-    return called.front.traffic.handled.get((STREAM, code), 0)
+def ended(called: CalledProxy, code: int) -> int:
+    return called.proxy.traffic.handled.get((STREAM, code), 0)
 
 
 def test_a_slow_client_holds_one_page_and_sees_no_later_change(monkeypatch):
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             before = await called.call(RANGE, RangeRequest(**WHOLE, min_mod_revision=1))  # so it is not kept
             counts = count_values(called, monkeypatch)
             client, [stream_id] = await stalled(server)
-            await called.front.client.put(b"k30", b"new")
-            await called.front.client.put(b"k30a", b"new")
-            await called.front.client.delete(b"k39")
+            await called.proxy.client.put(b"k30", b"new")
+            await called.proxy.client.put(b"k30a", b"new")
+            await called.proxy.client.delete(b"k39")
             assert counts == [PAGE]
             answer = await client.end_of(stream_id)
             chunks = chunks_of(answer)
@@ -187,26 +187,26 @@ def test_a_slow_client_holds_one_page_and_sees_no_later_change(monkeypatch):
             assert (chunks[-1].header, chunks[-1].count) == (before.header, KEYS)
             await client.close()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_streams_that_wait_for_their_client_do_not_hold_up_its_other_calls(monkeypatch):
     monkeypatch.setattr(http2, "MOST_EXPECTED_BYTES", 1)  # one call at a time
 
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             client, _ = await stalled(server, 3)
             client.keeps_windows_shut = True
             assert (await client.call(RANGE, RangeRequest(key=b"a"))).refusal == (errors.OK, "")
             await client.close()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("how", ["cancels", "disconnects", "passes its deadline", "is one of too many"])
 def test_nothing_is_held_for_a_client_that_reads_no_more(how, monkeypatch):
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             is_late = how == "passes its deadline"
             client, [stream_id] = await stalled(server, **({"grpc_timeout": "2S"} if is_late else {}))
@@ -220,14 +220,14 @@ def test_nothing_is_held_for_a_client_that_reads_no_more(how, monkeypatch):
             assert unread_bytes(server) == 0
             await client.close()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_unread_answers_count_for_their_user_whatever_the_connection_asks_next(monkeypatch):
     monkeypatch.setattr("kvstore.etcd.services.auth.FRESH_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.process.passwords.COST", (1 << 8, 8, 1))
 
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             await add_users(called)
             await called.call("Auth/AuthEnable", AuthEnableRequest())
@@ -239,7 +239,7 @@ def test_unread_answers_count_for_their_user_whatever_the_connection_asks_next(m
             assert [connection.holder for connection in server.connections] == ["user root"]
             await client.close()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 async def refusal_midway(client: GrpcClient, stream_id: int) -> tuple[int, str]:
@@ -251,28 +251,28 @@ async def refusal_midway(client: GrpcClient, stream_id: int) -> tuple[int, str]:
 
 
 def test_a_stream_fails_if_its_revision_is_compacted():
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             client, [stream_id] = await stalled(server)
-            await called.front.client.compact((await called.front.client.put(b"k30", b"new")).revision)
+            await called.proxy.client.compact((await called.proxy.client.put(b"k30", b"new")).revision)
             assert await refusal_midway(client, stream_id) == errors.COMPACTED
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_stream_fails_if_no_node_is_left():
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             client, [stream_id] = await stalled(server)
             called.cluster.kill("n1")
-            called.front.turns.timeout_seconds = 0.2
+            called.proxy.turns.timeout_seconds = 0.2
             assert (await refusal_midway(client, stream_id))[0] == errors.UNAVAILABLE
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_stream_goes_on_at_another_node():
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
             client, [stream_id] = await stalled(server)
             called.cluster.kill("n1")
@@ -282,7 +282,7 @@ def test_a_stream_goes_on_at_another_node():
             assert sum(len(chunk.kvs) for chunk in chunks_of(answer)) == KEYS
             await client.close()
 
-    with_front(scenario, 3)
+    with_proxy(scenario, 3)
 
 
 @pytest.mark.parametrize("change", ["right", "password"])
@@ -290,13 +290,13 @@ def test_a_stream_needs_the_right_to_its_whole_range_until_its_end(change, monke
     monkeypatch.setattr("kvstore.etcd.services.auth.FRESH_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.process.passwords.COST", (1 << 8, 8, 1))
 
-    async def token_of(called: CalledFront, name: str) -> dict[str, str]:
+    async def token_of(called: CalledProxy, name: str) -> dict[str, str]:
         method = BY_PATH["/etcdserverpb.Auth/Authenticate"]
         return {"token": (await called.call(method.path, method.request(name=name, password="p"))).token}
 
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         async with served(called) as server:
-            users = called.front.client.users
+            users = called.proxy.client.users
             for name in ("root", "ann"):
                 await called.call("Auth/UserAdd", AuthUserAddRequest(name=name, password="p"))
             await users.grant("root", admin=True)
@@ -316,4 +316,4 @@ def test_a_stream_needs_the_right_to_its_whole_range_until_its_end(change, monke
             wanted = errors.DENIED if change == "right" else errors.INVALID_TOKEN
             assert await refusal_midway(client, stream_id) == wanted
 
-    with_front(scenario)
+    with_proxy(scenario)

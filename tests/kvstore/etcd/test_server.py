@@ -24,7 +24,7 @@ from kvstore.process.tls import Certificate, CertificateUnusable
 from tests.actors.backlog import has_room_for
 from tests.actors.name_server import name_server
 from tests.harness.waiting import until
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.http2_client import PREFACE, SETTINGS, Frame, request
 from tests.kvstore.etcd.real_server import AUTHORITY, CERTIFICATES, name_of, trusting, with_server
 from tests.kvstore.etcd.served_methods import GrpcClient
@@ -204,8 +204,8 @@ def test_an_expired_certificate_replaces_no_good_one_and_is_named_at_the_start(t
 
 def test_a_client_is_the_user_that_its_certificate_names():
     async def scenario(server: Server, port: int) -> None:
-        await server.front.client.users.add("client", write_prefix="a")
-        await server.front.client.users.require_login()
+        await server.proxy.client.users.add("client", write_prefix="a")
+        await server.proxy.client.users.require_login()
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting("client"))
         client = GrpcClient(reader, writer)
         assert (await client.call("/etcdserverpb.KV/Put", PutRequest(key=b"a"))).refusal == (0, "")
@@ -252,8 +252,8 @@ def test_a_taken_port_is_named_also_for_several_processes():
 def test_of_the_addresses_of_a_name_that_of_this_machine_is_bound(monkeypatch):
     monkeypatch.setattr(host_lookup, "_own_addresses", {})
     with name_server(monkeypatch) as server:
-        server.addresses = {"front.test": ("192.0.2.1", "127.0.0.1")}
-        [listener] = bind("front.test", 0)
+        server.addresses = {"proxy.test": ("192.0.2.1", "127.0.0.1")}
+        [listener] = bind("proxy.test", 0)
         with listener:
             assert listener.getsockname()[0] == "127.0.0.1"
         with pytest.raises(AddressUnusable, match=r"cannot listen at other.test:1: .*not known"):
@@ -285,17 +285,17 @@ def test_the_example_names_an_address_to_which_a_client_can_connect(host, addres
 
 
 def test_of_two_servers_that_start_together_the_second_one_says_that_the_port_is_taken():
-    async def scenario(called: CalledFront) -> None:
+    async def scenario(called: CalledProxy) -> None:
         [first] = bind("127.0.0.1", 0)
         [second] = bind(*first.getsockname())
-        servers = [Server(called.front, listener) for listener in (first, second)]
+        servers = [Server(called.proxy, listener) for listener in (first, second)]
         await servers[0].start()
         with pytest.raises(AddressUnusable, match="is taken"):
             await servers[1].start()
         for server in servers:
             await server.stop()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 GREETED = PREFACE + bytes(Frame(SETTINGS, 0, 0))

@@ -87,7 +87,7 @@ def test_a_sealed_token_is_read_back_and_needs_one_of_its_secrets(seed):
     assert has_seal(token, secrets[:1]) and has_seal(token, secrets[1:])
     assert not has_seal(token, secrets[2:]) and not has_seal(bare, secrets)
     assert not has_seal(sign("root", token.made_at, b"hash")._replace(seals=token.seals), secrets)
-    assert urlsafe_b64decode(str(token).split(".")[0]).decode() == name  # as a front of version 0.2 reads it
+    assert urlsafe_b64decode(str(token).split(".")[0]).decode() == name  # as a proxy of version 0.2 reads it
 
 
 def test_the_longest_token_is_read():
@@ -95,17 +95,17 @@ def test_the_longest_token_is_read():
     assert Token.parse(str(token)) == token
 
 
-def test_fronts_that_are_one_step_of_a_rotation_apart_have_a_secret_in_common(tmp_path, monkeypatch):
+def test_proxies_that_are_one_step_of_a_rotation_apart_have_a_secret_in_common(tmp_path, monkeypatch):
     monkeypatch.setattr(seals, "READ_SECONDS", 0.0)
     keys, file = ClusterKeys(new_pair()), tmp_path / "root.key"
     write_client_keys(file, keys.root_client())
-    front = seals.Seals(read_client_keys(file))
-    steps = [set(front.secrets)]
+    proxy = seals.Seals(read_client_keys(file))
+    steps = [set(proxy.secrets)]
     for _ in range(3):
         keys = keys.rotated()
         file.unlink()
         write_client_keys(file, keys.root_client())
-        front.renew()
-        steps.append(set(front.secrets))
+        proxy.renew()
+        steps.append(set(proxy.secrets))
     assert all(before & after for before, after in pairwise(steps))
     assert steps[-1] == {keys.root().secret} != steps[0]

@@ -1,4 +1,4 @@
-"""The callers of a front take turns: a client that answers when the test says, and a clock that it moves."""
+"""The callers of a proxy take turns: a client that answers when the test says, and a clock that it moves."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from kvstore.etcd.proto.messages import (
     WatchRequest,
 )
 from kvstore.etcd.services import watcher
-from tests.kvstore.etcd.called_front import CalledFront, with_front
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.watch_calls import create, created, put, shown
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
@@ -27,31 +27,31 @@ PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 def test_nothing_comes_between_the_fragments_of_a_response(monkeypatch):
     monkeypatch.setattr(watcher, "FRAGMENT_BYTES", 1)
 
-    async def scenario(front: CalledFront) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
         for key in (b"a1", b"a2", b"a3"):
-            await put(front, key)
-        stream = front.converse("Watch/Watch")
+            await put(proxy, key)
+        stream = proxy.converse("Watch/Watch")
         for is_cut in (True, True, False):
             await created(stream, key=b"a", range_end=b"b", fragment=is_cut)
-        await front.call("KV/DeleteRange", DeleteRangeRequest(key=b"a", range_end=b"b"))
+        await proxy.call("KV/DeleteRange", DeleteRangeRequest(key=b"a", range_end=b"b"))
         answers = [await stream.next() for _ in range(7)]
         assert sum(answer.fragment for answer in answers) == 4
         for answer, following in pairwise(answers):
             assert not answer.fragment or answer.watch_id == following.watch_id
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_progress_parts_the_events_of_a_busy_stream_exactly():
     """Also while watches of the past are added. Clients resume all watches right after that revision."""
 
-    async def scenario(front: CalledFront) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
         async def write() -> None:
             for _ in range(10):
-                await put(front, b"a")
+                await put(proxy, b"a")
 
-        stream = front.converse("Watch/Watch")
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=b"a")
         await created(stream, key=b"quiet")
         last = {0: 1}  # the revision of the last event, by the id of each watch of "a"
@@ -66,34 +66,34 @@ def test_progress_parts_the_events_of_a_busy_stream_exactly():
             await writing
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 @pytest.mark.full
 def test_a_watch_of_the_future_is_told_no_progress_from_before_it(monkeypatch):
     monkeypatch.setattr(watcher, "PROGRESS_SECONDS", 0.0)
 
-    async def scenario(front: CalledFront) -> None:
-        stream, other = front.converse("Watch/Watch"), front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        stream, other = proxy.converse("Watch/Watch"), proxy.converse("Watch/Watch")
         await created(stream, key=b"a", start_revision=4, progress_notify=True)
         await created(other, key=b"a", progress_notify=True)
         stream.ask(PROGRESS)
         for _ in range(2):
-            revision = await put(front, b"b")
+            revision = await put(proxy, b"b")
             while (await other.next()).header.revision < revision:
                 pass
-        await put(front, b"a")
+        await put(proxy, b"a")
         while not (answer := await stream.next()).events:
             assert answer.header.revision >= 3
         for each in (stream, other):
             each.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_the_id_of_a_cancelled_watch_is_free_for_the_next_request():
-    async def scenario(front: CalledFront) -> None:
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=b"a", watch_id=7)
         stream.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=7)))
         create(stream, key=b"b", watch_id=7)
@@ -102,52 +102,52 @@ def test_the_id_of_a_cancelled_watch_is_free_for_the_next_request():
             (7, True, False),
             (7, False, True),
         ]
-        revision = await put(front, b"b")
+        revision = await put(proxy, b"b")
         assert shown(await stream.next()) == (7, revision, [f"put b@{revision}"])
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_each_delete_of_a_large_revision_has_its_former_record():
-    async def scenario(front: CalledFront) -> None:
-        await front.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=600))
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(ID=5, TTL=600))
         values = [bytes([number]) * 1_000_000 for number in range(6)]
         for value in values:
-            await front.call("KV/Put", PutRequest(key=b"a" + value[:1], value=value, lease=5))
-        stream = front.converse("Watch/Watch")
+            await proxy.call("KV/Put", PutRequest(key=b"a" + value[:1], value=value, lease=5))
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=b"a", range_end=b"b", prev_kv=True)
-        await front.call("Lease/LeaseRevoke", LeaseRevokeRequest(ID=5))
+        await proxy.call("Lease/LeaseRevoke", LeaseRevokeRequest(ID=5))
         assert [event.prev_kv.value for event in (await stream.next()).events] == values
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_missed_revisions_come_together_up_to_a_limit(monkeypatch):
     monkeypatch.setattr(watcher, "MOST_REVISIONS", 3)
 
-    async def scenario(front: CalledFront) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
         for _ in range(5):
-            await put(front, b"a")
-        stream = front.converse("Watch/Watch")
+            await put(proxy, b"a")
+        stream = proxy.converse("Watch/Watch")
         await created(stream, key=b"a", start_revision=2)
         assert shown(await stream.next()) == (0, 4, ["put a@2", "put a@3", "put a@4"])
         assert shown(await stream.next()) == (0, 6, ["put a@5", "put a@6"])
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)
 
 
 def test_a_watch_may_filter_out_everything():
-    async def scenario(front: CalledFront) -> None:
-        stream = front.converse("Watch/Watch")
+    async def scenario(proxy: CalledProxy) -> None:
+        stream = proxy.converse("Watch/Watch")
         answer = await created(stream, key=b"a", filters=[FilterType.NOPUT, FilterType.NODELETE])
         assert not answer.canceled
-        await put(front, b"a")
-        await front.call("KV/DeleteRange", DeleteRangeRequest(key=b"a"))
+        await put(proxy, b"a")
+        await proxy.call("KV/DeleteRange", DeleteRangeRequest(key=b"a"))
         stream.ask(PROGRESS)
         assert shown(await stream.next()) == (-1, 3, [])
         stream.running.cancel()
 
-    with_front(scenario)
+    with_proxy(scenario)

@@ -1,11 +1,11 @@
-"""Creates watches at a front, writes keys for them, and reads their events."""
+"""Creates watches at a proxy, writes keys for them, and reads their events."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchRequest, WatchResponse
-from tests.kvstore.etcd.called_front import CalledFront, Conversation
+from tests.kvstore.etcd.called_proxy import CalledProxy, Conversation
 
 
 def create(stream: Conversation, **fields: Any) -> None:
@@ -19,8 +19,8 @@ async def created(stream: Conversation, **fields: Any) -> WatchResponse:
     return answer
 
 
-async def put(front: CalledFront, key: bytes, value: bytes = b"") -> int:
-    revision: int = (await front.call("KV/Put", PutRequest(key=key, value=value))).header.revision
+async def put(proxy: CalledProxy, key: bytes, value: bytes = b"") -> int:
+    revision: int = (await proxy.call("KV/Put", PutRequest(key=key, value=value))).header.revision
     return revision
 
 

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli
 from kvstore.http import optional_packages
-from kvstore.node.front_processes import SideProcess, http_process
 from kvstore.node.settings import load_settings
+from kvstore.node.side_processes import SideProcess, http_process
 
 SETTINGS = {"name": "n1", "data_dir": "data", "peer": "tcp://127.0.0.1:7101", "http": "127.0.0.1:7301"}
 

@@ -1,4 +1,4 @@
-"""A node tells the revision of the users before its events, so that a front need not ask for it."""
+"""A node tells the revision of the users before its events, so that a proxy need not ask for it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_the_note_comes_before_the_events_and_has_every_change_of_users_before_t
     assert after(5, PUT) == [STREAM]
 
 
-def test_a_front_takes_a_note_only_if_it_knows_these_users():
+def test_a_proxy_takes_a_note_only_if_it_knows_these_users():
     logins = Logins(SimpleNamespace(lowlevel=SimpleNamespace(keys=None)), needs_login=True)
     logins.revision = 5
     logins.hear(5, 20)

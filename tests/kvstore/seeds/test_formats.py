@@ -10,7 +10,7 @@ from actors import MalformedFrame
 from kvstore.node.node import _make_codec
 from kvstore.protocol.admin import is_spare, join_address, mark_spare, split_address
 from kvstore.protocol.member_notes import Note, note_of, with_note
-from kvstore.seeds import founding, steward
+from kvstore.seeds import autopilot, founding
 from kvstore.seeds.hello import Hello, Hold, State, in_order, is_sound
 from raft import Configuration
 
@@ -70,8 +70,8 @@ def test_a_hello_with_changed_bytes_is_refused_or_can_be_decided_on(seed):
         except MalformedFrame:
             continue
         founding.decide(founding.View(own, hellos, listened_seconds=60, named=("a", "b"), new_id=1))
-        scene = steward.Scene(MEMBERS, 7, hellos, {"a", "b"}, set(), {"b"}, set(), 10**6)
-        assert all(step.target.voters for step in steward.steps(scene))
+        view = autopilot.ClusterView(MEMBERS, 7, hellos, {"a", "b"}, set(), {"b"}, set(), 10**6)
+        assert all(step.target.voters for step in autopilot.steps(view))
 
 
 def test_numbers_in_names_count_by_their_value():

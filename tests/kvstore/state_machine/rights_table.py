@@ -26,20 +26,20 @@ from kvstore.protocol_codes import (
 APP = (TREE, b"/app", b"")
 FOREIGN_LEASE = 77
 OPERATE = (OPERATES, NO_KEYS, b"", b"")
-# Each user has one kind of right, but for the steward.
+# Each user has one kind of right, but for the autopilot.
 RIGHTS: dict[str, list[tuple[int, int, bytes, bytes]]] = {
     "nobody": [],
     "reader": [(READS, *APP)],
     "writer": [(WRITES, *APP)],
     "owner": [(READS | WRITES, *APP)],
     "operator": [OPERATE],
-    "steward": [(READS | WRITES, *APP), OPERATE],
+    "autopilot": [(READS | WRITES, *APP), OPERATE],
     "admin": [(ADMINISTERS, NO_KEYS, b"", b"")],
 }
 EVERYBODY = set(RIGHTS)
-READERS = {"reader", "owner", "steward", "admin"}
-WRITERS = {"writer", "owner", "steward", "admin"}
-OPERATORS = {"operator", "steward", "admin"}
+READERS = {"reader", "owner", "autopilot", "admin"}
+WRITERS = {"writer", "owner", "autopilot", "admin"}
+OPERATORS = {"operator", "autopilot", "admin"}
 BOTH = READERS & WRITERS
 
 
@@ -105,7 +105,9 @@ TABLE: dict[str, Row] = {
         WRITERS,
     ),
     "put with a foreign lease": Row(
-        protocol_codes.PUT, write(protocol_codes.PUT, b"/app/a", b"", FOREIGN_LEASE, 0), {"steward", "admin"}
+        protocol_codes.PUT,
+        write(protocol_codes.PUT, b"/app/a", b"", FOREIGN_LEASE, 0),
+        {"autopilot", "admin"},
     ),
     "delete": Row(protocol_codes.DELETE, write(protocol_codes.DELETE, b"/app/a", b"", 0), WRITERS),
     "delete with previous": Row(
@@ -167,7 +169,7 @@ TABLE: dict[str, Row] = {
     "a foreign lease in a transaction": Row(
         protocol_codes.TXN,
         transaction([], [nested((protocol_codes.PUT, b"/app/a", b"", FOREIGN_LEASE, 0))]),
-        {"steward", "admin"},
+        {"autopilot", "admin"},
     ),
     "read": Row(protocol_codes.RANGE, lambda _: protocol.range_body(b"/app/a"), READERS),
     "read elsewhere": Row(protocol_codes.RANGE, lambda _: protocol.range_body(b"/b"), {"admin"}),

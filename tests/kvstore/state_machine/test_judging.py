@@ -89,7 +89,7 @@ def test_the_session_of_another_user_is_as_if_there_were_none() -> None:
     put = protocol.put_body(session, 1, 1, b"/app/a", b"mine", flags=PREV_KV)
     assert world.write("owner", put)[0] == OK
     before = world.log.machine.digest()
-    for name in ("steward", "reader"):
+    for name in ("autopilot", "reader"):
         for body in (
             put,  # to read its result
             protocol.put_body(session, 2, 1, b"/app/a", b"theirs"),  # to use up a sequence
@@ -142,10 +142,10 @@ def test_a_lease_shows_its_owner_only_the_keys_that_it_may_read() -> None:
 
 def test_many_puts_in_the_session_of_another_user_are_refused_too() -> None:
     world = World()
-    mark = user_tag_of(world.users["steward"])
+    mark = user_tag_of(world.users["autopilot"])
     for session, code in (
         (world.sessions["owner"], protocol.SESSION_EXPIRED),
-        (world.sessions["steward"], OK),
+        (world.sessions["autopilot"], OK),
     ):
         puts = [mark + protocol.put_body(session, number, 1, b"/app/a", b"") for number in range(1, 40)]
         assert {result[0] for result in world.log.apply(*puts)} == {code}
@@ -216,7 +216,7 @@ def test_replay_and_a_snapshot_leave_the_same_owners() -> None:
         == PERMISSION_DENIED
     )
     put = protocol.put_body(world.sessions["owner"], 1, 1, b"/app/a", b"")
-    assert [other.write(name, put)[0] for name in ("steward", "owner")] == [protocol.SESSION_EXPIRED, OK]
+    assert [other.write(name, put)[0] for name in ("autopilot", "owner")] == [protocol.SESSION_EXPIRED, OK]
 
 
 # ---------------------------------------------------------------- marks

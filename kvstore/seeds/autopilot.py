@@ -17,7 +17,7 @@ from raft import Configuration
 DAY_SECONDS: Final = 86_400
 
 
-class Scene(NamedTuple):
+class ClusterView(NamedTuple):
     """All that the leader knows."""
 
     now: Configuration  # committed, and not joint
@@ -39,30 +39,30 @@ class Step(NamedTuple):
     renewed: tuple[str, ...] = ()  # members whose acknowledgements count no more
 
 
-def steps(scene: Scene) -> Iterator[Step]:
+def steps(view: ClusterView) -> Iterator[Step]:
     """Yields the changes that are due, the most urgent first. Only the first that the core accepts is
     made."""
-    notes = _notes(scene)
-    if scene.now.retiring or not notes:
+    notes = _notes(view)
+    if view.now.retiring or not notes:
         return
-    yield from _returns(scene, notes)
-    if scene.hold is not None:
-        yield from _progress(scene, notes)  # of a rebuild that an operator has asked for
+    yield from _returns(view, notes)
+    if view.hold is not None:
+        yield from _progress(view, notes)  # of a rebuild that an operator has asked for
         return
-    if (step := _change(scene.now, notes)) != scene.now:
-        before, wanted = _wanted(scene.now), _wanted(step)
+    if (step := _change(view.now, notes)) != view.now:
+        before, wanted = _wanted(view.now), _wanted(step)
         yield Step("voters_wanted" if wanted != before else "", f"voters={wanted}", step)
-    for hello, hold in _applicants(scene):
+    for hello, hold in _applicants(view):
         if hold is None:
-            yield _give_place(scene, notes, hello)
-    yield from _progress(scene, notes)
-    yield from _votes(scene, notes)
-    yield from _retirements(scene, notes)
+            yield _give_place(view, notes, hello)
+    yield from _progress(view, notes)
+    yield from _votes(view, notes)
+    yield from _retirements(view, notes)
 
 
-def holds(scene: Scene) -> dict[str, Hold]:
+def holds(view: ClusterView) -> dict[str, Hold]:
     """Why the nodes that want a place do not get it now, by name."""
-    return {hello.name: hold for hello, hold in _applicants(scene) if hold is not None}
+    return {hello.name: hold for hello, hold in _applicants(view) if hold is not None}
 
 
 def applicant_for(now: Configuration, cluster_id: int, hellos: Sequence[Hello], name: str) -> Hello | None:
@@ -79,28 +79,28 @@ def _wants_place(now: Configuration, cluster_id: int, hello: Hello) -> bool:
     return hello.state is not State.REPLACED or hello.storage_id != known
 
 
-def _applicants(scene: Scene) -> Iterator[tuple[Hello, Hold | None]]:
-    for name in in_order({hello.name for hello in scene.hellos}):
-        hello = applicant_for(scene.now, scene.cluster_id, scene.hellos, name)
+def _applicants(view: ClusterView) -> Iterator[tuple[Hello, Hold | None]]:
+    for name in in_order({hello.name for hello in view.hellos}):
+        hello = applicant_for(view.now, view.cluster_id, view.hellos, name)
         if hello is not None:
-            yield hello, _hold(scene, hello)
+            yield hello, _hold(view, hello)
 
 
-def _hold(scene: Scene, hello: Hello) -> Hold | None:
-    now, name = scene.now, hello.name
+def _hold(view: ClusterView, hello: Hello) -> Hold | None:
+    now, name = view.now, hello.name
     known = storage_in(now, name)
     if name in now.removed:
         return Hold.REMOVED
-    others = [each for each in _members_heard(scene).values() if each.name == name and each is not hello]
+    others = [each for each in _members_heard(view).values() if each.name == name and each is not hello]
     if others:  # the last words of a node that has just ended are remembered for a moment
-        return Hold.NAME_IN_USE if name in scene.healthy else Hold.BUSY
-    if scene.hold is not None or hello.no_repair:
-        return scene.hold or Hold.OFF
+        return Hold.NAME_IN_USE if name in view.healthy else Hold.BUSY
+    if view.hold is not None or hello.no_repair:
+        return view.hold or Hold.OFF
     if not hello.is_reached:
         return Hold.UNREACHED
-    if hello.asks != scene.cluster_id:
+    if hello.asks != view.cluster_id:
         return Hold.BUSY  # it has not heard yet that this node leads
-    if now.retiring and now.incoming & scene.quiet:
+    if now.retiring and now.incoming & view.quiet:
         return Hold.STUCK
     if name not in now.members:
         return Hold.FULL if len(now.members) >= MAX_MEMBERS else Hold.BUSY if now.retiring else None
@@ -108,17 +108,17 @@ def _hold(scene: Scene, hello: Hello) -> Hold | None:
     if (
         _is_counted(note, hello)
         and note.rebuilt_at
-        and abs(scene.unix_seconds - note.rebuilt_at) < DAY_SECONDS
+        and abs(view.unix_seconds - note.rebuilt_at) < DAY_SECONDS
     ):
         return Hold.TOO_OFTEN
-    if not now.has_quorum(scene.healthy - {name}):
+    if not now.has_quorum(view.healthy - {name}):
         return Hold.NO_MAJORITY
     is_in_progress = any(
         note_of(now.addresses.get(each.name, "")).rebuilding
-        for each in scene.hellos
+        for each in view.hellos
         if each is not hello and storage_in(now, each.name) in (each.storage_id, each.offered_id)
     )
-    may_still_run = name not in scene.quiet and (hello.storage_id != known or not known)
+    may_still_run = name not in view.quiet and (hello.storage_id != known or not known)
     return Hold.BUSY if is_in_progress or may_still_run or now.retiring else None
 
 
@@ -127,28 +127,28 @@ def _is_counted(note: Note, hello: Hello) -> bool:
     return not (note.retired and hello.state is State.EMPTY)
 
 
-def _members_heard(scene: Scene) -> dict[str, Hello]:
-    return members_among(scene.hellos, scene.now, scene.cluster_id)
+def _members_heard(view: ClusterView) -> dict[str, Hello]:
+    return members_among(view.hellos, view.now, view.cluster_id)
 
 
 def _wanted(configuration: Configuration) -> int:
     return wanted_voters(configuration.addresses, configuration.voters | configuration.incoming)
 
 
-def _notes(scene: Scene) -> dict[str, Note]:
+def _notes(view: ClusterView) -> dict[str, Note]:
     """The notes as they should be. A --voters counts when it changes, so that a restart undoes no command."""
-    now = scene.now
+    now = view.now
     notes = {name: note_of(address) for name, address in now.addresses.items()}
     # An operator's promotion may be called off, so its higher number counts only once the node votes.
     wanted = wanted_voters(now.addresses, now.voters) or _wanted(now)
-    if scene.hold is not None:
+    if view.hold is not None:
         return notes if wanted else {}
     if not wanted:
         wanted = len(now.voters | now.incoming)
-        founders = scene.founders or now.voters
+        founders = view.founders or now.voters
         notes = {name: note._replace(founder=name in founders) for name, note in notes.items()}
     setting = before = max((note.setting for note in notes.values()), default=0)
-    for name, hello in sorted(_members_heard(scene).items()):
+    for name, hello in sorted(_members_heard(view).items()):
         last = notes[name].own_setting
         if last != NOT_HEARD and hello.voters not in (0, before, last):
             wanted = setting = hello.voters
@@ -186,10 +186,10 @@ def _address(now: Configuration, hello: Hello, storage_id: int) -> str:
     return join_address(mark_spare(hello.endpoint) if is_marked else hello.endpoint, storage_id)
 
 
-def _returns(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+def _returns(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
     """Members that have come back, or have moved. Any leader notes that, so that it can reach them."""
-    now = scene.now
-    for name, hello in sorted(_members_heard(scene).items()):
+    now = view.now
+    for name, hello in sorted(_members_heard(view).items()):
         note = notes[name]
         has_moved = (
             hello.has_seeds and hello.is_reached and hello.endpoint != split_address(now.addresses[name])[0]
@@ -201,14 +201,14 @@ def _returns(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
             yield Step(event, f"member={name} peer={hello.endpoint}", target, (name,) if note.retired else ())
 
 
-def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:
+def _give_place(view: ClusterView, notes: Mapping[str, Note], hello: Hello) -> Step:
     """The node becomes a learner with a new storage id. From then on, its old data counts for nothing."""
-    now, name = scene.now, hello.name
+    now, name = view.now, hello.name
     places = {name: _address(now, hello, hello.offered_id)}
     if name not in notes:
         any_note = notes[min(notes)]
         # Its --voters is recorded and not followed: one new machine must not take the votes of the others.
-        note = Note(_settled(notes), any_note.setting, hello.voters, founder=name in scene.founders, auto=1)
+        note = Note(_settled(notes), any_note.setting, hello.voters, founder=name in view.founders, auto=1)
         target = _change(now, {**notes, name: note}, places=places)
         return Step("member_admitted", f"member={name} peer={hello.endpoint}", target)
     note = notes[name]
@@ -216,27 +216,27 @@ def _give_place(scene: Scene, notes: Mapping[str, Note], hello: Hello) -> Step:
         auto=note.auto or name in now.voters,
         retired=0,
         rebuilding=1,
-        rebuilt_at=scene.unix_seconds if _is_counted(note, hello) else 0,
+        rebuilt_at=view.unix_seconds if _is_counted(note, hello) else 0,
     )
     target = _change(now, {**notes, name: note}, voters=now.voters - {name}, places=places)
     return Step("rebuild_begun", f"member={name} state={hello.state} peer={hello.endpoint}", target, (name,))
 
 
-def _progress(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
-    for name in in_order(scene.healthy & (scene.caught_up | scene.now.voters) & notes.keys()):
+def _progress(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
+    for name in in_order(view.healthy & (view.caught_up | view.now.voters) & notes.keys()):
         if notes[name].rebuilding:
-            target = _change(scene.now, {**notes, name: notes[name]._replace(rebuilding=0)})
+            target = _change(view.now, {**notes, name: notes[name]._replace(rebuilding=0)})
             yield Step("rebuild_done", f"member={name}", target)
 
 
-def _votes(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
+def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
     """Votes go to the founders, and then in the order of names, so the nodes that scale down first have
     none."""
-    now, heard = scene.now, _members_heard(scene)
+    now, heard = view.now, _members_heard(view)
     wanted = _settled(notes)
-    ready = {name for name in scene.caught_up & scene.healthy & heard.keys() if is_auto(now.addresses[name])}
+    ready = {name for name in view.caught_up & view.healthy & heard.keys() if is_auto(now.addresses[name])}
     # A voter keeps its vote through a restart, unless there are too many anyway.
-    unfit = now.voters - scene.healthy if len(now.voters) > wanted else scene.overdue
+    unfit = now.voters - view.healthy if len(now.voters) > wanted else view.overdue
     unfit = unfit | {name for name, hello in heard.items() if hello.state is not State.WELL}
 
     def rank(name: str) -> tuple[object, ...]:
@@ -250,11 +250,11 @@ def _votes(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))
 
 
-def _retirements(scene: Scene, notes: Mapping[str, Note]) -> Iterator[Step]:
-    now, running = scene.now, {hello.name for hello in scene.hellos}
+def _retirements(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
+    now, running = view.now, {hello.name for hello in view.hellos}
     if len(now.voters) < _settled(notes):
         return  # the learner is needed, so its silence has to raise an alarm
-    for name in in_order((now.learners - now.incoming - running) & scene.overdue & notes.keys()):
+    for name in in_order((now.learners - now.incoming - running) & view.overdue & notes.keys()):
         if is_auto(now.addresses[name]) and not notes[name].retired:
             target = _change(now, {**notes, name: notes[name]._replace(retired=1, rebuilding=0)})
             yield Step("member_retired", f"member={name}", target)

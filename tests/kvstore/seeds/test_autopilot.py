@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore.protocol.admin import join_address
+from kvstore.seeds.autopilot import ClusterView, holds
 from kvstore.seeds.hello import Hello, Hold, State
-from kvstore.seeds.steward import Scene, holds
 from raft import Configuration
 
 MEMBERS = Configuration(
@@ -25,5 +25,5 @@ FENCED = Hello("c", "tcp://c:1", State.FENCED, 7, 3, offered_id=9, asks=7, answe
     ],
 )
 def test_only_a_node_with_no_repair_is_told_of_it(changes, hold):
-    scene = Scene(MEMBERS, 7, [FENCED._replace(**changes)], {"a", "b"}, set(), set(), set(), 10**6)
-    assert holds(scene).get("c") is hold
+    view = ClusterView(MEMBERS, 7, [FENCED._replace(**changes)], {"a", "b"}, set(), set(), set(), 10**6)
+    assert holds(view).get("c") is hold

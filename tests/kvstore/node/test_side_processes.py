@@ -7,25 +7,25 @@ import stat
 
 import pytest
 
-from kvstore.node import front_processes
+from kvstore.node import side_processes
 from kvstore.node.settings import load_settings
 from tests.kvstore.node.least_settings import ENOUGH
 
 
 def test_a_key_file_has_no_name_even_if_python_lacks_files_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    with open(front_processes._nameless_file(), "rb") as file:
+    with open(side_processes._nameless_file(), "rb") as file:
         facts = os.fstat(file.fileno())
     assert (stat.S_IMODE(facts.st_mode), facts.st_nlink) == (0o600, 0)
 
 
-def test_a_public_page_does_not_make_the_front_insecure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_public_page_does_not_make_the_proxy_insecure(monkeypatch: pytest.MonkeyPatch) -> None:
     commands = {}
     monkeypatch.setattr(
-        front_processes.SideProcess, "_watch_over", lambda self: commands.update({self._name: self._command})
+        side_processes.SideProcess, "_watch_over", lambda self: commands.update({self._name: self._command})
     )
     flags = {"etcd": "127.0.0.1:2379", "http": "0.0.0.0:7301", "http_public": True}
     settings = load_settings({**ENOUGH, **flags}, {})
-    with front_processes.etcd_process(settings, None), front_processes.http_process(settings, None):
+    with side_processes.etcd_process(settings, None), side_processes.http_process(settings, None):
         pass
     assert "--insecure" in commands["http"] and "--insecure" not in commands["etcd"]

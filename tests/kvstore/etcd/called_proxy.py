@@ -1,4 +1,4 @@
-"""A front before a cluster in this process, whose methods are called without a server."""
+"""A proxy before a cluster in this process, whose methods are called without a server."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any
 
 from kvstore.client import AsyncClient
 from kvstore.etcd.errors import refusal_of
-from kvstore.etcd.front import Front
 from kvstore.etcd.method import Caller, LongAnswer
 from kvstore.etcd.proto.codec import decode
 from kvstore.etcd.proto.messages import Message
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services.table import BY_PATH
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -22,7 +22,7 @@ CLUSTER_ID = 0xC1
 class Conversation:
     """One stream, as its client sees it."""
 
-    def __init__(self, front: Front, path: str, caller: Caller) -> None:
+    def __init__(self, proxy: Proxy, path: str, caller: Caller) -> None:
         method = BY_PATH[path]
         self._kind = method.response
         self.answers: asyncio.Queue[Any] = asyncio.Queue()
@@ -30,7 +30,7 @@ class Conversation:
         self.can_read.set()
         self.has_answered = False  # also if the client has not read it
         self._requests: asyncio.Queue[Message | None] = asyncio.Queue()
-        self.running = asyncio.ensure_future(front.converse(method, self._read(), self._send, caller))
+        self.running = asyncio.ensure_future(proxy.converse(method, self._read(), self._send, caller))
 
     async def refusal(self) -> tuple[int, str]:
         """The code and the text with which the stream ends."""
@@ -61,11 +61,11 @@ def whole_path(path: str) -> str:
     return path if path.startswith("/") else f"/etcdserverpb.{path}"
 
 
-class CalledFront:
+class CalledProxy:
     """Calls methods by their path."""
 
-    def __init__(self, front: Front, cluster: FakeCluster) -> None:
-        self.front = front
+    def __init__(self, proxy: Proxy, cluster: FakeCluster) -> None:
+        self.proxy = proxy
         self.cluster = cluster
         self.headers: dict[str, str] = {}
         self.certified_name = ""  # in the caller's certificate
@@ -75,7 +75,7 @@ class CalledFront:
 
     async def call(self, path: str, request: Message, timeout_seconds: float | None = None) -> Any:
         method = BY_PATH[whole_path(path)]
-        answer = await self.front.answer(method, request, self._caller(timeout_seconds))
+        answer = await self.proxy.answer(method, request, self._caller(timeout_seconds))
         if isinstance(answer, LongAnswer):
             size, answer = answer.size, [part async for part in answer.parts]
             assert sum(map(len, answer)) == size
@@ -94,18 +94,18 @@ class CalledFront:
         raise AssertionError(f"{answer} is no refusal")
 
     def converse(self, path: str) -> Conversation:
-        return Conversation(self.front, whole_path(path), self._caller())
+        return Conversation(self.proxy, whole_path(path), self._caller())
 
 
-def with_front(scenario: Callable[[CalledFront], Awaitable[None]], nodes: int = 1) -> None:
+def with_proxy(scenario: Callable[[CalledProxy], Awaitable[None]], nodes: int = 1) -> None:
     async def main() -> None:
         async with asyncio.timeout(60), AsyncClient(cluster.endpoints) as client:
-            front = Front(client)
-            await front.start()
+            proxy = Proxy(client)
+            await proxy.start()
             try:
-                await scenario(CalledFront(front, cluster))
+                await scenario(CalledProxy(proxy, cluster))
             finally:
-                await front.close()
+                await proxy.close()
 
     with FakeCluster(nodes) as cluster:
         for node in cluster.nodes.values():

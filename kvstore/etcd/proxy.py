@@ -38,7 +38,7 @@ from kvstore.protocol_codes import MAX_INTEGER, MAX_RANGE_REPLY_BYTES, READ
 VERSION: Final = "3.7.1"
 CLUSTER_VERSION: Final = "3.7.0"  # also reported as the version of the storage
 LEARNERS: Final = ("learner", "spare")  # what a learner is called in lists of members
-NODE_SECONDS: Final = 0.5  # how long a node may take to report the address of its front
+NODE_SECONDS: Final = 0.5  # how long a node may take to report the address of its proxy
 SILENT_NODE_SECONDS: Final = 2.0  # until a node that has never answered is asked again
 ASK_AGAIN_SECONDS: Final = 0.2  # after no node has answered, or the cluster was overloaded
 OVERLOAD_SECONDS: Final = 60.0  # how long to retry during overload, if the client set no deadline
@@ -49,7 +49,7 @@ _value_of = attrgetter("value")
 
 
 def member_number(name: str) -> int:
-    """The id by which clients of etcd know a node: the same at each front."""
+    """The id by which clients of etcd know a node: the same at each proxy."""
     return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8]) or 1
 
 
@@ -68,8 +68,8 @@ def client_endpoints(status: assent.NodeStatus) -> dict[str, str]:
     return {name: known.get(name, "") for name in status.members}
 
 
-class Front:
-    """One front serves any number of connections, with one client.
+class Proxy:
+    """One proxy serves any number of connections, with one client.
 
     Await start(), and close() after the last call. Calls that come before start() has returned wait for it.
     """
@@ -83,9 +83,9 @@ class Front:
         needs_login: bool | None = None,
         traffic: CallCounters | None = None,
     ) -> None:
-        """`node` is the name of the node that this front stands beside; by default the first that answers.
+        """`node` is the name of the node that this proxy stands beside; by default the first that answers.
 
-        `url` is where clients reach this front. Member lists show it, unless the node reports another one.
+        `url` is where clients reach this proxy. Member lists show it, unless the node reports another one.
         `needs_login` is as for Logins.
         """
         self.client = client  # has all rights, so only calls that are open to everybody use it
@@ -168,7 +168,7 @@ class Front:
         return self.headroom.has(PLENTY_BYTES + more_bytes)
 
     def limits(self) -> list[tuple[str, int, int, str, int]]:
-        """For each limit of this front: its name, what is used, what may be, who holds most, and how much."""
+        """For each limit of this proxy: its name, what is used, what may be, who holds most, and how much."""
         used, most, holder = self.watch_counts.fullest(len(self.statuses) or 1)
         unread = self.unread.answer_bytes
         [(reader, unread_bytes)] = unread.most_common(1) or [("", 0)]
@@ -207,7 +207,7 @@ class Front:
         self._header_writer = HeaderWriter(self.cluster_id, self.member_id, self.raft_term)
 
     def retire(self, revision: int) -> None:
-        """Another cluster, with this revision, has replaced the front's. Ends all watches as compacted."""
+        """Another cluster, with this revision, has replaced the proxy's. Ends all watches as compacted."""
         self._successor_revision = revision
         self._has_retired.set()
         self.own_writes.forget_above(revision)
@@ -361,9 +361,9 @@ class Front:
         return page
 
     async def newest_revision(self) -> int:
-        """Asks the cluster for its revision, because clients may have seen a newer one at another front.
+        """Asks the cluster for its revision, because clients may have seen a newer one at another proxy.
 
-        Without a leader, returns the newest revision that this front knows.
+        Without a leader, returns the newest revision that this proxy knows.
         """
         with suppress(assent.AssentError):
             nothing = await self.client.lowlevel.ask(revision_call(), None)

@@ -1,4 +1,4 @@
-"""A front that starts before any node answers: what it says to probes, and what becomes of calls."""
+"""A proxy that starts before any node answers: what it says to probes, and what becomes of calls."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import pytest
 from kvstore.cli.serve import etcd
 from kvstore.client import AsyncClient
 from kvstore.etcd.errors import NO_LEADER
-from kvstore.etcd.front import Front
 from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchRequest
+from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server.server import Server
 from kvstore.etcd.services.health import HealthCheckRequest
 from kvstore.process.listen import bind
 from tests.harness.waiting import until
 from tests.kvstore.client.fake_server import FakeCluster
-from tests.kvstore.etcd.called_front import CalledFront
+from tests.kvstore.etcd.called_proxy import CalledProxy
 from tests.kvstore.etcd.real_server import status_of
 
 
@@ -38,13 +38,13 @@ def test_probes_are_answered_and_calls_wait_while_no_node_has_answered(silent_cl
         [listener] = bind("127.0.0.1", 0)
         port = listener.getsockname()[1]
         async with asyncio.timeout(60), AsyncClient(silent_cluster.endpoints) as client:
-            front = Front(client)
-            server = Server(front, listener)
-            starting = asyncio.create_task(etcd._start(front, server, ()))
+            proxy = Proxy(client)
+            server = Server(proxy, listener)
+            starting = asyncio.create_task(etcd._start(proxy, server, ()))
             await until(lambda: "started pid=" in caplog.text)
             assert await status_of(port, "/livez") == 200
             assert await status_of(port, "/readyz") == 503
-            called = CalledFront(front, silent_cluster)
+            called = CalledProxy(proxy, silent_cluster)
             await called.call("/grpc.health.v1.Health/Check", HealthCheckRequest())
             assert await called.refused("KV/Put", PutRequest(key=b"a"), timeout_seconds=0.1) == NO_LEADER
             putting = asyncio.create_task(called.call("KV/Put", PutRequest(key=b"a"), timeout_seconds=30))
@@ -58,33 +58,33 @@ def test_probes_are_answered_and_calls_wait_while_no_node_has_answered(silent_cl
             assert await status_of(port, "/readyz") == 200
             watching.running.cancel()
             await server.stop()
-            await front.close()
+            await proxy.close()
 
     asyncio.run(main())
 
 
-def test_a_front_beside_a_node_listens_only_when_that_has_answered(silent_cluster):
+def test_a_proxy_beside_a_node_listens_only_when_that_has_answered(silent_cluster):
     """Until then, clients take another address that they know."""
 
     class Listening:
         address = example = ""
 
-        def __init__(self, front: Front) -> None:
-            self.front = front
+        def __init__(self, proxy: Proxy) -> None:
+            self.proxy = proxy
             self.knew_node: bool | None = None
 
         async def start(self) -> None:
-            self.knew_node = self.front.member_id != 0
+            self.knew_node = self.proxy.member_id != 0
 
     async def main() -> None:
         async with asyncio.timeout(60), AsyncClient(silent_cluster.endpoints) as client:
             for node in ("n1", ""):
-                front = Front(client, node)
-                server = Listening(front)
-                starting = asyncio.create_task(etcd._start(front, server, ()))
+                proxy = Proxy(client, node)
+                server = Listening(proxy)
+                starting = asyncio.create_task(etcd._start(proxy, server, ()))
                 silent_cluster.unmute("n1")
                 await starting
-                await front.close()
+                await proxy.close()
                 assert server.knew_node == bool(node)
 
     asyncio.run(main())

@@ -1,4 +1,4 @@
-"""`python -m tests.lab.deaf_front etcd …`: a front with a bug. It ignores that a client requires a leader."""
+"""`python -m tests.lab.deaf_proxy etcd …`: a proxy with a bug. It ignores that a client requires a leader."""
 
 from __future__ import annotations
 
