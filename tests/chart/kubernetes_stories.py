@@ -377,7 +377,7 @@ def moment(own):
         return "for new volumes"
 
     def the_restart_of_the_notes_forbids_an_empty_start():
-        export_moment(own, own.assent("put /state first").split()[1])
+        wait_long_for("a base backup", lambda: "saved a base" in own.pod("assent-archive").log.read_text())
         own.run(re.search(r"kubectl .* rollout restart .*", own.run("helm get notes assent --revision 1"))[0])
         own.await_voters(3)
         own.await_doctor()
@@ -535,14 +535,14 @@ def old_to_helm(own):
 
 def old_to_plain(own):
     def the_plain_manifest_replaces_that_of_0_3():
-        return _from_0_3(own, example(PAGE, "kubectl apply"))
+        return _from_0_3(own, example(PAGE, "kubectl apply --filename"))
 
     yield the_plain_manifest_replaces_that_of_0_3
 
 
 def plain(own):
     def the_plain_manifests_run_in_an_empty_namespace():
-        own.type(example(PAGE, "kubectl apply"))
+        own.type(example(PAGE, "kubectl apply --filename"))
         own.await_job("assent-finish")
         own.await_voters(3)
         own.assent("put /greeting hello")
