@@ -116,7 +116,11 @@ class Installation:
 
     def _lines(self):
         pod = self.pod("writer")
-        return pod.log.read_text().split("\n")[1:-1] if pod and pod.log.exists() else []
+        lines = pod.log.read_text().split("\n")[1:-1] if pod and pod.log.exists() else []
+        # A client logs each election that it notices. That is a pause, which the times of the writes show.
+        return [
+            line for line in lines if not line.startswith(("event=cluster_lost", "event=cluster_recovered"))
+        ]
 
     def writes(self):
         """Returns the time of each acknowledged write, by its key."""
