@@ -253,7 +253,7 @@ campaign-chart: $(VENV)/.test $(VENV)/chart/bin/helm
 	$(BIN)/python -m tests.chart --programs $(VENV)/chart/bin $(STORIES)
 
 ## [STORIES=compose] The lines of the pages on a real Docker engine and under real systemd; about
-## half an hour; needs root on Debian, mmdebstrap, iproute2, micromamba, 10 GB and the whole history
+## 40 minutes; needs root on Debian, mmdebstrap, iproute2, micromamba, 10 GB and the whole history
 campaign-engines: $(VENV)/.test
 	$(BIN)/python -m tests.engines --cache $(VENV)/engines $(STORIES)
 

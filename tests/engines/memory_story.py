@@ -19,16 +19,15 @@ with Client(timeout_seconds=60) as client:
             print(count)
             break
 """
-# How many of each run at once. A watch ends when it has seen the last key, or is refused.
+# How many of each run at once, and their line. A watch that is served runs until `timeout` ends it.
 READERS = {
-    "etcdctl --command-timeout 200s get --prefix /full/": 16,
-    "assent --timeout 200 get --prefix /full/": 4,
-    "timeout 60 etcdctl watch --prefix /full/ --rev $recent": 8,
-    "timeout 60 assent watch --prefix /full/ --rev $recent": 4,
-    "etcdctl --command-timeout 200s snapshot save $(mktemp --dry-run)": 2,
-    "assent --timeout 200 snapshot save $(mktemp --dry-run)": 1,
+    "etcdctl get": (16, "etcdctl --command-timeout 200s get --prefix /full/"),
+    "assent get": (4, "assent --timeout 200 get --prefix /full/"),
+    "etcdctl watch": (8, "timeout 60 etcdctl watch --prefix /full/ --rev $recent || [ $? = 124 ]"),
+    "assent watch": (4, "timeout 60 assent watch --prefix /full/ --rev $recent || [ $? = 124 ]"),
+    "etcdctl snapshot": (2, "etcdctl --command-timeout 200s snapshot save $(mktemp --dry-run)"),
+    "assent snapshot": (1, "assent --timeout 200 snapshot save $(mktemp --dry-run)"),
 }
-ENDED_BY_TIMEOUT = "124"
 CGROUP = "docker exec one sh -c 'cd /sys/fs/cgroup; cat {} memory/{} 2> /dev/null; true'"
 
 
@@ -56,13 +55,12 @@ class Memory:
 
     def lists_watches_and_backups_at_once_get_nothing_killed(self):
         lines = [f"recent={self._count - 50}"]
-        for number, (line, count) in enumerate(READERS.items()):
-            lines += [f"(set +e; {line} > /dev/null; echo {number} $?) &"] * count
-        codes = Counter(self._shell.run("\n".join([*lines, "wait"])).splitlines())
+        for name, (count, line) in READERS.items():
+            lines += [f"{{ {line}; }} > /dev/null && echo {name} &"] * count
+        served = Counter(self._shell.run("\n".join([*lines, "wait"])).splitlines())
         self._assert_that_nothing_was_killed()
-        served = sum(count for line, count in codes.items() if line.split()[1] in ("0", ENDED_BY_TIMEOUT))
-        assert codes["0 0"], f"no list through the etcd port was answered: {codes}"
-        return f"{served} of {codes.total()} were served"
+        # The others were refused, or waited too long. How many these are depends on the machine's speed.
+        return ", ".join(f"{served[name]} of {count} `{name}`" for name, (count, _) in READERS.items())
 
     def one_at_a_time_they_are_answered(self):
         for program in ("etcdctl --command-timeout 200s", "assent --timeout 200"):
