@@ -13,7 +13,7 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 # exception is `ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
 #
 # `blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
-# with `blocking/client.py` for a method, or with `engine/core.py` for what happens to a request.
+# with `methods.py` for a method, or with `engine/core.py` for what happens to a request.
 #
 # AsyncClient, transactions and locks are imported when they are first used, so that a short command starts
 # quickly.

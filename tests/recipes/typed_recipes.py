@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from asyncio import create_task
+from asyncio import Future, create_task
+from collections.abc import AsyncIterator
 from datetime import timedelta
 from typing import assert_type
 
@@ -10,6 +11,7 @@ from pydantic import BaseModel
 
 from kvstore.client import AsyncClient, AsyncLeadership, AsyncLock, Client, KeyValue, Limits, Lock, Plan
 from kvstore.client.aio.client import AsyncAttempt
+from kvstore.client.results import RangeResult, TreeDeleted
 from kvstore.recipes import Cache, Counter, Job, Partitioner, Queue, ReadLock, Registry
 from kvstore.recipes.settings import Settings
 
@@ -60,6 +62,14 @@ async def awaited(client: AsyncClient) -> None:
     assert_type(await client.history.plan_undo(5), Plan)
     assert_type(await (await client.history.as_of(5)).get("/n"), KeyValue | None)
     assert_type(await client.users.limits(), dict[str, Limits])
+
+
+async def shared(client: Client, other: AsyncClient) -> None:
+    assert_type(client.under("/app").get("/n"), KeyValue | None)
+    await assert_type(other.under("/app").get("/n"), Future[KeyValue | None])
+    assert_type(other.pages("/app", sort_by="key"), AsyncIterator[RangeResult])
+    assert_type(await create_task(other.delete_tree("/app")), TreeDeleted)
+    await other.get("/n", revision="5")  # type: ignore[arg-type]
 
 
 async def entered(client: AsyncClient) -> None:

@@ -1,4 +1,4 @@
-"""The client for asyncio. `client.py` has all its methods. The shared code is one folder up.
+"""The client for asyncio. `client.py` has its class. The shared code is one folder up.
 
 May know: that shared code and the protocol; nothing of ZeroMQ or of a node's internals.
 """

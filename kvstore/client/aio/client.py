@@ -1,7 +1,7 @@
-"""`AsyncClient`: the client for asyncio. Each of its methods is here.
+"""`AsyncClient`: the client for asyncio.
 
-`Client`, in `blocking/client.py`, has the same methods with the same arguments, and the complete
-documentation. How a call is sent and its answer received is in `requester.py`.
+It has the methods of `Client`, with the same arguments. Those that both share, such as put() and get(), are
+written in `client/methods.py`. How a call is sent and its answer received is in `requester.py`.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import asyncio
 import inspect
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, Self, TypeAlias, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, Self, TypeAlias, TypeVar
 
 from kvstore import errors
+from kvstore.client.aio.borrowing import as_async_iterator, as_coroutine, as_future
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
 from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester, StateListener
@@ -27,33 +28,21 @@ from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
 from kvstore.client.fork import notice_fork
+from kvstore.client.methods import SharedMethods
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
-from kvstore.client.ops.expiring import expiring_put
-from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.messages import noted, noted_steps, noting
-from kvstore.client.ops.paging import Pager
-from kvstore.client.ops.paths import bare_name, check, checked
-from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
+from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.quotas import Quota, Quotas
 from kvstore.client.ops.txn import Txn, TxnResult
 from kvstore.client.results import (
-    ChildrenResult,
-    CompactResult,
-    DeleteResult,
     KeyValue,
-    LeaseGranted,
-    LeaseInfo,
-    LeaseList,
-    LeaseRevoked,
-    LeasesRenewed,
     NodeStatus,
-    PutResult,
-    RangeResult,
     State,
-    TreeDeleted,
     WatchBatch,
 )
 from kvstore.client.steps import Steps
@@ -134,169 +123,24 @@ class AsyncClient(AsyncRequester):
 
     # -- keys ------------------------------------------------------------------------------------------
 
-    def put(
-        self,
-        key: str | bytes,
-        value: str | bytes,
-        *,
-        previous: bool = False,
-        lease: int | AnyLease = 0,
-        ttl_seconds: Seconds | None = None,
-        ignore_value: bool = False,
-        ignore_lease: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[PutResult]:
-        """Stores a value. With `previous`, the result includes the previous KeyValue. See Client.put()."""
-        if ttl_seconds is not None:
-            steps = expiring_put(
-                key,
-                value,
-                ttl_seconds,
-                previous=previous,
-                ignore_value=ignore_value,
-                names_lease=bool(lease or ignore_lease),
-                message=message,
-            )
-            return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
-        call = kv.put_call(
-            key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
-        )
-        if message:
-            return self._write(call, message, timeout_seconds)
-        return self._ask(call, timeout_seconds)
+    put = as_future(SharedMethods.put)
+    get = as_future(SharedMethods.get)
+    range = as_future(SharedMethods.range)
+    prefix = as_future(SharedMethods.prefix)
+    pages = as_async_iterator(SharedMethods.pages)
+    delete = as_future(SharedMethods.delete)
+    delete_prefix = as_future(SharedMethods.delete_prefix)
+    delete_all = as_coroutine(SharedMethods.delete_all)
+    compact = as_future(SharedMethods.compact)
 
     def _write(self, call: Call, message: str, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         if not message:
             return self._ask(call, timeout_seconds)
         begun = self._ask(noted(call, message), timeout_seconds)  # now, so that writes stay in their order
-        steps = noted_steps(call, message, begun)
+        return self._carry_out(noted_steps(call, message, begun), timeout_seconds)
+
+    def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> asyncio.Future[Result]:
         return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
-
-    def get(
-        self,
-        key: str | bytes,
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[KeyValue | None]:
-        """Returns the key, or None if it does not exist. See Client.get()."""
-        return self._ask(kv.get_call(key, consistency, revision), timeout_seconds)
-
-    def range(
-        self,
-        key: str | bytes,
-        end: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        count_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> asyncio.Future[RangeResult]:
-        """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
-        end.
-
-        See Client.range().
-        """
-        call = kv.range_call(
-            kv.key_range(key, end),
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            count_only=count_only,
-            **selection,
-        )
-        return self._ask(call, timeout_seconds)
-
-    def prefix(
-        self,
-        prefix: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        count_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> asyncio.Future[RangeResult]:
-        """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
-        call = kv.range_call(
-            kv.key_prefix(prefix),
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            count_only=count_only,
-            **selection,
-        )
-        return self._ask(call, timeout_seconds)
-
-    def pages(
-        self,
-        prefix: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> AsyncIterator[RangeResult]:
-        """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
-
-        See Client.pages().
-        """
-        pager = Pager(
-            [kv.key_prefix(prefix)],
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            **selection,
-        )
-        return self._pages_of(pager, timeout_seconds)
-
-    def delete(
-        self,
-        key: str | bytes,
-        *,
-        previous: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[DeleteResult]:
-        """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
-        call = kv.delete_call(*kv.one_key(key), previous)
-        return self._write(call, message, timeout_seconds)
-
-    def delete_prefix(
-        self,
-        prefix: str | bytes,
-        *,
-        previous: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[DeleteResult]:
-        """Deletes all keys that begin with `prefix`, in one revision. See Client.delete_prefix()."""
-        call = kv.delete_call(*kv.key_prefix(prefix), previous)
-        return self._write(call, message, timeout_seconds)
-
-    def delete_all(
-        self, prefix: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
-    ) -> Coroutine[Any, Any, TreeDeleted]:
-        """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
-
-    def compact(
-        self, revision: int, *, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[CompactResult]:
-        """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
-        return self._ask(kv.compact_call(revision), timeout_seconds)
 
     def txn(self) -> Txn[asyncio.Future[TxnResult]]:
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
@@ -330,38 +174,9 @@ class AsyncClient(AsyncRequester):
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
         return bare_name(path)
 
-    def children(
-        self,
-        path: str | bytes,
-        *,
-        limit: int = 0,
-        start_after: str | bytes = b"",
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[ChildrenResult]:
-        """Returns the names directly below a path, in order, with or without a value of their own.
-
-        See Client.children().
-        """
-        call = tree.children_call(path, consistency, limit, start_after, revision)
-        if bare := self._bare(path):
-            steps = checked(check(bare, consistency, revision), call)
-            return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
-        return self._ask(call, timeout_seconds)
-
-    def usage(
-        self,
-        path: str | bytes = "/",
-        *,
-        limit: int = 100,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[Usage]:
-        """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
-        return self._running_loop().create_task(
-            self.lowlevel.run(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
-        )
+    children = as_future(SharedMethods.children)
+    usage = as_future(SharedMethods.usage)
+    delete_tree = as_coroutine(SharedMethods.delete_tree)
 
     async def walk(
         self,
@@ -379,13 +194,6 @@ class AsyncClient(AsyncRequester):
         async for page in self._pages_of(pager, timeout_seconds):
             for item in page.items:
                 yield item
-
-    def delete_tree(
-        self, path: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
-    ) -> Coroutine[Any, Any, TreeDeleted]:
-        """Deletes the key of the path and all keys below it, in one revision. See Client.delete_tree()."""
-        deleting = noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message)
-        return self.lowlevel.run(checked(check(self._bare(path)), deleting), timeout_seconds)
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -496,57 +304,12 @@ class AsyncClient(AsyncRequester):
         keeper = self._lease_keeper = self._lease_keeper or AsyncLeaseKeeper(self)
         return AsyncLease(self, keeper, make_call, timeout_seconds, on_lost)
 
-    def grant_lease(
-        self, ttl_seconds: Seconds, *, id: int = 0, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[LeaseGranted]:
-        """Grants a lease that only keep_alive() renews."""
-        return self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
-
-    def revoke_lease(
-        self, lease: int | AnyLease, *, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[LeaseRevoked]:
-        """Ends a lease, whoever holds it, and deletes all its keys."""
-        return self._ask(lease_calls.revoke_call(lease), timeout_seconds)
-
-    def keep_alive(
-        self, *leases: int | AnyLease, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[LeasesRenewed]:
-        """Renews leases, once. The result has 0 for a lease that does not exist."""
-        call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
-        return self._ask(call, timeout_seconds)
-
-    def lease_info(
-        self,
-        lease: int | AnyLease,
-        *,
-        keys: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[LeaseInfo]:
-        """Returns how long a lease still lasts and how many keys it has, or with `keys` which ones."""
-        call = lease_calls.lease_info_call(lease, consistency, keys=keys)
-        return self._ask(call, timeout_seconds)
-
-    def leases(
-        self, *, consistency: Consistency = "linearizable", timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[LeaseList]:
-        """Returns the ids of all leases of the cluster."""
-        return self._ask(lease_calls.leases_call(consistency), timeout_seconds)
-
-    def lease_owners(
-        self,
-        leases: Iterable[int] | None = None,
-        *,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> asyncio.Future[dict[int, str]]:
-        """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
-
-        A lease is left out if it does not exist, or is another user's and has no key that this one may read.
-        """
-        return self._running_loop().create_task(
-            self.lowlevel.run(owners_steps(leases, consistency), timeout_seconds)
-        )
+    grant_lease = as_future(SharedMethods.grant_lease)
+    revoke_lease = as_future(SharedMethods.revoke_lease)
+    keep_alive = as_future(SharedMethods.keep_alive)
+    lease_info = as_future(SharedMethods.lease_info)
+    leases = as_future(SharedMethods.leases)
+    lease_owners = as_future(SharedMethods.lease_owners)
 
     def lock(
         self,
@@ -584,26 +347,9 @@ class AsyncClient(AsyncRequester):
 
     # -- nodes -----------------------------------------------------------------------------------------
 
-    def status(
-        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[NodeStatus]:
-        """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
-        call = kv.status_call()
-        if endpoint is None:
-            return self._ask(call, timeout_seconds)
-        return self._ask_node(endpoint, call, timeout_seconds)
-
-    def metrics(
-        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[dict[str, Any]]:
-        """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
-
-        See Client.metrics().
-        """
-        call = kv.metrics_call()
-        if endpoint is None:
-            return self._ask(call, timeout_seconds)
-        return self._ask_node(endpoint, call, timeout_seconds)
+    status = as_future(SharedMethods.status)
+    metrics = as_future(SharedMethods.metrics)
+    initialise = as_future(SharedMethods.initialise)
 
     async def status_all(
         self, *, timeout_seconds: Seconds = STATUS_ALL_SECONDS
@@ -616,15 +362,6 @@ class AsyncClient(AsyncRequester):
         asked = [self.status(endpoint, timeout_seconds=timeout_seconds) for endpoint in endpoints]
         answers = await asyncio.gather(*asked, return_exceptions=True)
         return kv.all_statuses(endpoints, answers)
-
-    def initialise(
-        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: Seconds | None = None
-    ) -> asyncio.Future[Membership]:
-        """Makes the waiting node at `endpoint` the first and only member of a new cluster.
-
-        See Client.initialise().
-        """
-        return self._ask_node(endpoint, kv.initialise_call(nonce), timeout_seconds)
 
     @property
     def users(self) -> AsyncUsers:

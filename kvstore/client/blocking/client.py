@@ -1,7 +1,7 @@
-"""`Client`: the blocking client. Each of its methods is here, with its documentation.
+"""`Client`: the blocking client. Here are its watches, leases and locks, and what else blocks in its own way.
 
-`AsyncClient` has the same methods, with the same arguments. How a call is sent and its answer awaited is in
-`requester.py`.
+The methods that it shares with `AsyncClient`, such as put() and get(), are in `client/methods.py`. How a call
+is sent and its answer awaited is in `requester.py`.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar
 
 from kvstore import errors
 from kvstore.client.arguments import Seconds, check_function
@@ -24,35 +24,24 @@ from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
+from kvstore.client.methods import SharedMethods
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import BlockingCluster
-from kvstore.client.ops.expiring import expiring_put
-from kvstore.client.ops.kv import AnyLease, Consistency, Selection
+from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.messages import noted_steps, noting
-from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import bare_name, check
-from kvstore.client.ops.quotas import Quota, Quotas, Usage, owners_steps, usage_steps
+from kvstore.client.ops.quotas import Quota, Quotas
 from kvstore.client.results import (
-    ChildrenResult,
-    CompactResult,
-    DeleteResult,
     KeyValue,
     LeaseGranted,
-    LeaseInfo,
-    LeaseList,
-    LeaseRevoked,
-    LeasesRenewed,
     NodeStatus,
-    PutResult,
-    RangeResult,
     State,
-    TreeDeleted,
     WatchBatch,
 )
+from kvstore.client.steps import Steps
 from kvstore.client_lease_clock import lease_now
-from kvstore.protocol.admin import Membership
 from kvstore.protocol.watch import ClusterEvent
 
 if TYPE_CHECKING:
@@ -72,7 +61,7 @@ Result = TypeVar("Result")
 Function: TypeAlias = "Callable[[BlockingAttempt], Result]"
 
 
-class Client(Requester):
+class Client(Requester, SharedMethods):
     """A client of one cluster, for any number of threads. In a forked child it has its own connection.
 
     `endpoints` are one or more client endpoints, as a sequence or separated by commas. By default they are
@@ -125,191 +114,13 @@ class Client(Requester):
 
     # -- keys ------------------------------------------------------------------------------------------
 
-    def put(
-        self,
-        key: str | bytes,
-        value: str | bytes,
-        *,
-        previous: bool = False,
-        lease: int | AnyLease = 0,
-        ttl_seconds: Seconds | None = None,
-        ignore_value: bool = False,
-        ignore_lease: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> PutResult:
-        """Stores a value. With `previous`, the result includes the previous KeyValue.
-
-        The key is deleted when its `lease` ends. A put without a lease removes the one that the key had. With
-        `ignore_value` the key keeps its value, and `value` must be empty. With `ignore_lease` it keeps its
-        lease. The history shows the `message` of a write beside its author. It has 256 bytes at most.
-
-        With `ttl_seconds`, the key gets a new lease that nobody renews. That takes two requests.
-        """
-        if ttl_seconds is not None:
-            steps = expiring_put(
-                key,
-                value,
-                ttl_seconds,
-                previous=previous,
-                ignore_value=ignore_value,
-                names_lease=bool(lease or ignore_lease),
-                message=message,
-            )
-            return self.lowlevel.run(steps, timeout_seconds)
-        call = kv.put_call(
-            key, value, previous, lease=lease, ignore_value=ignore_value, ignore_lease=ignore_lease
-        )
-        result: PutResult = (
-            self._write(call, message, timeout_seconds) if message else self._ask(call, timeout_seconds)
-        )
-        return result
-
     def _write(self, call: Call, message: str, timeout_seconds: Seconds | None) -> Any:
         if not message:
             return self._ask(call, timeout_seconds)
         return self.lowlevel.run(noted_steps(call, message), timeout_seconds)
 
-    def get(
-        self,
-        key: str | bytes,
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> KeyValue | None:
-        """Returns the key, or None if it does not exist.
-
-        With a `revision`, returns the key as it was then, until that revision is compacted. With "local"
-        consistency, reads from the first endpoint that answers, so the result may be stale.
-        """
-        found: KeyValue | None = self._ask(kv.get_call(key, consistency, revision), timeout_seconds)
-        return found
-
-    def range(
-        self,
-        key: str | bytes,
-        end: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        count_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> RangeResult:
-        """Returns all keys from `key` up to but excluding `end`, in order. An `end` of one zero byte means no
-        end.
-
-        `sort_by` ("key", "version", "create", "mod" or "value") and `descending` give another order, and
-        `limit` takes the first keys in it. `min_mod_revision`, `max_mod_revision`, `min_create_revision` and
-        `max_create_revision` select keys. The result's `count` is always that of the whole range. `revision`
-        and `consistency` are as for get().
-        """
-        call = kv.range_call(
-            kv.key_range(key, end),
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            count_only=count_only,
-            **selection,
-        )
-        result: RangeResult = self._ask(call, timeout_seconds)
-        return result
-
-    def prefix(
-        self,
-        prefix: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        count_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> RangeResult:
-        """Returns all keys that begin with `prefix`, in order. The options are those of range()."""
-        call = kv.range_call(
-            kv.key_prefix(prefix),
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            count_only=count_only,
-            **selection,
-        )
-        result: RangeResult = self._ask(call, timeout_seconds)
-        return result
-
-    def pages(
-        self,
-        prefix: str | bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        keys_only: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-        **selection: Unpack[Selection],
-    ) -> Iterator[RangeResult]:
-        """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
-
-        There is always at least one page, and the `count` of the first one is that of all keys. With a
-        `sort_by` other than "key" there is only one page, whose `more` says whether it was cut. Each page may
-        take `timeout_seconds`.
-        """
-        pager = Pager(
-            [kv.key_prefix(prefix)],
-            consistency,
-            limit=limit,
-            revision=revision,
-            keys_only=keys_only,
-            **selection,
-        )
-        return self._pages_of(pager, timeout_seconds)
-
-    def delete(
-        self,
-        key: str | bytes,
-        *,
-        previous: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> DeleteResult:
-        """Deletes a key, if it exists. With `previous`, the result includes the deleted KeyValue."""
-        call = kv.delete_call(*kv.one_key(key), previous)
-        result: DeleteResult = self._write(call, message, timeout_seconds)
-        return result
-
-    def delete_prefix(
-        self,
-        prefix: str | bytes,
-        *,
-        previous: bool = False,
-        message: str = "",
-        timeout_seconds: Seconds | None = None,
-    ) -> DeleteResult:
-        """Deletes all keys that begin with `prefix`, in one revision.
-
-        Raises TooLarge, and deletes nothing, if there are more than 20 000. delete_all() deletes these, too.
-        """
-        call = kv.delete_call(*kv.key_prefix(prefix), previous)
-        result: DeleteResult = self._write(call, message, timeout_seconds)
-        return result
-
-    def delete_all(
-        self, prefix: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
-    ) -> TreeDeleted:
-        """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
-
-    def compact(self, revision: int, *, timeout_seconds: Seconds | None = None) -> CompactResult:
-        """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
-        result: CompactResult = self._ask(kv.compact_call(revision), timeout_seconds)
-        return result
+    def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Result:
+        return self.lowlevel.run(steps, timeout_seconds)
 
     def txn(self) -> Txn[TxnResult]:
         """Returns an empty transaction: `txn().when(…).then(…).otherwise(…).commit()`."""
@@ -351,37 +162,6 @@ class Client(Requester):
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
         return bare_name(path)
 
-    def children(
-        self,
-        path: str | bytes,
-        *,
-        limit: int = 0,
-        start_after: str | bytes = b"",
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> ChildrenResult:
-        """Returns the names directly below a path, in order, with or without a value of their own.
-
-        A result has about 32 000 names at most. To continue one that was cut, give its last name as
-        `start_after`.
-        """
-        call = tree.children_call(path, consistency, limit, start_after, revision)
-        self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
-        result: ChildrenResult = self._ask(call, timeout_seconds)
-        return result
-
-    def usage(
-        self,
-        path: str | bytes = "/",
-        *,
-        limit: int = 100,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> Usage:
-        """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
-        return self.lowlevel.run(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
-
     def walk(
         self,
         path: str | bytes,
@@ -396,19 +176,6 @@ class Client(Requester):
         pager = tree.tree_pager(path, consistency, limit=limit, revision=revision, keys_only=keys_only)
         self.lowlevel.run(check(self._bare(path), consistency, revision), timeout_seconds)
         return (item for page in self._pages_of(pager, timeout_seconds) for item in page.items)
-
-    def delete_tree(
-        self, path: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
-    ) -> TreeDeleted:
-        """Deletes the key of the path and all keys below it, in one revision.
-
-        More than 20 000 keys are deleted in pieces, each in a revision of its own, so others may see a part
-        of them gone. After an error, what was deleted stays deleted, and the method can be called again.
-        """
-        self.lowlevel.run(check(self._bare(path)), timeout_seconds)
-        return self.lowlevel.run(
-            noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message), timeout_seconds
-        )
 
     # -- watches ---------------------------------------------------------------------------------------
 
@@ -536,57 +303,6 @@ class Client(Requester):
         granted: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
         return Lease(self, keeper, granted, asked_at, on_lost)
 
-    def grant_lease(
-        self, ttl_seconds: Seconds, *, id: int = 0, timeout_seconds: Seconds | None = None
-    ) -> LeaseGranted:
-        """Grants a lease that only keep_alive() renews."""
-        result: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
-        return result
-
-    def revoke_lease(self, lease: int | AnyLease, *, timeout_seconds: Seconds | None = None) -> LeaseRevoked:
-        """Ends a lease, whoever holds it, and deletes all its keys."""
-        result: LeaseRevoked = self._ask(lease_calls.revoke_call(lease), timeout_seconds)
-        return result
-
-    def keep_alive(self, *leases: int | AnyLease, timeout_seconds: Seconds | None = None) -> LeasesRenewed:
-        """Renews leases, once. The result has 0 for a lease that does not exist."""
-        call = lease_calls.keep_alive_call([kv.lease_id(lease) for lease in leases])
-        result: LeasesRenewed = self._ask(call, timeout_seconds)
-        return result
-
-    def lease_info(
-        self,
-        lease: int | AnyLease,
-        *,
-        keys: bool = False,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> LeaseInfo:
-        """Returns how long a lease still lasts and how many keys it has, or with `keys` which ones."""
-        call = lease_calls.lease_info_call(lease, consistency, keys=keys)
-        result: LeaseInfo = self._ask(call, timeout_seconds)
-        return result
-
-    def leases(
-        self, *, consistency: Consistency = "linearizable", timeout_seconds: Seconds | None = None
-    ) -> LeaseList:
-        """Returns the ids of all leases of the cluster."""
-        result: LeaseList = self._ask(lease_calls.leases_call(consistency), timeout_seconds)
-        return result
-
-    def lease_owners(
-        self,
-        leases: Iterable[int] | None = None,
-        *,
-        consistency: Consistency = "linearizable",
-        timeout_seconds: Seconds | None = None,
-    ) -> dict[int, str]:
-        """Returns the name of the user that holds each lease, or "root". None asks for all, as operators may.
-
-        A lease is left out if it does not exist, or is another user's and has no key that this one may read.
-        """
-        return self.lowlevel.run(owners_steps(leases, consistency), timeout_seconds)
-
     def lock(
         self,
         name: str | bytes,
@@ -626,31 +342,6 @@ class Client(Requester):
 
     # -- nodes -----------------------------------------------------------------------------------------
 
-    def status(self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None) -> NodeStatus:
-        """Returns the status of the node at `endpoint`, or by default of the first node that answers."""
-        call = kv.status_call()
-        result: NodeStatus = (
-            self._ask(call, timeout_seconds)
-            if endpoint is None
-            else self._ask_node(endpoint, call, timeout_seconds)
-        )
-        return result
-
-    def metrics(
-        self, endpoint: str | None = None, *, timeout_seconds: Seconds | None = None
-    ) -> dict[str, Any]:
-        """Returns the metrics of the node at `endpoint`, or by default of the first node that answers.
-
-        docs/protocol.md has the names, and the form of each value. A node of version 0.1.0 raises BadFrame.
-        """
-        call = kv.metrics_call()
-        result: dict[str, Any] = (
-            self._ask(call, timeout_seconds)
-            if endpoint is None
-            else self._ask_node(endpoint, call, timeout_seconds)
-        )
-        return result
-
     def status_all(self, *, timeout_seconds: Seconds = STATUS_ALL_SECONDS) -> dict[str, NodeStatus | None]:
         """Returns the status of the node at each endpoint of this client, or None where no node answers.
 
@@ -664,16 +355,6 @@ class Client(Requester):
         for _, waiter in asked:
             client._wait(waiter)
         return kv.all_statuses(endpoints, [call.error or call.value for call, _ in asked])
-
-    def initialise(
-        self, endpoint: str, nonce: bytes | None = None, *, timeout_seconds: Seconds | None = None
-    ) -> Membership:
-        """Makes the waiting node at `endpoint` the first and only member of a new cluster.
-
-        This works once for each node. It may be repeated with the same `nonce`.
-        """
-        result: Membership = self._ask_node(endpoint, kv.initialise_call(nonce), timeout_seconds)
-        return result
 
     @property
     def users(self) -> Users[UserChange, User, UserList]:
