@@ -59,6 +59,7 @@ class Memory:
             lines += [f"{{ {line}; }} > /dev/null && echo {name} &"] * count
         served = Counter(self._shell.run("\n".join([*lines, "wait"])).splitlines())
         self._assert_that_nothing_was_killed()
+        assert served["etcdctl get"], f"the lists through the etcd port starve: {served}"
         # The others were refused, or waited too long. How many these are depends on the machine's speed.
         return ", ".join(f"{served[name]} of {count} `{name}`" for name, (count, _) in READERS.items())
 
