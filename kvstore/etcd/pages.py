@@ -17,7 +17,9 @@ from kvstore.client.engine.watches import HISTORY_BYTES
 from kvstore.etcd.errors import NO_MEMORY, Refusal
 from kvstore.process.headroom import COPIES, NODE_FLOOR_BYTES, Headroom
 
-FLOOR_BYTES: Final = NODE_FLOOR_BYTES + (8 << 20)  # so the node still sends what the proxy has asked for
+FLOOR_BYTES: Final = NODE_FLOOR_BYTES + (
+    8 << 20
+)  # for all pages but one, so that the node still sends that one
 PLENTY_BYTES: Final = 128 << 20  # with less free memory, nothing is kept that can be read again
 # With less, answers may take only so much. More would use up the reserve for which a node refuses puts.
 SCARCE_ANSWER_BYTES: Final = 16 << 20
@@ -89,7 +91,8 @@ class Pages:
             return True
         if self._unread_bytes() + under_way_bytes >= SCARCE_ANSWER_BYTES:
             return False
-        is_alone = not under_way_bytes
-        return (is_alone or self._headroom.has(FLOOR_BYTES + wanted_bytes)) and self._headroom.admits(
-            size_bytes
-        )
+        if (
+            not under_way_bytes
+        ):  # what the node keeps of the last page counts as used, and serves the next one
+            return self._headroom.admits(size_bytes, NODE_FLOOR_BYTES)
+        return self._headroom.has(FLOOR_BYTES + wanted_bytes) and self._headroom.admits(size_bytes)

@@ -74,7 +74,7 @@ from kvstore.node.tcp_loss_counts import tcp_segments
 from kvstore.node.vitals import process_vitals
 from kvstore.node.watch_channels import Port
 from kvstore.process import logs
-from kvstore.process.headroom import NODE_FLOOR_BYTES, Headroom
+from kvstore.process.headroom import NODE_FLOOR_BYTES, PROXY_BYTES, Headroom
 from kvstore.process.memory import (
     freeze,
     keep_freed_memory,
@@ -178,7 +178,7 @@ class _Process(NamedTuple):
         """Reads the node's data, opens its ports and serves until it is told to stop."""
         stop_collecting()
         keep_freed_memory()
-        gauge = MemoryGauge(settings.memory_mib * MEBIBYTE)
+        gauge = MemoryGauge(settings.memory_mib * MEBIBYTE, spared_bytes=PROXY_BYTES if settings.etcd else 0)
         settings = replace(settings, most_memory_mib=gauge.read().most_bytes // MEBIBYTE)
         self.manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
         origin = replace(

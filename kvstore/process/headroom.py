@@ -10,7 +10,7 @@ import ctypes
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from time import monotonic
+from time import monotonic, process_time
 from typing import Final
 
 from kvstore.process.memory_limit import MemoryGauge
@@ -18,6 +18,7 @@ from kvstore.process.memory_limit import MemoryGauge
 # No large answer leaves a node with less free memory than this. It lasts for the reads that are under way.
 NODE_FLOOR_BYTES: Final = 24 << 20
 _RESERVE_BYTES: Final = 64 << 20  # with less, a node refuses puts
+PROXY_BYTES: Final = 32 << 20  # what a store leaves for the pages of the etcd proxy beside it
 COPIES: Final = 3  # of an answer, while it is received, decoded and encoded
 _FRESH_SECONDS: Final = 0.05  # other processes take memory, too
 _SETTLE_SECONDS: Final = 0.005  # until what was admitted shows in the system's figures
@@ -37,9 +38,9 @@ class Headroom:
         self._read_at = self._return_at = -inf
         self._was_asked = False
 
-    def admits(self, size_bytes: int) -> bool:
-        """Tells whether an answer may go on, and counts it if so."""
-        if not self.has(self._floor_bytes):
+    def admits(self, size_bytes: int, floor_bytes: int = 0) -> bool:
+        """Tells whether an answer may go on, and counts it if so. Without a floor, the usual one holds."""
+        if not self.has(floor_bytes or self._floor_bytes):
             return False
         self._free_bytes -= COPIES * size_bytes
         return True
@@ -60,8 +61,11 @@ class Headroom:
     def _read(self, now: float) -> None:
         self._free_bytes, self._read_at = self._gauge.read().free_bytes, now
         if self._free_bytes < _RESERVE_BYTES and now >= self._return_at:
+            began = process_time()
             self._collect()
             with suppress(AttributeError):  # glibc keeps freed memory for this process alone
                 ctypes.CDLL(None).malloc_trim(0)
             self._free_bytes = self._gauge.read().free_bytes
-            self._return_at = now + max(_RETURN_SECONDS, 20 * (monotonic() - now))  # a large heap takes long
+            self._return_at = now + max(
+                _RETURN_SECONDS, 20 * (process_time() - began)
+            )  # a large heap takes long

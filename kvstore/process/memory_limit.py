@@ -59,8 +59,10 @@ _LAYOUTS: Final = {
 class MemoryGauge:
     """Reads the limits anew each time, since a container can be resized."""
 
-    def __init__(self, allowed_bytes: int = 0, root: Path = Path("/")) -> None:
-        """`allowed_bytes` bounds the resident memory, unless it is 0."""
+    def __init__(self, allowed_bytes: int = 0, root: Path = Path("/"), *, spared_bytes: int = 0) -> None:
+        """`allowed_bytes` bounds the resident memory, unless it is 0. `spared_bytes` of each shared limit are
+        left to other processes."""
+        self._spared_bytes = spared_bytes
         self._allowed_bytes = allowed_bytes
         self._groups = list(_groups(root))
         self._zfs_figures = root / "proc/spl/kstat/zfs/arcstats"
@@ -73,7 +75,7 @@ class MemoryGauge:
             machine = psutil.virtual_memory()
             shared = [(machine.available + _zfs_cache(self._zfs_figures), machine.total)]
             shared += [found for group in self._groups if (found := _free_and_limit(*group))]
-            bounds = [(free, max(0, limit - free - own.rss)) for free, limit in shared]
+            bounds = [(free - self._spared_bytes, max(0, limit - free - own.rss)) for free, limit in shared]
             if self._allowed_bytes:
                 bounds.append((self._allowed_bytes - own.rss, 0))
             for kind, used in (resource.RLIMIT_AS, own.vms), (resource.RLIMIT_DATA, getattr(own, "data", 0)):

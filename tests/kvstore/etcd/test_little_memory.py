@@ -59,7 +59,7 @@ def test_a_list_waits_for_memory_while_a_lease_is_renewed_and_then_has_one_revis
         assert (await renewing.next()).TTL == 60
         await turns()
         assert not listing.done()
-        free[0] = 40
+        free[0] = 25  # enough for one page at a time
         assert await listing == whole
 
     with_proxy(scenario)

@@ -42,6 +42,7 @@ def lay_out(root, cgroup, groups):
 def test_the_tightest_control_group_counts_and_its_cache_is_free(tmp_path, cgroup, groups):
     lay_out(tmp_path, cgroup, groups)
     assert MemoryGauge(root=tmp_path).read().free_bytes == 70 * MIB
+    assert MemoryGauge(root=tmp_path, spared_bytes=32 * MIB).read().free_bytes == 38 * MIB
 
 
 def test_a_container_may_be_resized_and_odd_files_are_no_limit(tmp_path):
