@@ -158,14 +158,12 @@ def finish(
 
 def _patiently(wait_seconds: float, step: Callable[[], Result]) -> Result:
     """Repeats a step while it fails for a reason that may pass, as it does while pods start."""
-    from kvstore.client.errors import UsersUnsupported
-
     give_up_at, told = time.monotonic() + wait_seconds, ""
     while True:
         try:
             return step()
         except (AssentError, KubernetesUnavailable, NotYet) as error:
-            may_pass = isinstance(error, click.ClickException | UpgradeNeeded | UsersUnsupported)
+            may_pass = isinstance(error, click.ClickException | UpgradeNeeded)
             if not (may_pass or exit_codes.code_of(error) in _MAY_PASS) or time.monotonic() >= give_up_at:
                 raise
             if str(error) != told:
