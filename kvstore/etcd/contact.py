@@ -163,6 +163,8 @@ class Contact:
             is_behind = watch.next_revision <= self._revision or not watch.is_established
             if not is_behind or watch.queue or isinstance(watch, ClusterWatch):
                 continue  # with a queue, it is the watch's client that is slow
+            if watches.is_put_off(watch):
+                continue  # it waits for memory, and not for its node
             awaited, beats = before.get(watch, (0, 0))
             beats = beats + 1 if awaited == watch.next_revision else 1
             self._standing[watch] = watch.next_revision, beats

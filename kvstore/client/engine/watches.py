@@ -76,6 +76,10 @@ class Watches:
         """Returns the watches that have not ended."""
         return list(self._watches)
 
+    def is_put_off(self, watch: Watch) -> bool:
+        """Tells whether a watch waits for room to read a page of history."""
+        return watch in self._put_off
+
     # -- consumers ---------------------------------------------------------------------------------------
 
     def start(self, watch: Watch, now: float) -> None:
