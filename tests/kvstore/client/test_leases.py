@@ -220,8 +220,8 @@ def test_a_lease_that_another_revoked_is_lost_and_its_holder_hears_of_it(cluster
     with Client(cluster.endpoints) as client, Client(cluster.endpoints) as other:
         lease, kept = client.lease(2, on_lost=hear), client.lease(2)
         other.revoke_lease(lease.id)
-        assert lease.lost.wait(2.0)
-        assert calls == [1] and lease.remaining() == 0.0
+        wait_for(lambda: calls)  # the event is set first, so that a slow listener cannot delay it
+        assert calls == [1] and lease.lost.is_set() and lease.remaining() == 0.0
         assert not kept.lost.is_set()
 
 
