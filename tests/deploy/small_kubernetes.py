@@ -29,7 +29,8 @@ class SmallKubernetes(http.server.HTTPServer):
                 about = {"annotations": {"assent/pod-digest": "old"}}
                 return 200, {"metadata": about, "spec": {"replicas": self.replicas}}
             case "GET", ["pods?labelSelector=app%3Dassent"]:
-                return 200, {"items": [self._pod(number) for number in range(self.replicas)]}
+                numbers = {*range(self.replicas), *self.ready}  # a pod may outlive its StatefulSet
+                return 200, {"items": [self._pod(number) for number in numbers]}
             case "GET", ["secrets", name] if name in self.secrets:
                 data = {file: base64.b64encode(each).decode() for file, each in self.secrets[name].items()}
                 return 200, {"data": data}

@@ -216,7 +216,9 @@ def test_an_empty_archive_is_allowed_only_from_an_installation_until_the_cluster
     assert allowed_after("prepare") == b"true"  # an upgrade mends an installation that has failed
     assert allowed_after("finish") == b"false"
     assert allowed_after("prepare") == b"false"  # no pod is ready, as after the loss of all volumes
-    api.replicas = 0
+    api.replicas, api.ready = 0, [0]
+    assert allowed_after("prepare") == b"false"  # the StatefulSet was deleted with --cascade=orphan
+    api.ready = []
     assert allowed_after("prepare") == b"true"
 
 

@@ -107,7 +107,7 @@ def prepare(
     backups = BackupSecret(api, backup_secret, root)
     is_made = backup_secret and patiently(partial(backups.make, may_be_empty=not ready))
     if running is None:
-        if backup_secret:
+        if backup_secret and not ready:  # pods that serve without their StatefulSet are no new installation
             patiently(backups.allow_empty_source)
         return
     pods = [f"{name}-{number}" for number in range(running["spec"]["replicas"])]
