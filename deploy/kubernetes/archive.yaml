@@ -3,6 +3,9 @@
 #   kubectl create secret generic assent-archive --from-literal=ARCHIVE=s3://backups/assent \
 #     --from-literal=ASSENT_RESTORE_FROM=s3://backups/assent --from-literal=ASSENT_ALLOW_EMPTY_SOURCE=true \
 #     --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
+# Only the very first start may begin empty. After the first backup, forbid that, and restart the nodes:
+#   kubectl patch secret assent-archive --patch '{"data": {"ASSENT_ALLOW_EMPTY_SOURCE": null}}'
+#   kubectl rollout restart statefulset assent
 # To encrypt a new archive, make a key with `assent snapshot new-key encryption.key`, and keep a copy outside
 # of this cluster. Add --from-literal=ASSENT_ENCRYPTION_KEY=/encryption/encryption.key above, and run:
 #   kubectl create secret generic assent-encryption --from-file=encryption.key
