@@ -1,7 +1,8 @@
 """Lets only as many pages of ranges and of history be read at a time as the memory has room for.
 
-The first page of a range goes before later ones, so a short list passes the long ones. Among later pages, the
-range that began first goes first, so that one long list ends after the other and not all at the deadline.
+The first page of a range goes before later ones, so a short list passes the long ones. But only a few pass in
+a row, or clients that poll would starve the long ones. Among later pages, the range that began first goes
+first, so that one long list ends after the other and not all at the deadline.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ PLENTY_BYTES: Final = 128 << 20  # with less free memory, nothing is kept that c
 SCARCE_ANSWER_BYTES: Final = 16 << 20
 HISTORY_PAGE_BYTES: Final = 4 * HISTORY_BYTES  # it ends with a whole revision, and is copied more often
 MAX_WAIT_SECONDS: Final = 60.0  # for one page, if the client set no deadline
+MAX_PASSES: Final = 4  # first pages in a row, while a later one waits
+
+_Heap = list[tuple[float, int, int, asyncio.Future[None]]]
 
 
 class Pages:
@@ -34,13 +38,15 @@ class Pages:
         self._headroom = headroom
         self._unread_bytes = unread_bytes
         self._reading_bytes = 0  # what the pages that are being read are expected to have
-        self._waiting: list[tuple[float, int, int, asyncio.Future[None]]] = []  # a heap
+        self._first: _Heap = []  # the pages that wait
+        self._later: _Heap = []
+        self._passes = 0
         self._numbers = count()
 
     @asynccontextmanager
     async def room(self, size_bytes: int, since: float, timeout_seconds: float | None) -> AsyncIterator[None]:
         """Raises Refusal at the deadline. `since` is when the range began, or 0 for its first page."""
-        if self._waiting or not self._has_room(size_bytes):
+        if self._first or self._later or not self._has_room(size_bytes):
             await self._wait(size_bytes, since, timeout_seconds or MAX_WAIT_SECONDS)
         else:
             self._reading_bytes += size_bytes
@@ -50,18 +56,19 @@ class Pages:
             self._end(size_bytes)
 
     def admit(self) -> None:
-        while self._waiting:
-            *_, size_bytes, turn = self._waiting[0]
+        while waiting := (self._passes < MAX_PASSES and self._first) or self._later or self._first:
+            *_, size_bytes, turn = waiting[0]
             if not turn.done():
                 if not self._has_room(size_bytes):
                     return
                 self._reading_bytes += size_bytes
+                self._passes = self._passes + 1 if waiting is self._first and self._later else 0
                 turn.set_result(None)
-            heappop(self._waiting)
+            heappop(waiting)
 
     async def _wait(self, size_bytes: int, since: float, seconds: float) -> None:
         turn = asyncio.get_running_loop().create_future()
-        heappush(self._waiting, (since, next(self._numbers), size_bytes, turn))
+        heappush(self._later if since else self._first, (since, next(self._numbers), size_bytes, turn))
         self.admit()
         try:
             async with asyncio.timeout(seconds):
@@ -75,7 +82,7 @@ class Pages:
 
     def _end(self, size_bytes: int) -> None:
         self._reading_bytes -= size_bytes
-        if self._waiting:  # not at once: the range that has read this page asks for its next one first
+        if self._first or self._later:  # not at once: the range of this page asks for its next one first
             asyncio.get_running_loop().call_later(0.001, self.admit)
 
     def has_room_for_history(self, pages_under_way: int) -> bool:

@@ -149,6 +149,26 @@ def test_first_pages_go_first_then_the_oldest_range_and_a_wait_that_ends_leaves_
     asyncio.run(scenario())
 
 
+def test_short_lists_that_keep_coming_do_not_starve_a_long_one(free):
+    async def scenario():
+        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES), lambda: 0), []
+
+        async def read(since):
+            async with gate.room(4 << 20, since, 60):
+                order.append(since)
+                await asyncio.sleep(0)
+
+        free[0] = 20
+        reads = [asyncio.ensure_future(read(since)) for since in (2, 1, *[0] * 10)]
+        await asyncio.sleep(0)
+        free[0] = 33
+        gate.admit()
+        await asyncio.gather(*reads)
+        assert order == [0, 0, 0, 0, 1, 0, 0, 0, 0, 2, 0, 0]
+
+    asyncio.run(scenario())
+
+
 @pytest.mark.parametrize("has_memory", [True, False])
 def test_a_connection_that_is_stuck_is_ended_sooner_while_memory_is_short(has_memory):
     class Reader:
