@@ -1,4 +1,4 @@
-"""Makes the reference show the methods that `AsyncClient` takes from `kvstore/client/methods.py`.
+"""Makes the reference show the methods that `AsyncClient` takes from `kvstore/client/ops/methods.py`.
 
 The reference is made without running the source, so `get = as_future(SharedMethods.get)` would pass for an
 attribute without a docstring, and be left out.
@@ -21,7 +21,7 @@ class BorrowedMethods(griffe.Extension):
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         if pkg.name != "kvstore":
             return
-        client, shared = pkg["client.aio.client.AsyncClient"], pkg["client.methods.SharedMethods"]
+        client, shared = pkg["client.aio.client.AsyncClient"], pkg["client.ops.methods.SharedMethods"]
         for name, method in shared.functions.items():
             if not name.startswith("_"):
                 line = client.members[name]

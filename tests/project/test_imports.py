@@ -251,13 +251,10 @@ TABLE = {
         )
         for name in ("settings", "settings_errors", "settings_fields", "settings_types")
     },
-    **{
-        f"kvstore/recipes/celery_{name}.py": Room(
-            ("kvstore.errors", "kvstore.client", "kvstore.recipes", "kvstore.recipes.schedules"),
-            PURE | {"celery", "datetime", "hashlib", "logging", "threading", "time"},
-        )
-        for name in ("beat", "broker", "entries")
-    },
+    "kvstore/recipes/celery_beat": Room(
+        ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
+        PURE | {"celery", "datetime", "hashlib", "logging", "threading", "time"},
+    ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*PROXY, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
     "kvstore/etcd/proto": Room(
@@ -358,7 +355,7 @@ TABLE = {
     ),
 }
 # Packages whose __init__ hands on names of the folders below or beside it.
-FACES = frozenset({"assentd", "raft", "kvstore.client"})
+FACES = frozenset({"assentd", "raft", "kvstore.client", "kvstore.recipes"})
 
 
 def room_of(path: Path) -> str:

@@ -17,7 +17,7 @@ from celery.schedules import BaseSchedule, crontab, schedule
 from kvstore.client import Client, ClusterMismatch, KeyRefused
 from kvstore.errors import PermissionDenied
 from kvstore.recipes import Jobs, Schedule, celery_beat
-from kvstore.recipes.celery_entries import part_of, timetable_of
+from kvstore.recipes.celery_beat.entries import part_of, timetable_of
 from kvstore.recipes.schedules.timetable import Timetable
 from tests.harness.waiting import wait_for
 from tests.recipes.faces import WAIT_SECONDS

@@ -1,4 +1,4 @@
-"""How `AsyncClient` takes a method of `client/methods.py` as its own.
+"""How `AsyncClient` takes a method of `ops/methods.py` as its own.
 
 May know: functions. Nothing is wrapped, so a call costs no more. The same code runs with the `_ask()` of
 `AsyncClient`, and returns what that returns. The functions here tell this to type checkers and to help().

@@ -1,7 +1,7 @@
 """`AsyncClient`: the client for asyncio.
 
 It has the methods of `Client`, with the same arguments. Those that both share, such as put() and get(), are
-written in `client/methods.py`. How a call is sent and its answer received is in `requester.py`.
+written in `ops/methods.py`. How a call is sent and its answer received is in `requester.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
 from kvstore.client.fork import notice_fork
-from kvstore.client.methods import SharedMethods
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.atomic import Attempt, Attempts
@@ -36,6 +35,7 @@ from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import Cluster, clients_steps, paths_steps
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.messages import noted, noted_steps, noting
+from kvstore.client.ops.methods import SharedMethods
 from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.ops.quotas import Quota, Quotas
 from kvstore.client.ops.txn import Txn, TxnResult

@@ -35,7 +35,7 @@ StateListener = Callable[[State], object]
 class AsyncRequester:
     """The part of `AsyncClient` that sends calls and receives their answers.
 
-    The methods that programs call are in `client/methods.py` and `client.py`. They pass a call to `_ask()`.
+    The methods that programs call are in `ops/methods.py` and `client.py`. They pass a call to `_ask()`.
     """
 
     def __init__(

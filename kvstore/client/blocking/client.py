@@ -1,6 +1,6 @@
 """`Client`: the blocking client. Here are its watches, leases and locks, and what else blocks in its own way.
 
-The methods that it shares with `AsyncClient`, such as put() and get(), are in `client/methods.py`. How a call
+The methods that it shares with `AsyncClient`, such as put() and get(), are in `ops/methods.py`. How a call
 is sent and its answer awaited is in `requester.py`.
 """
 
@@ -24,13 +24,13 @@ from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
-from kvstore.client.methods import SharedMethods
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import BlockingCluster
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.messages import noted_steps, noting
+from kvstore.client.ops.methods import SharedMethods
 from kvstore.client.ops.paths import bare_name, check
 from kvstore.client.ops.quotas import Quota, Quotas
 from kvstore.client.results import (

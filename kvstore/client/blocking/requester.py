@@ -55,7 +55,7 @@ StateListener = Callable[[State], None]
 class Requester:
     """The part of `Client` that sends calls and waits for their answers.
 
-    The methods that programs call are in `client/methods.py` and `client.py`. They pass a call to `_ask()`.
+    The methods that programs call are in `ops/methods.py` and `client.py`. They pass a call to `_ask()`.
     """
 
     def __init__(

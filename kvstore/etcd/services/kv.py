@@ -53,6 +53,7 @@ ATTEMPTS: Final = 3  # for a paged read of the current revision, if compactions 
 # A page is decoded when it arrives, and encoded in one piece, while all other calls wait. That work grows
 # with its records, of which 4 MiB can hold a hundred thousand.
 PAGE_RECORDS: Final = 4096
+SMALL_BYTES: Final = 1 << 20  # a range of this size is held whole also while memory is scarce
 LEAP_REVISIONS: Final = 100_000  # a restore or an import raises the revision by more than this
 
 # Indexed by etcd's SortTarget: the client's name for it, and the attribute of a record.
@@ -313,13 +314,17 @@ async def read_whole(proxy: Proxy, request: RangeRequest, caller: Caller) -> Ran
 
 
 async def _collect(proxy: Proxy, request: RangeRequest, caller: Caller) -> RangeResult:
-    """Refuses a range of several pages unless the memory has room for the copies that encoding it makes."""
+    """Refuses a large range unless the memory has room for the copies that encoding it makes."""
     items: list[client.KeyValue] = []
     size_bytes = 0
     async for found, rest in _pages(proxy, request, caller):
         items += found.items
         size_bytes += sum(len(item.key) + len(item.value) for item in found.items)
-        if rest is not None and not proxy.has_plenty_of_memory(COPIES * size_bytes):
+        if (
+            rest is not None
+            and size_bytes > SMALL_BYTES
+            and not proxy.has_plenty_of_memory(COPIES * size_bytes)
+        ):
             items.clear()  # the refusal refers to this frame
             found.items = []
             raise Refusal(*NO_MEMORY)

@@ -8,7 +8,7 @@ from typing import get_args, get_type_hints
 import pytest
 
 from kvstore import client as library
-from kvstore.client.methods import SharedMethods
+from kvstore.client.ops.methods import SharedMethods
 
 
 def public_methods(face: type) -> dict[str, object]:

@@ -65,7 +65,7 @@ def test_a_list_waits_for_memory_while_a_lease_is_renewed_and_then_has_one_revis
     with_proxy(scenario)
 
 
-def test_what_has_to_be_held_whole_is_refused_unless_it_has_one_page(free, monkeypatch):
+def test_what_has_to_be_held_whole_is_refused_unless_it_is_small(free, monkeypatch):
     async def scenario(proxy):
         await filled(proxy, bytes(1 << 20))
         free[0] = 100
@@ -75,6 +75,9 @@ def test_what_has_to_be_held_whole_is_refused_unless_it_has_one_page(free, monke
         assert await proxy.refused("KV/Txn", txn) == NO_MEMORY
         by_value.range_end = b"a2"
         assert len((await proxy.call("KV/Range", by_value)).kvs) == 2
+        await filled(proxy)
+        by_value.range_end = b"b"
+        assert len((await proxy.call("KV/Range", by_value)).kvs) == 5
 
     with_proxy(scenario)
 
