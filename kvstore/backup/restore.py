@@ -58,7 +58,7 @@ def restore_node(
     """Make `data_dir` from the backup in `file`, for the node `name` of `members`.
 
     With `keep_revisions` the new cluster has the history of the file, and counts on from its revision.
-    With `bump_revision` it raises the revision by so much, and not by the clock.
+    If `bump_revision` is set, the revision is raised by that amount instead of by the clock.
     `amend` sees the keys first. It may change some, but not with `keep_revisions`.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,

@@ -22,7 +22,7 @@ FLOOR_BYTES: Final = NODE_FLOOR_BYTES + (
     8 << 20
 )  # for all pages but one, so that the node still sends that one
 PLENTY_BYTES: Final = 128 << 20  # with less free memory, nothing is kept that can be read again
-# With less, answers may take only so much. More would use up the reserve for which a node refuses puts.
+# Below PLENTY_BYTES, this caps all answers together, so that they do not use up the node's reserve.
 SCARCE_ANSWER_BYTES: Final = 16 << 20
 HISTORY_PAGE_BYTES: Final = 4 * HISTORY_BYTES  # it ends with a whole revision, and is copied more often
 MAX_WAIT_SECONDS: Final = 60.0  # for one page, if the client set no deadline

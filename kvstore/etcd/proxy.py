@@ -168,7 +168,7 @@ class Proxy:
         return self.headroom.has(PLENTY_BYTES + more_bytes)
 
     def limits(self) -> list[tuple[str, int, int, str, int]]:
-        """For each limit of this proxy: its name, what is used, what may be, who holds most, and how much."""
+        """Returns each limit's name, usage and maximum, and its largest holder with that holder's usage."""
         used, most, holder = self.watch_counts.fullest(len(self.statuses) or 1)
         unread = self.unread.answer_bytes
         [(reader, unread_bytes)] = unread.most_common(1) or [("", 0)]

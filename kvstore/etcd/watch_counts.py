@@ -54,7 +54,7 @@ class WatchCounts:
             del self._ranges[caller], self.watches[caller]
 
     def fullest(self, nodes: int) -> tuple[int, int, str]:
-        """Returns the bound that is nearest to its end: what is used, what may be, and by whom."""
+        """Returns the usage, the maximum and the holder of the limit that is closest to being reached."""
         bounds = [(len(ranges), MAX_RANGES * nodes, caller) for caller, ranges in self._ranges.items()]
         for caller, count in self.watches.most_common(1):
             bounds += [(count, MAX_WATCHES, caller), (self._total, MAX_ALL_WATCHES, caller)]

@@ -349,7 +349,7 @@ class MembershipRequests:
         return False
 
     def _votes_to_move(self, wanted: int) -> tuple[list[str], list[str]]:
-        """Returns who is still to get a vote, and who is to lose it, in the autopilot's order.
+        """Returns the members still to be promoted and those to be demoted, in the autopilot's order.
 
         A node that stands in for a silent one must not be stopped, although the number of voters is right.
         """

@@ -46,7 +46,7 @@ class Headroom:
         return True
 
     def has(self, wanted_bytes: int) -> bool:
-        """Tells whether so much is free."""
+        """Tells whether at least `wanted_bytes` are free."""
         now, self._was_asked = monotonic(), True
         if now - self._read_at >= (_FRESH_SECONDS if self._free_bytes >= wanted_bytes else _SETTLE_SECONDS):
             self._read(now)

@@ -93,7 +93,7 @@ def the_network_policy_lets_each_own_pod_in(own):
         "ingress"
     ]
     assert clients["from"][1:] == [{"podSelector": {}}]
-    return "and nobody to the metrics who is not named"
+    return "and only named peers to the metrics"
 
 
 def platforms(own):

@@ -62,7 +62,7 @@ class Watches:
         self._answers: list[tuple[Watch, int, Call]] = []  # pages of history, to be taken by on_time()
         self._asked = 0  # calls whose answers on_time() has not taken yet
         self._put_off: dict[Watch, tuple[int, Call]] = {}  # pages that wait for room, and their attempts
-        # Tells whether the memory has room for a page of history, beside so many that are under way.
+        # Given the number of pages in flight, tells whether there is memory for one more page of history.
         self.has_room: Callable[[int], bool] = lambda pages: True
         self._tick_at: float | None = None
         # Called with a revision of the users and one of the store, before the events up to the latter. Only

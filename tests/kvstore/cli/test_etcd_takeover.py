@@ -291,7 +291,7 @@ def test_a_key_whose_lease_etcd_has_lost_is_not_left_out_in_silence(both, monkey
 
 @pytest.mark.full
 def test_large_values_get_their_lease(both):
-    """One transaction may keep only so many bytes."""
+    """The values that one transaction keeps are limited in size."""
     both.etcd.grant_lease(500, id=7)
     for number in range(17):
         both.etcd.put(f"/{number}", bytes(1 << 20), lease=7)
