@@ -60,6 +60,7 @@ class RunLoop:
         if self._home.is_displaced():
             self._read_anew(DirectoryChanged(self._home.path))
         if not self._home.prepare() or self._damaged:
+            self._home.sign_lock()
             return None
         directory = self._home.open()
         try:

@@ -36,6 +36,7 @@ from raft.disk.data_directory import (
     read_identity,
     read_owner,
     refuse_strangers,
+    sign_lock,
 )
 from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME
 from raft.disk.file_system import Descriptor, FailStop, Files, names_in
@@ -156,6 +157,11 @@ class SeededDirectory:
             self._lock = self._disk.call(path, lock)
         if self._lock is None:
             raise DirectoryInUse(self.path, read_owner(path, self._files))
+
+    def sign_lock(self) -> None:
+        """For a node that is going to wait. The id of an earlier process may be a stranger's by now."""
+        self.lock()
+        sign_lock(self.path / LOCK_NAME, self._disk, self._lock)
 
     def unlock(self) -> None:
         descriptor, self._lock = self._lock, None

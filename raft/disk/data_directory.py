@@ -175,11 +175,7 @@ class DataDirectory:
             raise DirectoryInUse(self.path, _number(disk.call(path, files.read, path)))
 
     def _sign_lock(self) -> None:
-        path, disk, descriptor = self.path / LOCK_NAME, self._disk, self._lock
-        assert descriptor is not None, f"{path} is not held"
-        disk.call(path, self._files.truncate, descriptor, 0)
-        with suppress(DiskFull):  # only error messages need the pid
-            disk.attempt_write(path, descriptor, f"{os.getpid()}\n".encode(), 0)
+        sign_lock(self.path / LOCK_NAME, self._disk, self._lock)
 
     def _names(self) -> list[str]:
         return self._disk.call(self.path, self._files.list_directory, self.path)
@@ -304,6 +300,14 @@ def _identity(path: Path, content: Mapping[str, object]) -> _Identity:
     elif "members" in content:
         raise DamagedIdentity(path, f"members is {written!r}")
     return _Identity(Identity(cluster_id, node_id), Founding(cluster_id, storage_id, members))
+
+
+def sign_lock(path: Path, disk: FailStop, descriptor: Descriptor | None) -> None:
+    """Put this process's id into the lock file, where error messages and operators look it up."""
+    assert descriptor is not None, f"{path} is not held"
+    disk.call(path, disk.files.truncate, descriptor, 0)
+    with suppress(DiskFull):  # the node works without it
+        disk.attempt_write(path, descriptor, f"{os.getpid()}\n".encode(), 0)
 
 
 def read_owner(path: Path, files: Files) -> int | None:

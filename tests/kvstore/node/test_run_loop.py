@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from concurrent.futures import Future
 from pathlib import Path
@@ -122,6 +123,16 @@ def test_a_node_that_waits_or_restores_starts_on_its_volume(seconds):
     assert bool(node.restores) == (seconds == 8)
     node.point.mount(disk)
     assert node.run(1) == OLD and data_of(disk) == before
+
+
+@pytest.mark.parametrize("earlier", [None, b"4194303\n"])
+def test_a_node_that_waits_has_its_process_id_in_the_lock_file(earlier):
+    disk = SimulatedDisk()
+    if earlier:
+        disk.make_directory(DATA)
+        copy({DATA / "lock": earlier}, disk)
+    assert Node(disk).directory is None
+    assert disk.contents()[DATA / "lock"] == b"%d\n" % os.getpid()
 
 
 def test_a_node_whose_volume_vanishes_founds_nothing_and_goes_on_when_it_returns():
