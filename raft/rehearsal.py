@@ -1,8 +1,10 @@
 """Rehearsal: a cluster of replicas in one thread, to test a state machine under faults.
 
 The test controls the clock, the network and the crashes. All randomness comes from the seed, so the same
-calls give the same history. May know replicas and the network in memory.
+calls give the same history.
 """
+
+# May know replicas and the network in memory.
 
 from __future__ import annotations
 

@@ -1,12 +1,14 @@
 """Replica: Raft as one object, for a program that replicates a state machine of its own.
 
 Connects the actors to the state machine, a storage, a transport and a clock. Runs their loop on a thread, or
-one turn at a time. May know threads, and everything else in `raft`.
+one turn at a time.
 
     with Replica("n1", Counter(), members={"n1": "tcp://127.0.0.1:7101", ...}, storage="data/n1") as replica:
         print(replica.apply(b"add 1", timeout_seconds=5))
         print(replica.read(b"", timeout_seconds=5))
 """
+
+# May know threads, and everything else in `raft`.
 
 from __future__ import annotations
 
