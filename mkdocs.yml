@@ -50,6 +50,7 @@ plugins:
             show_root_heading: false
             show_root_toc_entry: false
             show_source: false
+            show_overloads: false
             show_signature_annotations: true
             show_bases: false
 

@@ -42,7 +42,7 @@ def machine(directory: Path) -> Machine:
         cores=len(os.sched_getaffinity(0)),
         processor=_processor(),
         memory_bytes=int(psutil.virtual_memory().total),
-        kernel=f"{platform.system()} {platform.release()}",
+        kernel=f"{platform.system()} {platform.release().partition('-')[0]}",
         python=platform.python_version(),
         libzmq=zmq.zmq_version(),
         file_system=_file_system(directory),

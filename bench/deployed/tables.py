@@ -17,6 +17,14 @@ TITLES: Final = {
     "growth": "Ten times as much",
     "learners": "What two learners cost the leader",
 }
+# Locks are among them because their ratio is the worst.
+_HEADLINE_ROWS: Final = (
+    "single put",
+    "single get",
+    "put, 64 callers",
+    "get, 64 callers",
+    "lock and unlock, 16 locks with 4 callers each",
+)
 _NONE: Final = "-"
 
 
@@ -32,13 +40,10 @@ def table(name: str, part: Part) -> str:
 
 
 def headline(parts: dict[str, Part]) -> str:
-    """Returns the ratios to etcd of both kinds of client, side by side."""
-    proxy, own = (
-        {row.name: _ratio(row) for row in parts[name].rows if row.figure == "rate"}
-        for name in ("proxy", "own")
-    )
+    """Returns a few ratios to etcd of both kinds of client, side by side."""
+    proxy, own = ({row.name: _ratio(row) for row in parts[name].rows} for name in ("proxy", "own"))
     header = [f"times the rate of {parts['proxy'].peer}", "with etcd's Go client", "with Assent's client"]
-    return _markdown(header, ((name, proxy.get(name, ""), own.get(name, "")) for name in proxy | own))
+    return _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
 
 
 def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

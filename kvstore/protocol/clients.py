@@ -36,7 +36,7 @@ class Program(NamedTuple):
 class ClientLoad(NamedTuple):
     """What one program does at one node. Rates are for one second, and averaged over about five.
 
-    `name`, `host` and `pid` are the program's own words; a client before version 0.3 says nothing.
+    `name`, `host` and `pid` are the program's own words; they are empty if it sends none.
     """
 
     user: str = ""  # "root" for root's key; empty in a cluster without keys

@@ -10,11 +10,11 @@ import re
 import click
 
 from kvstore.cli import COMMANDS, cli, exit_codes
-from kvstore.gateway.alarm_list import ALARMS
 from kvstore.node.setting_rows import FLAG, REACHABLE
 from kvstore.node.settings import ROWS
 from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from kvstore.protocol.operations import READS, WRITES, Needs
+from kvstore.remedies import REMEDIES
 from tests.project.tree import ROOT
 
 NEEDS = {
@@ -95,11 +95,13 @@ def protocol(page):
 
 def alarms(page):
     def rows(_):
-        for seconds in sorted(set(ALARMS.values())):
-            links = [f"[{name}](../operations.md#{name})" for name, its in ALARMS.items() if its == seconds]
-            yield ", ".join(links), f"{seconds:g} s" if seconds else "at once"
+        for name, remedy in REMEDIES.items():
+            if (seconds := remedy.alarm_after_seconds) is not None:
+                headline = remedy.title.format(subject="`watches`" if name == "limit_near" else "n2")
+                after = f"{seconds:g} s" if seconds else "at once"
+                yield f"[{name}](../operations.md#{name})", headline, after
 
-    return with_table(page, "| alarm | is raised when its cause has lasted |", rows)
+    return with_table(page, "| alarm | headline | is raised after |", rows)
 
 
 def commands(page):

@@ -75,7 +75,7 @@ class AsyncClient(AsyncRequester):
     """A client of one cluster, for one event loop at a time. In a forked child it has its own connection.
 
     The arguments are those of `Client`. Most methods return a future to be awaited. It ends within
-    `timeout_seconds`, with a result or with an error of kvstore.errors. Cancelling a future gives up the
+    `timeout_seconds`, with a result or with an `AssentError`. Cancelling a future gives up the
     wait, not the request.
     """
 

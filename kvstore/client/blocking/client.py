@@ -69,7 +69,7 @@ class Client(Requester, SharedMethods):
     `keys` names the key file for a cluster with encrypted connections, by default the one in ASSENT_KEYS.
     `name` is what `assent clients` calls this client, by default the name of the program.
     With `reads="near"`, linearizable reads go to the first endpoint that serves, and the leader only
-    confirms. Each method ends within `timeout_seconds`, with a result or with an error of kvstore.errors.
+    confirms. Each method ends within `timeout_seconds`, with a result or with an `AssentError`.
     """
 
     def __init__(
