@@ -153,6 +153,8 @@ def _decoded(path: str, value: Any, name: str = "") -> Any:
         return {name: _decoded(path, item, name) for name, item in value.items()}
     if isinstance(value, list):
         return [_decoded(path, item, name) for item in value]
+    if name == "authRevision" and int(value) > 1:  # Assent's is an index of the log, which has other entries
+        return "above 1"
     return base64.b64decode(value).decode() if _is_bytes(path, name, value) else value
 
 
