@@ -5,16 +5,16 @@ import logging
 import os
 import sys
 
-import pytest
-
 from kvstore import cli
 from kvstore.cli.admin.archive import warn
 from kvstore.process import logs
 
 
-@pytest.fixture
-def journal(capfd, monkeypatch):
-    """Returns a function that takes the lines which the journal has got."""
+def journal_at(capfd, monkeypatch):
+    """Returns a function that takes the lines which the journal has got.
+
+    It cannot be a fixture: after the fixtures, capfd makes a new file, which may get another inode.
+    """
     found = os.fstat(sys.stderr.fileno())
     monkeypatch.setenv("JOURNAL_STREAM", f"{found.st_dev}:{found.st_ino}")
     return lambda: capfd.readouterr().err.splitlines()
@@ -26,24 +26,28 @@ def log(level, message, formatter=logs.KeyValueFormatter, **fields):
     handler.emit(logging.makeLogRecord({"name": "assent.node", "levelno": level, "msg": message, **fields}))
 
 
-def test_each_level_has_its_priority(journal):
+def test_each_level_has_its_priority(capfd, monkeypatch):
+    journal = journal_at(capfd, monkeypatch)
     for level in (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL):
         log(level, "event=tried")
     assert [line[:3] for line in journal()] == ["<7>", "<6>", "<4>", "<3>", "<3>"]
 
 
-def test_all_lines_of_a_record_have_it(journal):
+def test_all_lines_of_a_record_have_it(capfd, monkeypatch):
+    journal = journal_at(capfd, monkeypatch)
     log(logging.ERROR, "one\n<0>two", exc_info=(ValueError, ValueError("three"), None))
     assert journal()[1:] == ["<3><0>two", "<3>ValueError: three"]
 
 
-def test_json_follows_the_mark_that_the_journal_takes_off(journal):
+def test_json_follows_the_mark_that_the_journal_takes_off(capfd, monkeypatch):
+    journal = journal_at(capfd, monkeypatch)
     log(logging.WARNING, "one\ntwo", logs.JsonFormatter)
     [line] = journal()
     assert json.loads(line.removeprefix("<4>"))["message"] == "one\ntwo" and line.startswith("<4>")
 
 
-def test_the_archiver_warns_and_a_command_fails(journal):
+def test_the_archiver_warns_and_a_command_fails(capfd, monkeypatch):
+    journal = journal_at(capfd, monkeypatch)
     warn("one\ntwo")
     assert journal() == ["<4>assent: one\\ntwo"]
     assert cli.run(["snapshot", "schedule"]) == 2
@@ -51,7 +55,8 @@ def test_the_archiver_warns_and_a_command_fails(journal):
     assert {line[:3] for line in lines} == {"<3>"} and "Missing argument" in lines[-1]
 
 
-def test_an_inherited_variable_marks_nothing_in_another_file(journal, monkeypatch):
+def test_an_inherited_variable_marks_nothing_in_another_file(capfd, monkeypatch):
+    journal = journal_at(capfd, monkeypatch)
     monkeypatch.setenv("JOURNAL_STREAM", "0:0")
     log(logging.WARNING, "event=tried")
     warn("tried")
