@@ -342,9 +342,10 @@ $(VENV)/chart/bin/helm: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
 	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd openssl 'seaweedfs>=4.18'
 
+# Celery is installed already, and pip 23.0 cannot resolve its extra together with the constraints.
 $(VENV)/redis/.made: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge redis-server
-	$(BIN)/python $(INSTALL) 'celery[redis]'
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'celery[redis]'
 	touch $@
 
 $(BIN)/uwsgi: | $(VENV)/.test

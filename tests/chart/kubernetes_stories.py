@@ -419,7 +419,7 @@ class From04:
 
     def an_upgrade_reuses_the_values(self):
         own, old = self.own, self.own.engine.directory / "images/0.4"
-        own.engine.images["assent:0.4"] = Image(old, RELEASE_0_4)
+        _build_once(own.engine, "0.4", RELEASE_0_4)
         subprocess.run(
             f"git archive {RELEASE_0_4} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
         )
@@ -499,12 +499,16 @@ class From04:
         return self._await_backups()
 
 
+def _build_once(engine, version, commit):
+    if f"assent:{version}" not in engine.images:
+        engine.images[f"assent:{version}"] = Image(engine.directory / "images" / version, commit)
+
+
 def _from_0_3(own, commands):
     """The manifest of 0.3 is installed and has got the image of 0.4, and a client of 0.3 writes."""
     engine = own.engine
-    if "assent:0.3" not in engine.images:
-        engine.images["assent:0.3"] = Image(engine.directory / "images/0.3", RELEASE_0_3)
-        engine.images["assent:0.4"] = Image(engine.directory / "images/0.4", RELEASE_0_4)
+    _build_once(engine, "0.3", RELEASE_0_3)
+    _build_once(engine, "0.4", RELEASE_0_4)
     endpoints = ",".join(f"tcp://assent-{number}.assent.{own.namespace}.svc:7001" for number in range(3))
     engine.on_own_machine(
         f"mkdir {own.namespace} && cd {own.namespace} && assent keys new --endpoints {endpoints}"
