@@ -135,7 +135,9 @@ class SnapshotManager:
         is_new = low_space.note(is_low=is_low, free_bytes=free_bytes, now=now, is_taking=self._is_taking)
         if not self._is_fenced:
             self._repair.tend()
-            if is_new or self._repair.awaits_compaction:
+            # A peer or a reader that lagged may have held a purge back, and nobody may ask for it again.
+            is_purge_unfinished = self._core.log.snapshot_index < min(snapshots.purge_index, snapshots.index)
+            if is_new or is_purge_unfinished or self._repair.awaits_compaction:
                 self._begin_compaction()  # entries before the newest snapshot can go at once
         is_load_low = self._low_load.lasts(self._core.delivered_index, snapshots.log_bytes, now)
         self.take_if_due(is_load_low=is_load_low)

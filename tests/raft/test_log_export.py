@@ -95,6 +95,17 @@ def test_a_purge_waits_only_for_a_reader_that_keeps_up(age_seconds, gone_to):
     assert compacted(bench) == gone_to
 
 
+def test_a_purge_that_was_held_back_is_finished_although_nobody_asks_again():
+    bench = Bench()
+    ask(bench, saved=4)
+    bench.core.snapshots.purge_index = 10
+    assert compacted(bench) == 4
+    ask(bench, saved=10)
+    bench.keeper.check_room(False, 1 << 40, 0, bench.now)
+    bench.wait()
+    assert bench.core.log.snapshot_index == 10
+
+
 def test_the_lag_is_that_of_the_best_copy_and_grows_in_silence():
     bench = Bench()
     exports = bench.keeper.exports.entries
