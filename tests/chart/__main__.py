@@ -11,7 +11,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from tests.chart import kubernetes_stories, placing_stories, platform_stories
+from tests.chart import kubernetes_stories, placing_stories, platform_stories, upgrade_stories
 from tests.chart.control_plane import ControlPlane
 from tests.chart.engine import Engine
 from tests.chart.installation import Installation
@@ -26,9 +26,9 @@ STORIES = {
     "life": kubernetes_stories.Life,
     "small": kubernetes_stories.small,
     "moment": kubernetes_stories.moment,
-    "upgrade": kubernetes_stories.From04,
-    "old-to-helm": kubernetes_stories.old_to_helm,
-    "old-to-plain": kubernetes_stories.old_to_plain,
+    "upgrade": upgrade_stories.From04,
+    "old-to-helm": upgrade_stories.old_to_helm,
+    "old-to-plain": upgrade_stories.old_to_plain,
     "plain": kubernetes_stories.plain,
 }
 # When the first process there ends, so do all others, with their networks and mounts.

@@ -5,17 +5,24 @@ import shlex
 from itertools import pairwise
 from pathlib import Path
 
+import yaml
+
 from tests.chart.engine import wait_long_for
 from tests.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs/containers.md"
 REFERENCE = ROOT / "docs/reference/chart.md"
 UPGRADE_PAGE = ROOT / "docs/upgrade.md"
+UPGRADE = "helm upgrade assent deploy/helm --reuse-values"
 
 
 def example(page, words):
     """Returns the first block of a page that has these words."""
     return next(block.text for block in blocks(page) if words in block.text)
+
+
+def writer_pod():
+    return yaml.safe_load(example(PAGE, "assent-user-shop"))
 
 
 class Installation:

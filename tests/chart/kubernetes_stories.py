@@ -4,25 +4,20 @@ import base64
 import http.client
 import json
 import re
-import socket
 import subprocess
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 
 import yaml
 
-from tests.archive.seaweed import BUCKET, Seaweed
 from tests.chart import manifests
+from tests.chart.bucket import ARCHIVE, MOMENT, bucket, export_moment
 from tests.chart.control_plane import ZONES
-from tests.chart.engine import GATEWAY, Forwarder, Image, wait_long_for
-from tests.chart.installation import PAGE, REFERENCE, UPGRADE_PAGE, example
-from tests.project.tree import ROOT
+from tests.chart.engine import wait_long_for
+from tests.chart.installation import PAGE, UPGRADE, example, writer_pod
+from tests.docs.excerpts import type_and_compare
 
-RELEASE_0_3 = "93b8ddf7"
-RELEASE_0_4 = "4855bba3"
-UPGRADE = "helm upgrade assent deploy/helm --reuse-values"
 PATIENT = "--dial-timeout 60s --command-timeout 60s"  # a first login takes long on a busy machine
-ARCHIVE, MOMENT = f"s3://{BUCKET}/assent", f"s3://{BUCKET}/moment.backup"
 WRONG_VALUES = {
     "voters=4": "voters",
     "voter=5": "voter",
@@ -50,33 +45,8 @@ WRONG_VALUES = {
 }
 
 
-def writer_pod():
-    return yaml.safe_load(example(PAGE, "assent-user-shop"))
-
-
 def password_of(own, user):
     return base64.b64decode(own.get(f"secret assent-user-{user}")["data"]["password"]).decode()
-
-
-@contextmanager
-def bucket(own, secret, **more):
-    """Runs an S3 server that pods reach, and makes a secret with its variables and `more`."""
-    with Seaweed(own.plane.server.program("weed"), own.engine.directory / f"s3-{own.namespace}") as store:
-        port = int(store.variables["AWS_ENDPOINT_URL"].rpartition(":")[2])
-        variables = {name: value.replace("127.0.0.1", GATEWAY) for name, value in store.variables.items()}
-        literals = " ".join(f"'--from-literal={name}={value}'" for name, value in (variables | more).items())
-        own.run(f"kubectl create secret generic {secret} {literals}")
-        listener = socket.create_server((GATEWAY, port))
-        with Forwarder(listener, lambda: socket.create_connection(("127.0.0.1", port))):
-            yield
-
-
-def export_moment(own, revision):
-    """Waits until the archive has this revision, and writes it to MOMENT."""
-    pod = wait_long_for("the archiver", lambda: own.pod("assent-archive"))
-    container = wait_long_for("its container", lambda: pod.container)
-    export = ["assent", "snapshot", "export", ARCHIVE, MOMENT, "--rev", revision]
-    wait_long_for(f"revision {revision} in the archive", lambda: container.run(export).returncode == 0)
 
 
 def values(own):
@@ -138,9 +108,11 @@ def values(own):
 def first(own):
     def the_first_commands_of_the_page():
         own.type(example(PAGE, "helm install"))
+        type_and_compare(PAGE, "kubectl exec", own.type)
         own.assent("put /greeting hello")
         assert own.assent("get /greeting") == "hello\n"
         own.await_voters(3)
+        type_and_compare(PAGE, "voters=1", own.refusal)
         assert not own.get("roles")["items"], "the Jobs keep their rights"
         return "hello"
 
@@ -402,149 +374,6 @@ def moment(own):
         yield the_storage_grows_without_a_restart
         yield the_restart_of_the_notes_forbids_an_empty_start
         yield an_earlier_moment_is_restored
-
-
-class From04:
-    """Chart and image of 0.4 with keys of the operator, then the upgrade, a rotation and a restore."""
-
-    def __init__(self, own):
-        self.own, self._keys = own, own.engine.user_folder / own.namespace
-
-    def __iter__(self):
-        with bucket(self.own, "bucket"):
-            yield self.an_upgrade_reuses_the_values
-            yield self.each_pod_has_only_its_key
-            yield self.backups_go_on_through_a_rotation
-            yield self.and_after_a_restore_from_before_their_user
-
-    def an_upgrade_reuses_the_values(self):
-        own, old = self.own, self.own.engine.directory / "images/0.4"
-        _build_once(own.engine, "0.4", RELEASE_0_4)
-        subprocess.run(
-            f"git archive {RELEASE_0_4} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
-        )
-        own.engine.on_own_machine(f"mkdir {self._keys} && cd {self._keys} && assent keys new")
-        own.run(f"kubectl create secret generic own --from-file={self._keys}")
-        own.run(
-            f"helm install assent {old}/deploy/helm --set image=assent:0.4,existingSecret=own "
-            f"--set archive.address={ARCHIVE},archive.secret=bucket,backups.enabled=true,backups.every=20s "
-            "--set web.enabled=true,web.host=example.com,web.proxyNetworks={10.244.0.0/16} "
-            "--set users.shop.write={/shop},spread.machines=required"
-        )
-        own.start_writer(writer_pod(), "assent:0.4")
-        own.await_voters(3)
-        export_moment(own, own.assent("put /state old").split()[1])
-        own.run(f"{UPGRADE} --set image=assent --wait")
-        own.await_voters(3)
-        own.await_doctor()
-        written = own.check_writes()
-        own.run("kubectl delete pod writer --wait=false")
-        return written
-
-    def each_pod_has_only_its_key(self):
-        for name, file in (("web", "root.key"), ("archive", "backup.key"), ("backup", "backup.key")):
-            assert self.own.pod(f"assent-{name}").container.run(["ls", "/keys"]).stdout.split() == [file]
-        done = self.own.pod("assent-archive").container.run(["assent", "put", "/a", "b"])
-        assert done.returncode and "chart_backup" in done.stderr, done.stderr
-        return self._await_backups()
-
-    def _await_backups(self):
-        own, backup = self.own, self.own.pod("assent-backup")
-        revision = own.assent("put /probe now").split()[1]
-        archiver = own.pod("assent-archive").container
-        export = ["assent", "snapshot", "export", ARCHIVE, f"/scratch/{revision}", "--rev", revision]
-        wait_long_for(f"revision {revision} in the archive", lambda: archiver.run(export).returncode == 0)
-
-        def newest():
-            return max(map(int, re.findall(r"at revision (\d+)", backup.log.read_text())), default=0)
-
-        wait_long_for(f"a backup with revision {revision}", lambda: newest() >= int(revision))
-        return "both kinds of backups go on"
-
-    def _renew_secrets(self):
-        for name in ("0", "1", "2", "web", "archive", "backup"):
-            self.own.pod(f"assent-{name}").renew_secrets()
-
-    def backups_go_on_through_a_rotation(self):
-        own, uids = self.own, self.own.uids()
-        logs = [own.pod(f"assent-{number}").log for number in range(3)]
-        store = (
-            example(REFERENCE, "--dry-run=client")
-            .replace("assent-keys", "own")
-            .replace("=cluster.key", f"={self._keys}/cluster.key")
-        )
-        make, _, apply = store.replace("=root.key", f"={self._keys}/root.key").splitlines()[0].partition("|")
-        for step in (1, 2, 3):
-            own.engine.on_own_machine(f"cd {self._keys} && assent keys rotate cluster.key root.key")
-            own.run(apply, own.run(make))
-            self._renew_secrets()
-            wait_long_for(
-                "keys_changed",
-                lambda step=step: all(log.read_text().count("keys_changed") >= step for log in logs),
-            )
-            own.run(UPGRADE)
-            self._renew_secrets()
-        assert own.uids() == uids
-        return self._await_backups()
-
-    def and_after_a_restore_from_before_their_user(self):
-        own = self.own
-        own.run("helm uninstall assent --wait --keep-history")
-        own.run("kubectl delete pvc --selector app=assent")
-        values = own.run("helm get values assent --output json")
-        own.run(f"helm install assent deploy/helm --replace --values - --set restoreFrom={MOMENT}", values)
-        own.await_voters(3)
-        assert own.assent("get /state") == "old\n"
-        self._renew_secrets()
-        return self._await_backups()
-
-
-def _build_once(engine, version, commit):
-    if f"assent:{version}" not in engine.images:
-        engine.images[f"assent:{version}"] = Image(engine.directory / "images" / version, commit)
-
-
-def _from_0_3(own, commands):
-    """The manifest of 0.3 is installed and has got the image of 0.4, and a client of 0.3 writes."""
-    engine = own.engine
-    _build_once(engine, "0.3", RELEASE_0_3)
-    _build_once(engine, "0.4", RELEASE_0_4)
-    endpoints = ",".join(f"tcp://assent-{number}.assent.{own.namespace}.svc:7001" for number in range(3))
-    engine.on_own_machine(
-        f"mkdir {own.namespace} && cd {own.namespace} && assent keys new --endpoints {endpoints}"
-    )
-    own.run(f"kubectl create secret generic assent-keys --from-file={engine.user_folder / own.namespace}")
-    old = subprocess.check_output(
-        ["git", "show", f"{RELEASE_0_3}:deploy/kubernetes/assent.yaml"], cwd=ROOT, text=True
-    )
-    own.run("kubectl apply --filename -", old.replace("image: assent", "image: assent:0.4"))
-    own.run("kubectl rollout status statefulset assent")
-    spec = writer_pod()
-    spec["containers"][0]["env"][0]["value"] = "/keys/root.key"
-    spec["volumes"][0]["secret"]["secretName"] = "assent-keys"
-    own.start_writer(spec, "assent:0.3")
-    own.type(commands)
-    own.await_job("assent-finish")
-    own.await_voters(3)
-    assert all("ASSENT_CLUSTER" not in own.pod(f"assent-{each}").container.variables for each in range(3))
-    own.await_doctor()
-    own.run("kubectl delete pvc data-assent-1 --wait=false")
-    own.replace_pods(["assent-1"], 3)
-    return f"then a volume is deleted; {own.check_writes()}"
-
-
-def old_to_helm(own):
-    def helm_takes_the_manifest_of_0_3_over():
-        return _from_0_3(own, example(UPGRADE_PAGE, "--take-ownership"))
-
-    yield helm_takes_the_manifest_of_0_3_over
-
-
-def old_to_plain(own):
-    def the_plain_manifest_replaces_that_of_0_3():
-        return _from_0_3(own, example(PAGE, "kubectl apply --filename"))
-
-    yield the_plain_manifest_replaces_that_of_0_3
 
 
 def plain(own):
