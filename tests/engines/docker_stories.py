@@ -81,8 +81,9 @@ class Image:
     def that_line_serves_assent_and_etcdctl(self):
         self._shell.run(in_background(block(PAGE, "docker run --rm -p")))
         wait_for_health(self._shell, "one")
-        self._shell.run("assent put /greeting hello")
+        self._shell.sees(PAGE, "assent put")
         assert self._shell.wait_until("etcdctl get /greeting") == "/greeting\nhello\n"
+        self._shell.sees(PAGE, "etcdctl get")
         assert "put" in self._shell.run("assent watch /greeting --rev 1 --count 1")
         return f"idle, {idle(self._shell)[1]}"
 
@@ -120,6 +121,7 @@ class Image:
         shell.run(block(PAGE, "--network host"))
         shell.run("assent --keys root.key --timeout 120 put /greeting hello")
         wait_for_health(shell, "assent")
+        shell.sees(PAGE, "docker inspect")
         assert stop(shell, "assent") == "0"
         return "an encrypted node"
 
@@ -138,13 +140,15 @@ class Compose:
     def the_lines_of_the_page_build_the_image_and_serve(self):
         self._shell = reader(self._lab)
         self._shell.run("docker image rm --force assent")
-        assert self._shell.run(block(PAGE, "docker compose")).endswith("\nhello\n")
+        self._shell.run(block(PAGE, "docker compose"))
+        for words in ("assent put", "etcdctl get", "assent status"):
+            self._shell.sees(PAGE, words)
         return self._shell.run("docker compose version").strip()
 
     def assent_etcdctl_and_a_browser_use_the_published_ports(self):
         run = self._shell.run
-        assert run(block(PAGE, "docker compose")).endswith("/greeting\nhello\n")
-        assert run("assent status").count("voter") == 3
+        run(block(PAGE, "docker compose"))
+        assert run("etcdctl get /greeting") == "/greeting\nhello\n"
         assert "put" in run("assent watch /greeting --rev 1 --count 1 && assent lock /lock -- true")
         for port in (2379, 22379, 32379):
             assert self._shell.wait_until(f"etcdctl --endpoints 127.0.0.1:{port} put /port {port}") == "OK\n"

@@ -5,6 +5,7 @@ import shlex
 import subprocess
 import tempfile
 
+from tests.docs.excerpts import type_and_compare
 from tests.docs.markdown import blocks
 from tests.harness.waiting import wait_for
 from tests.project.tree import ROOT
@@ -57,6 +58,10 @@ class Shell:
 
         wait_for(has_succeeded, lambda: self._describe(attempts[0]), seconds=seconds)
         return attempts[0].stdout
+
+    def sees(self, page: str, words: str) -> None:
+        """Types the page's command that has these words, and checks the output that the page shows."""
+        type_and_compare(ROOT / page, words, self.run)
 
     def write(self, path: str, text: str) -> None:
         self.run(f"cat > {shlex.quote(path)}", given=text.encode())

@@ -137,6 +137,8 @@ class ThreeMachines:
             node.run("cd ~/assent; chown --recursive 1000:1000 data")
             node.run(f"{lines}\nsystemctl is-active assent; cd source")
             self._wait_for_all()
+            node.sees(PAGE, "systemctl status")
+            self._desk.sees(PAGE, "grep quorum")
             assert "rebuild" not in journal(node, "assent")
         assert self._desk.run(asking) == before
         return self._nodes[0].run("systemctl --version").splitlines()[0]
@@ -166,14 +168,16 @@ class ThreeMachines:
         node = self._nodes[2]
         self._desk.run(f"""assent put /before {SECRET}
             scp -p backup.key root.key {node.address}:assent/source/""")
-        for words in ("/etc/assent/backup.key", "systemd/archive.env", "chown", "new-key"):
+        for words in ("/etc/assent/backup.key", "systemd/archive.env", "chown"):
             node.run(block(PAGE, words))
+        node.sees(PAGE, "new-key")
         fill_in(node, "archive.env", ARCHIVE=ARCHIVE)
         edit(node, "assent-archive", block(PAGE, "ReadWritePaths"))
         for unit in ("assent-backup", "assent-archive"):
             edit(node, unit, block(PAGE, "ASSENT_ENCRYPTION_KEY"))
             node.run(block(PAGE, f"--now {unit}"))
             wait_for_line(node, unit, "^saved ")
+            node.sees(PAGE, f"--unit {unit}")
         node.run(
             f"export ARCHIVE={ARCHIVE} ASSENT_KEYS=root.key ASSENT_ENCRYPTION_KEY=/etc/assent/encryption.key"
         )
@@ -186,6 +190,7 @@ class ThreeMachines:
         lose_all_data(self._nodes)
         for node in self._nodes:
             wait_for_line(node, "assent", "no-founding", self._this_start(node))
+            assert "waits for its cluster" in node.run("systemctl status assent")
         assert self._desk.attempt("assent put /new yes").returncode
         return "they wait"
 
@@ -199,6 +204,7 @@ class ThreeMachines:
         self._wait_for_all()
         assert self._desk.run("assent get /before; assent get /after").split() == [SECRET] * 2
         wait_until_archived(self._nodes[2], "/restored")
+        self._desk.sees(PAGE, "users_unconfirmed")
         for node in self._nodes:
             assert_that_systemd_took_every_line(node)
             assert not node.run("find /etc/assent -perm -o=r -name '*key*' -o -perm -o=r -name 'restore.env'")
