@@ -138,7 +138,8 @@ class ThreeMachines:
             node.run(f"{lines}\nsystemctl is-active assent; cd source")
             self._wait_for_all()
             node.sees(PAGE, "systemctl status")
-            self._desk.sees(PAGE, "grep quorum")
+            self._desk.wait_until("{ assent doctor || true; } | grep 'no node is behind'")
+            self._desk.sees(PAGE, "-e quorum")
             assert "rebuild" not in journal(node, "assent")
         assert self._desk.run(asking) == before
         return self._nodes[0].run("systemctl --version").splitlines()[0]
