@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (f4859f9d3366).
+# `make manifests` has made this file from the chart in deploy/helm (5a380fe789a7).
 ---
 apiVersion: v1
 kind: Service

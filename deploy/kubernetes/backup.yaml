@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (f4859f9d3366).
+# `make manifests` has made this file from the chart in deploy/helm (5a380fe789a7).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

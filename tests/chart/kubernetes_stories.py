@@ -249,7 +249,7 @@ class Life:
 
     def changes_that_lose_the_majority_are_refused(self):
         own = self.own
-        assert "are no majority" in (told := own.refusal(f"{UPGRADE} --set voters=1")), told
+        assert "not be a majority" in (told := own.refusal(f"{UPGRADE} --set voters=1")), told
         image = own.engine.images.pop("assent:next")  # so the next assent-0 cannot start
         own.run("kubectl delete pod assent-0")
         uids = own.uids()[1:]

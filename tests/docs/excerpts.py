@@ -7,10 +7,10 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.docs.tour import steps
+from tests.docs.tour import shape, steps
 
-# The node that leads, the age of an alarm, ids, and numbers.
-BY_CHANCE = re.compile(r"\b(?:leader|follower)\b|(?<= for )\d[\w. ]*(?=:)|\b[0-9a-f]{16}\b|\d+")
+# What `shape` leaves as it is: the age of an alarm, ids, and numbers inside words.
+BY_CHANCE = re.compile(r"(?<= for )\d[\w. ]*(?=:)|\b[0-9a-f]{16}\b|\d+")
 
 
 def type_and_compare(page: Path, words: str, run: Callable[[str], str]) -> None:
@@ -26,4 +26,4 @@ def type_and_compare(page: Path, words: str, run: Callable[[str], str]) -> None:
 
 
 def _lines(text: str) -> list[str]:
-    return [" ".join(line.split()) for line in BY_CHANCE.sub("?", text).splitlines()]
+    return [" ".join(words) for words in shape(BY_CHANCE.sub("?", text))]

@@ -149,6 +149,7 @@ class Compose:
         run = self._shell.run
         run(block(PAGE, "docker compose"))
         assert run("etcdctl get /greeting") == "/greeting\nhello\n"
+        assert run("assent status").count("voter") == 3
         assert "put" in run("assent watch /greeting --rev 1 --count 1 && assent lock /lock -- true")
         for port in (2379, 22379, 32379):
             assert self._shell.wait_until(f"etcdctl --endpoints 127.0.0.1:{port} put /port {port}") == "OK\n"

@@ -160,7 +160,7 @@ securityContext:
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- $now := int .spec.replicas -}}
 {{- if le (mul 2 $voters) $now -}}
-{{- fail (printf "%d of the %d nodes are no majority, so this change is refused. docs/reference/chart.md says how to shrink further." $voters $now) -}}
+{{- fail (printf "%d of the %d nodes would not be a majority, so this change is refused. docs/reference/chart.md says how to shrink further." $voters $now) -}}
 {{- end -}}
 {{- end -}}
 {{- with .Values.etcd -}}
