@@ -154,11 +154,11 @@ def test_a_fixed_raise_holds_by_the_flag_and_by_the_setting(site, tmp_path):
     assert site.token() // 1000 == 17000
 
 
-def test_no_token_falls_after_a_restore_by_the_last_release(site, tmp_path):
+def test_no_token_falls_after_a_restore_by_release_0_4(site, tmp_path):
     older, newer, exported, archive = (tmp_path / name for name in ("older", "newer", "exported", "archive"))
     site.assent.run("snapshot", "save", older)
     first = site.archive(archive)
-    site.program = unpack_program(tmp_path / "released")
+    site.program = unpack_program(tmp_path / "released", "0.4.0")
     site.restore_from(archive)
     highest = site.token()
     assert highest > 10**15
