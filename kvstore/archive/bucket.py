@@ -10,7 +10,9 @@ saved, so it is not listed.
 from __future__ import annotations
 
 import copy
+import logging
 import os
+import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -25,7 +27,7 @@ PART_BYTES: Final = 16 << 20  # S3 takes parts from 5 MiB on, and 10 000 of them
 CALL_SECONDS: Final = 15  # the timeouts below do not cover a server that falls silent before it takes a body
 READ_SECONDS: Final = 1800  # for a listing or a log file; a silent server shows much sooner
 MIN_BYTES_PER_SECOND: Final = 50_000  # of an upload that counts as alive
-# The libraries below each repeat a call, and their tries multiply. The archiver tries again anyway.
+# The libraries below each repeat a call, and their tries multiply. The long wait is that of Bucket._call.
 _CLIENT: Final = {
     "connect_timeout": 3,
     "read_timeout": 10,
@@ -42,8 +44,22 @@ _OF_CHECKSUMS: Final = frozenset(
     }
 )
 RENEW_SECONDS: Final = 5  # the least time between two renewals of the credentials
+PATIENCE_SECONDS: Final = 60  # for how long a call is repeated after its first passing error
+FIRST_PAUSE_SECONDS: Final = 0.25
+MAX_PAUSE_SECONDS: Final = 4.0
+_PASSING_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
+_PASSING_CODES: Final = frozenset({"RequestTimeout", "InternalError", "SlowDown"})  # also with 200 or 400
+# The names of base classes, of Python, botocore and aiohttp.
+_BROKEN_OFF: Final = frozenset(
+    {"ConnectionClosedError", "ResponseStreamingError", "IncompleteReadError", "ClientPayloadError"}
+)
+_OUT_OF_REACH: Final = frozenset(
+    {"ConnectionError", "TimeoutError", "HTTPClientError", "ClientConnectionError"}
+)
 
 Result = TypeVar("Result")
+
+log = logging.getLogger(__name__)
 
 
 class Bucket:
@@ -52,7 +68,10 @@ class Bucket:
     key_id = ""
     write_every_seconds = 2.0  # each write has a price
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, *, is_patient: bool = True) -> None:
+        """A patient bucket waits for an error to pass."""
+        self._is_patient = is_patient
+        self._has_answered = False  # so the address is right
         self.address = address.rstrip("/")
         self._root = self.address.removeprefix(S3)
         self._files = _connect(address)
@@ -150,21 +169,49 @@ class Bucket:
         return f"{self._root}/{name}"
 
     def _call(self, verb: str, name: str, call: Callable[[Any], Result]) -> Result:
+        """Repeats a call after a passing error, with growing pauses."""
+        pause_seconds, give_up_at = FIRST_PAUSE_SECONDS, None
+        while True:
+            try:
+                return self._attempt(verb, name, call)
+            except ArchiveUnavailable as error:
+                cause = error.__cause__
+                if not (self._is_patient and cause and self._may_pass(cause)):
+                    raise
+                if give_up_at is None:
+                    give_up_at = time.monotonic() + PATIENCE_SECONDS
+                    log.warning(
+                        "event=bucket_call_repeated address=%s call=%r reason=%r for_seconds=%d",
+                        *(self.address, f"{verb} {name}".strip(), _reason(cause), PATIENCE_SECONDS),
+                    )
+                elif time.monotonic() >= give_up_at:
+                    raise
+            time.sleep(pause_seconds * random.uniform(0.5, 1))
+            pause_seconds = min(2 * pause_seconds, MAX_PAUSE_SECONDS)
+
+    def _may_pass(self, error: BaseException) -> bool:
+        """A server that was never reached more likely has another address, which should show at once."""
+        kinds = _BROKEN_OFF | _OUT_OF_REACH if self._has_answered else _BROKEN_OFF
+        return _is_busy(error) or any(kind.__name__ in kinds for kind in type(error).__mro__)
+
+    def _attempt(self, verb: str, name: str, call: Callable[[Any], Result]) -> Result:
         """Repeats a refused call with the credentials of now: botocore reads its files only once."""
         where, has_renewed = f"{self.address}/{name}".rstrip("/"), False
         while True:
             files = self._files
             try:
-                return call(files)
+                result = call(files)
             except Exception as error:  # s3fs, botocore and aiohttp each have their own
+                self._has_answered |= isinstance(error, FileNotFoundError) or bool(_response_of(error))
                 if isinstance(error, FileNotFoundError) and _code_of(error) != "NoSuchBucket":
                     raise FileMissing(f"{where} is missing") from error
                 if _is_refusal(error) and not has_renewed and self._renew(files):
                     has_renewed = True
                     continue
-                reason = str(error).rstrip(".") or "no answer came in time"
                 kind = AccessRefused if isinstance(error, PermissionError) else ArchiveUnavailable
-                raise kind(f"cannot {verb} {where}: {reason}. {_remedy(verb, error)}") from error
+                raise kind(f"cannot {verb} {where}: {_reason(error)}. {_remedy(verb, error)}") from error
+            self._has_answered = True
+            return result
 
     def _renew(self, refused: object) -> bool:
         """Returns whether there is a newer client than `refused`, which another thread may have made."""
@@ -202,10 +249,25 @@ def _seconds_for(size_bytes: int) -> float:
     return CALL_SECONDS + size_bytes / MIN_BYTES_PER_SECOND
 
 
+def _reason(error: BaseException) -> str:
+    return str(error).rstrip(".") or "no answer came in time"
+
+
+def _response_of(error: BaseException) -> dict[str, Any]:
+    """s3fs and fsspec each may wrap botocore's error."""
+    if isinstance(response := getattr(error, "response", None), dict):
+        return response
+    return _response_of(error.__cause__) if error.__cause__ else {}
+
+
 def _code_of(error: BaseException) -> str:
     """Returns the server's own name for the error, or nothing."""
-    response = getattr(error.__cause__, "response", None)
-    return str(response.get("Error", {}).get("Code", "")) if isinstance(response, dict) else ""
+    return str(_response_of(error).get("Error", {}).get("Code", ""))
+
+
+def _is_busy(error: BaseException) -> bool:
+    status = _response_of(error).get("ResponseMetadata", {}).get("HTTPStatusCode")
+    return status in _PASSING_STATUSES or _code_of(error) in _PASSING_CODES
 
 
 def _is_refusal(error: Exception) -> bool:
@@ -220,6 +282,8 @@ def _remedy(verb: str, error: Exception) -> str:
             "Some servers, such as Google's, refuse the checksums of uploads: set "
             "AWS_REQUEST_CHECKSUM_CALCULATION=when_required. Otherwise check the credentials"
         )
+    if _is_busy(error):
+        return "The server is busy or out of order: try again later"
     if _code_of(error) == "NoSuchBucket":
         return "Make the bucket first"
     if "Credentials" in type(error).__name__:

@@ -70,8 +70,11 @@ def storage_at(address: Path | str) -> Storage:
     return Bucket(address)
 
 
-def archive_at(source: Path | str) -> Storage | None:
-    """Returns None if `source` is a single backup: a file, or a data directory of etcd."""
+def archive_at(source: Path | str, *, is_patient: bool = True) -> Storage | None:
+    """Returns None if `source` is a single backup: a file, or a data directory of etcd.
+
+    A caller that looks again and again is not patient: it wants to hear of each error of a bucket at once.
+    """
     if isinstance(source, Path):
         is_archive = str(source) != "-" and source.is_dir() and not etcd_database_in(source)
         return Directory(source) if is_archive else None
@@ -79,9 +82,9 @@ def archive_at(source: Path | str) -> Storage | None:
 
     folder, _, name = source.rpartition("/")
     with suppress(AccessRefused):  # credentials for an archive often allow only what lies below it
-        if name and folder != "s3:/" and Bucket(folder).has(name):
+        if name and folder != "s3:/" and Bucket(folder, is_patient=is_patient).has(name):
             return None
-    return Bucket(source)
+    return Bucket(source, is_patient=is_patient)
 
 
 def etcd_database_in(path: Path) -> Path | None:

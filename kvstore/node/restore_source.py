@@ -29,7 +29,7 @@ def read_source(address: str, key_file: Path | None) -> Source:
     """Reports every failure of the storage or the key in its result."""
     try:
         source, key = located(address, key_file)
-        if (storage := archive_at(source)) is None:
+        if (storage := archive_at(source, is_patient=False)) is None:
             if isinstance(source, Path):  # of a bucket, only the whole file could be had
                 _check_head(etcd_database_in(source) or source, key)
             return Source("backup")

@@ -3,16 +3,20 @@
 import builtins
 import io
 import os
+import threading
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
+from kvstore.archive import bucket as bucket_module
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.catalog import Base, LogFile, Mark
 from kvstore.archive.errors import ArchiveUnavailable
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
 from kvstore.node.first_state import SourceUnusable
+from kvstore.node.restore_source import read_source
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
 from tests.kvstore.archive.successors import Cluster, founded
 
@@ -150,3 +154,65 @@ def test_an_empty_log_file_is_not_deleted_while_an_archiver_may_write_it_again(s
     bucket.write(name, b"whole")
     bucket.sweep(("changes-",))
     assert objects == {f"assent/{name}": b"whole"}
+
+
+@pytest.fixture
+def pauses(monkeypatch):
+    """The pauses between the tries of a call. They take no time, and only they move the bucket's clock."""
+    taken = []
+    monkeypatch.setattr(
+        bucket_module, "time", SimpleNamespace(monotonic=lambda: sum(taken), sleep=taken.append)
+    )
+    monkeypatch.setattr(bucket_module, "_TRIES", 1)
+    monkeypatch.setitem(bucket_module._CLIENT, "retries", {"mode": "standard", "total_max_attempts": 1})
+    return taken
+
+
+@pytest.mark.parametrize(
+    "answer", [(500, "InternalError"), (503, "SlowDown"), (429, "Many"), (400, "RequestTimeout"), None]
+)
+@pytest.mark.parametrize("failing", ["PUT", "GET"])
+def test_a_passing_error_ends_no_upload_download_or_listing(serve, pauses, tmp_path, answer, failing):
+    def refusal(verb, key, signed):
+        if verb != failing or len(pauses) >= 2:
+            return None
+        if answer is None:
+            raise ConnectionResetError  # the server hangs up
+        return answer
+
+    serve(refusal)
+    (file := tmp_path / "file").write_bytes(b"abc")
+    upload_checked(Bucket(ADDRESS), "name", file)
+    assert len(pauses) == 2
+    pauses.clear()
+    assert Bucket(ADDRESS).sizes() == {"name": 3}
+
+
+def test_an_error_that_lasts_is_told_once_and_ends_the_call(serve, pauses, caplog):
+    serve(lambda *_: (500, "InternalError"))
+    assert read_source(ADDRESS, None).kind == "unreadable" and not pauses  # a node looks again by itself
+    with pytest.raises(ArchiveUnavailable, match="try again later"):
+        Bucket(ADDRESS).read("name")
+    assert sum(pauses[:-1]) < bucket_module.PATIENCE_SECONDS <= sum(pauses)
+    assert caplog.text.count("event=bucket_call_repeated") == 1
+
+
+def test_only_a_server_that_has_answered_is_waited_for(serve, pauses, monkeypatch):
+    hangs, is_over = threading.Event(), threading.Event()
+
+    def refusal(verb, key, signed):
+        if hangs.is_set() and not pauses:
+            is_over.wait()
+
+    serve(refusal)
+    known = Bucket(ADDRESS)
+    known.write("name", b"")
+    hangs.set()
+    monkeypatch.setattr(bucket_module, "CALL_SECONDS", 0.3)
+    try:
+        with pytest.raises(ArchiveUnavailable, match="Check the address"):
+            Bucket(ADDRESS).has("name")
+        assert not pauses
+        assert known.has("name") and pauses
+    finally:
+        is_over.set()
