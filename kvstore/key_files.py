@@ -10,7 +10,6 @@ import json
 import os
 import re
 import stat
-import tempfile
 import tomllib
 import unicodedata
 from collections.abc import Sequence
@@ -22,6 +21,7 @@ import zmq
 from zmq.utils import z85
 
 from actors.connection_permissions import KeyPair
+from kvstore.durable_files import durable_file
 from kvstore.errors import AssentError
 from kvstore.protocol.endpoints import EXPECTED, parse_endpoint
 
@@ -402,26 +402,18 @@ def _string(text: str) -> str:
 def _write(path: Place, lines: list[str], *, overwrite: bool, former_data: bytes | None = None) -> None:
     """Writes the whole file or nothing. A file that is replaced keeps its owner and its mode."""
     target = os.path.realpath(path)
+
+    def check_unchanged(_: int) -> None:
+        if former_data is not None and _read_bytes(path) != former_data:
+            raise KeyFileUnusable(path, "was changed by somebody else meanwhile. Try again")
+
     try:
-        descriptor, partial = tempfile.mkstemp(dir=os.path.dirname(target), prefix=".key-")  # of mode 0600
-        try:
-            with open(descriptor, "w", encoding="utf-8") as file:
-                if overwrite and os.path.exists(target):
-                    former = os.stat(target)
-                    os.fchown(descriptor, former.st_uid, former.st_gid)
-                    os.fchmod(descriptor, former.st_mode & 0o640)
-                file.write("\n".join(lines) + "\n")
-                file.flush()
-                os.fsync(descriptor)
-            if former_data is not None and _read_bytes(path) != former_data:
-                raise KeyFileUnusable(path, "was changed by somebody else meanwhile. Try again")
-            if overwrite:
-                os.replace(partial, target)
-            else:
-                os.link(partial, target)  # unlike a rename, it fails if there is a file
-        finally:
-            with suppress(FileNotFoundError):
-                os.unlink(partial)
+        with durable_file(target, overwrite=overwrite, before_naming=check_unchanged) as file:
+            if overwrite and os.path.exists(target):
+                former = os.stat(target)
+                os.fchown(file.fileno(), former.st_uid, former.st_gid)
+                os.fchmod(file.fileno(), former.st_mode & 0o640)
+            file.write(("\n".join(lines) + "\n").encode())
     except FileExistsError:
         raise KeyFileUnusable(path, "exists already, and was left as it is") from None
     except OSError as error:

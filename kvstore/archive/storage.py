@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 from kvstore.archive.catalog import Catalog
 from kvstore.archive.errors import AccessRefused, ArchiveUnavailable, FileMissing
-from kvstore.backup.backup_file import PARTIAL_SUFFIX
+from kvstore.durable_files import DRAFT_SUFFIX, durable_file
 from raft.disk.file_system import OsFiles
 
 S3: Final = "s3://"
@@ -216,19 +216,9 @@ class Directory:
         self._store(name, blocks_of(backup))
 
     def _store(self, name: str, blocks: Iterable[bytes]) -> None:
-        with self._trying("write", name):
-            descriptor, draft = tempfile.mkstemp(PARTIAL_SUFFIX, f"{name}.", self._path)
-            try:
-                with open(descriptor, "wb") as file:
-                    file.writelines(blocks)
-                    file.flush()
-                    OsFiles().fdatasync(descriptor)
-                    OsFiles().forget_cached(descriptor)  # so that its check reads the disk
-                os.replace(draft, self._path / name)
-            except BaseException:
-                Path(draft).unlink(missing_ok=True)
-                raise
-            OsFiles().fsync_directory(self._path)
+        forget = OsFiles().forget_cached  # so that its check reads the disk
+        with self._trying("write", name), durable_file(self._path / name, before_naming=forget) as file:
+            file.writelines(blocks)
 
     @contextmanager
     def fetched(self, name: str) -> Iterator[Path]:
@@ -242,7 +232,7 @@ class Directory:
 
     def sweep(self, prefixes: tuple[str, ...]) -> None:
         for name in self.sizes():
-            if name.startswith(prefixes) and name.endswith(PARTIAL_SUFFIX):
+            if name.startswith(prefixes) and name.endswith(DRAFT_SUFFIX):
                 with suppress(OSError):
                     if time.time() - (self._path / name).stat().st_mtime > ABANDONED_SECONDS:
                         self.delete(name)

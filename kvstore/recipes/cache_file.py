@@ -17,7 +17,6 @@ import hashlib
 import math
 import os
 import re
-import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -29,6 +28,7 @@ import msgpack
 from kvstore.client.fork import register
 from kvstore.client.logger import client_log
 from kvstore.client.results import KeyValue
+from kvstore.durable_files import durable_file, make_durable_directory
 from kvstore.errors import NotApplied
 
 FORMAT_VERSION: Final = 1
@@ -178,28 +178,15 @@ class CacheFile:
             self._tried_at = time.monotonic()
 
     def _replace(self, path: str, *parts: bytes) -> None:
-        folder = os.path.dirname(self.path)
-        os.makedirs(folder, 0o700, exist_ok=True)
-        descriptor, partial = tempfile.mkstemp(dir=folder, prefix=".cache-")  # of mode 0600
-        try:
-            with open(descriptor, "wb") as file:
-                file.writelines(parts)
-                file.flush()
-                os.fsync(descriptor)
-            if self._is_unusable:  # somebody may have named the wrong file
-                with suppress(FileNotFoundError):
-                    os.replace(self.path, self.path + ".unusable")
-                self._is_unusable = False
-            os.replace(partial, path)
-        except BaseException:
-            with suppress(OSError):
-                os.unlink(partial)
-            raise
-        directory = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        make_durable_directory(os.path.dirname(self.path), 0o700)
+        with durable_file(path, before_naming=self._keep_unusable) as file:
+            file.writelines(parts)
+
+    def _keep_unusable(self, _: int) -> None:
+        if self._is_unusable:  # somebody may have named the wrong file
+            with suppress(FileNotFoundError):
+                os.replace(self.path, self.path + ".unusable")
+            self._is_unusable = False
 
 
 def _checksum(body: bytes) -> bytes:

@@ -167,6 +167,7 @@ TABLE = {
             "kvstore.archive",
             "kvstore.backup",
             "kvstore.client",
+            "kvstore.durable_files",
             "kvstore.state_machine",
             "raft.core",
             "raft.disk",
@@ -219,7 +220,8 @@ TABLE = {
     ),
     "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),
     "kvstore/recipes/cache_file.py": Room(
-        ("kvstore.errors", "kvstore.client"), PURE | {"msgpack", "os", "tempfile", "threading", "time"}
+        ("kvstore.errors", "kvstore.client", "kvstore.durable_files"),
+        PURE | {"msgpack", "os", "threading", "time"},
     ),
     # Schedules also know calendars, the machine's clocks and its name.
     "kvstore/recipes/schedules": Room(
@@ -351,11 +353,18 @@ TABLE = {
     "kvstore": Room(("kvstore.protocol",)),
     "kvstore/client_lease_clock.py": Room((), PURE | {"sys", "time"}),
     "kvstore/remedies.py": Room(("kvstore.protocol_codes",)),
+    "kvstore/durable_files.py": Room((), PURE | {"errno", "fcntl", "os", "sys"}),
     "kvstore/durations.py": Room((), PURE | {"datetime"}),
     "kvstore/default_endpoints.py": Room((), PURE | {"os"}),
     "kvstore/key_files.py": Room(
-        ("actors.connection_permissions", "kvstore.errors", "kvstore.protocol", "kvstore.remedies"),
-        PURE | {"os", "stat", "tempfile", "tomllib", "unicodedata", "zmq"},
+        (
+            "actors.connection_permissions",
+            "kvstore.durable_files",
+            "kvstore.errors",
+            "kvstore.protocol",
+            "kvstore.remedies",
+        ),
+        PURE | {"os", "stat", "tomllib", "unicodedata", "zmq"},
     ),
 }
 # Packages whose __init__ hands on names of the folders below or beside it.

@@ -15,6 +15,7 @@ from kvstore.client import Client, KeyValue
 from kvstore.errors import RequestRefused
 from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
 from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
+from tests.harness.file_calls import FileCalls
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.recipes.faces import WAIT_SECONDS
@@ -49,12 +50,14 @@ def loaded(file, part=b""):
 
 
 def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, writer, tmp_path, monkeypatch):
+    file_calls = FileCalls(monkeypatch)
     file = tmp_path / "new" / "app.cache"
     with started(face, "/app", file=file) as first:
         assert loaded(file).items.keys() == {b"a"}
         writer.put("/app/b", "2")
         caught_up(face, first)
     assert file.stat().st_mode & 0o777 == 0o600 and list(file.parent.iterdir()) == [file]
+    assert file_calls.survives(file)
     writer.delete("/app/a")
     cluster.lead(None)
     set_date(monkeypatch, time.time() + 3600)

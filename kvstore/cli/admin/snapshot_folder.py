@@ -25,7 +25,8 @@ from kvstore.backup.encryption import FIRST_BYTES, GIVE_THE_KEY, EncryptionKey, 
 from kvstore.backup.loading import restore_on_trial
 from kvstore.backup.restore import restore_node
 from kvstore.cli import output
-from raft.disk.file_system import OsFiles, failure_of
+from kvstore.durable_files import durable_file, rename_durably
+from raft.disk.file_system import failure_of
 
 UNTRIED_NAME: Final = "untried"  # of the newest snapshot, until it has passed a trial restore
 LAST_GOOD_NAME: Final = "last-good.prom"
@@ -82,8 +83,7 @@ class SnapshotFolder:
             self._kept.check_key()
             saved = save(untried)
             _check_restorable(untried, self._key)
-            untried.rename(file)
-            OsFiles().fsync_directory(self._path)
+            rename_durably(untried, file)
             self._kept.thin_out(now)
             self._note_good(now)
         except OSError as error:
@@ -94,9 +94,8 @@ class SnapshotFolder:
         return file, saved
 
     def _note_good(self, now: datetime) -> None:
-        draft = self._path / f"{LAST_GOOD_NAME}.tmp"
-        draft.write_text(_LAST_GOOD % now.timestamp())
-        draft.rename(self._path / LAST_GOOD_NAME)
+        with durable_file(self._path / LAST_GOOD_NAME, mode=0o666) as file:  # an exporter reads it
+            file.write((_LAST_GOOD % now.timestamp()).encode())
 
 
 class SnapshotBucket:

@@ -20,6 +20,7 @@ from kvstore.cli import Group, exit_codes, output
 from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import NOT_NEGATIVE, Size
+from kvstore.durable_files import rename_durably
 from kvstore.errors import RequestFailed, UserExists, UserNotFound
 
 if TYPE_CHECKING:
@@ -376,7 +377,7 @@ class _UserKey:
             if not refusal.may_be_applied:
                 os.unlink(self._unfinished)  # the cluster will never know this key
             raise
-        os.rename(self._unfinished, self.path)
+        rename_durably(self._unfinished, self.path)
 
 
 # ---------------------------------------------------------------- rights

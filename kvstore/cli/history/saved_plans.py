@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import tempfile
 import time
 from contextlib import suppress
 from functools import cached_property
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli import output
+from kvstore.durable_files import durable_file, make_durable_directory
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Plan
@@ -90,16 +90,9 @@ class SavedPlans:
             each.key for each in saved.plan.changes
         }:
             return file
-        file.parent.mkdir(0o700, parents=True, exist_ok=True)
-        descriptor, unfinished = tempfile.mkstemp(".part", file.name, file.parent)  # only its owner reads it
-        try:
-            with open(descriptor, "wb") as written:
-                written.write(encode(saved))
-                written.flush()
-                os.fsync(descriptor)
-            os.replace(unfinished, file)
-        finally:
-            Path(unfinished).unlink(missing_ok=True)
+        make_durable_directory(file.parent, 0o700)
+        with durable_file(file) as written:  # only its owner reads it
+            written.write(encode(saved))
         return file
 
     def delete(self, revision: int) -> None:

@@ -23,6 +23,7 @@ from kvstore.cli.serve.local_cluster import (
     LocalCluster,
     existing_cluster,
 )
+from kvstore.durable_files import make_durable_directory
 from kvstore.errors import AssentError
 
 SERVE_SECONDS = 30.0
@@ -84,7 +85,7 @@ def up(
 def _alone_in(directory: Path) -> Iterator[None]:
     """Makes the directory and locks it. Two commands that begin together would end each other's nodes."""
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        make_durable_directory(directory)
         lock = os.open(directory, os.O_RDONLY)
     except OSError as error:
         raise click.UsageError(f"{directory}: {error.strerror}. Choose another --data-dir.") from None

@@ -21,6 +21,7 @@ from kvstore.client import Client
 from kvstore.client.history import undo as plans
 from kvstore.protocol import history
 from tests.harness.bodies import keep_body
+from tests.harness.file_calls import FileCalls
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.terminal_tricks import TRICKS, WAIT_SECONDS, assert_is_text
 
@@ -506,3 +507,9 @@ def test_a_dry_run_shows_what_the_import_then_does(desk, words, kinds):
 )
 def test_a_dump_of_the_log_names_the_fields_of_history(body, shown):
     assert wal._cells(wal._command(body, False))[-1].endswith(shown)
+
+
+def test_a_saved_plan_survives_a_loss_of_power(desk, monkeypatch):
+    file_calls = FileCalls(monkeypatch)
+    _, _, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
+    assert file_calls.survives(file)

@@ -19,6 +19,7 @@ from kvstore.cli.admin import snapshot
 from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, SnapshotFolder
 from kvstore.errors import Unreachable
 from raft.storage import StorageError, StorageFailed
+from tests.harness.file_calls import FileCalls
 from tests.kvstore.cli.snapshot_source import Source
 from tests.kvstore.client.snapshot_nodes import CONTENT, Nodes, cluster_of
 
@@ -88,10 +89,12 @@ def test_files_of_others_and_of_a_clock_that_was_wrong_stay(tmp_path: Path) -> N
     assert {path.name for path in tmp_path.glob("assent-*")} == {*kept, "assent-20261225T044530Z"}
 
 
-def test_a_monitor_reads_when_the_last_good_one_was_taken(tmp_path: Path) -> None:
+def test_a_monitor_reads_when_the_last_good_one_was_taken(tmp_path: Path, monkeypatch) -> None:
+    file_calls = FileCalls(monkeypatch)
     with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
         folder.take(save, BEGIN)
     *comments, line = (tmp_path / LAST_GOOD_NAME).read_text().splitlines()
+    assert file_calls.survives(tmp_path / LAST_GOOD_NAME)
     assert all(comment.startswith("# ") for comment in comments)
     assert line == f"assent_snapshot_last_good_timestamp_seconds {int(BEGIN.timestamp())}"
 

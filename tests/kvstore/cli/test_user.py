@@ -20,6 +20,7 @@ from kvstore.errors import AssentError, OutcomeUnknown, Unreachable, error_of_re
 from kvstore.etcd.passwords import is_right
 from kvstore.key_files import ClusterKeys, key_text, new_pair, read_client_keys, write_client_keys
 from kvstore.protocol.users import user_body
+from tests.harness.file_calls import FileCalls
 from tests.kvstore.state_machine.machine_log import Log
 
 ENDPOINTS = ("tcp://127.0.0.1:1",)
@@ -105,12 +106,14 @@ def rights(cluster: Cluster, name: str) -> list[str]:
     return shown
 
 
-def test_one_command_makes_a_user_its_rights_and_its_key(cluster: Cluster) -> None:
+def test_one_command_makes_a_user_its_rights_and_its_key(cluster: Cluster, monkeypatch) -> None:
+    file_calls = FileCalls(monkeypatch)
     shown = run(cluster, "add", "web", "--read", "/app", "--write", "/app/web/").stdout.splitlines()
     key = read_client_keys("web.key")
     assert (key.name, key.cluster_keys) == ("web", read_client_keys("root.key").cluster_keys)
     assert key.endpoints == ENDPOINTS
     assert os.stat("web.key").st_mode & 0o777 == 0o600
+    assert file_calls.survives("web.key")
     [known] = cluster.log.machine.users.named("web")[0].keys
     assert known.public_key == key.pair.public
     assert shown == [

@@ -1,0 +1,100 @@
+"""Files that survive a loss of power: keys, plans, the files of archives and of caches.
+
+May know: the file system, and nothing of what the files mean. Each function raises OSError.
+
+Nodes and single backups take the same steps through `raft.disk`, where tests can make each step fail. Clients
+do not load that package.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import BinaryIO, Final, TypeAlias
+
+Place: TypeAlias = str | os.PathLike[str]
+
+DRAFT_SUFFIX: Final = ".partial"  # a draft's name begins with that of its file
+_MAX_STEM_BYTES: Final = 200  # so that a draft's name is never too long
+_UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+
+
+@contextmanager
+def durable_file(
+    path: Place,
+    *,
+    mode: int = 0o600,
+    overwrite: bool = True,
+    before_naming: Callable[[int], None] = lambda descriptor: None,
+) -> Iterator[BinaryIO]:
+    """Yields a draft to write to. After the block, it is on the disk under its name.
+
+    `path` never has a part of the content. `before_naming` is called when the draft is on the disk,
+    and may still stop it by raising.
+    """
+    folder, name = os.path.split(path)
+    stem = os.fsencode(name)[:_MAX_STEM_BYTES].decode(errors="ignore")
+    draft = os.path.join(folder, f"{stem}.{os.urandom(6).hex()}{DRAFT_SUFFIX}")
+    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    try:
+        with open(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            _sync(descriptor)
+            before_naming(descriptor)
+        if overwrite:
+            os.replace(draft, path)
+        else:
+            os.link(draft, path)  # unlike a rename, it fails if there is a file
+    finally:
+        with suppress(OSError):
+            os.unlink(draft)
+    _sync_name(path)
+
+
+def rename_durably(source: Place, target: Place) -> None:
+    """Gives a durable file another name in the same directory."""
+    os.replace(source, target)
+    _sync_name(target)
+
+
+def make_durable_directory(path: Place, mode: int = 0o777) -> None:
+    """Also makes those above it, since a file is lost with any of them. `mode` is for the last one."""
+    if path and not os.path.isdir(path):
+        make_durable_directory(os.path.dirname(path))
+        os.makedirs(path, mode, exist_ok=True)  # another process may have been quicker
+        _sync_name(path)
+
+
+def _sync_name(path: Place) -> None:
+    try:
+        descriptor = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
+    except PermissionError:  # this user may write to the directory, and not read it
+        os.sync()
+        return
+    try:
+        with _if_supported():  # some network shares sync no directories
+            _sync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _sync(descriptor: int) -> None:
+    os.fsync(descriptor)
+    if sys.platform == "darwin":  # there, the data is still in the drive's cache
+        import fcntl
+
+        with _if_supported():
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+
+
+@contextmanager
+def _if_supported() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise
