@@ -34,6 +34,8 @@ from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of
 from tests.simulator.network import FaultyNetwork
+from tests.simulator.rules.ledger import Directory, Ledger
+from tests.simulator.rules.witness import Witness
 from tests.simulator.swarm import Swarm
 from tests.simulator.tracing import Trace, Violation, summary
 from tests.simulator.watched import WatchedMachine, WatchedStorage, Watcher
@@ -75,6 +77,8 @@ class SimulatedNode:
         # Of the living process:
         self.system: System | None = None
         self.clock: NodeClock
+        self.data: Directory
+        self.witness: Witness
         self.core: Core
         self.applier: StoreApplier
         self.gateway: GatewayActor
@@ -119,6 +123,7 @@ class Cluster:
         self.trace = trace
         self._rng = Random(rng.getrandbits(64))
         self._watcher = watcher
+        self.ledger = Ledger()
         self.slow_sync = swarm.slow_sync
         self.network = FaultyNetwork(
             schedule,
@@ -218,6 +223,7 @@ class Cluster:
         self, node: SimulatedNode, settings: NodeSettings, directory: DataDirectory, origin: Origin
     ) -> None:
         swarm = self.swarm
+        node.data = self.ledger.directory(node.name, node.storage_id)
         storage = directory.open_log(segment_bytes=swarm.segment_bytes, drops_bodies=True)
         node.system = build_system(
             settings,
@@ -235,6 +241,7 @@ class Cluster:
         assert isinstance(replication, ReplicationActor)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
+        node.witness = Witness(self.ledger, node.data, node.core, self.trace)
         machine = cast(StoreMachine, applier._machine)
         bound_store(machine, gateway, swarm)
         if swarm.slow_apply:
@@ -423,6 +430,7 @@ class Cluster:
                 self.trace.line(node.name, f"to {frame.destination}", summary(message))
             if node.serves:
                 node.watcher.sent(node, frame.destination, message)
+                node.witness.sent(frame.destination, message)
 
     def _was_sent(self, source: str, turn: float, departs: float) -> bool:
         node = self.nodes.get(source)

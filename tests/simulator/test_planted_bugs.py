@@ -110,7 +110,7 @@ def sessions_that_remember_nothing(patch: pytest.MonkeyPatch) -> None:
             r"acknowledges \d+; on its disk is \d+|removes (the committed )?entry \d+",
         ),
         (match_that_goes_back_with_a_late_answer, "goes back from match"),
-        (reads_without_a_round, STALE_READ),
+        (reads_without_a_round, "gives the read index"),
         (followers_that_answer_before_they_have_applied, STALE_READ),
         (sessions_that_remember_nothing, r"answers .* at \d+, expected"),
     ],

@@ -141,8 +141,8 @@ class Timekeeping:
         if operation == LEASE_TICK:
             self._check_tick(index, told, arguments, is_prompt)
             self._tick_index = index
-        elif told is not None and is_prompt and not (swarm.transfers or swarm.tiny_windows):
-            self._check_expiry(told, arguments)
+        elif told is not None:
+            self._check_expiry(told, arguments, is_prompt and not (swarm.transfers or swarm.tiny_windows))
 
     def _count_of(self, told: Told) -> Count | None:
         """From the last tick of another leader, since it was in the log here, or in the state."""
@@ -171,12 +171,13 @@ class Timekeeping:
                     least_ms = -1000 * GRAIN_SECONDS - SLACK_MS if is_prompt else -inf
                     _judge(f"the renewal of lease {lease} at {index}", ahead_ms, least_ms)
 
-    def _check_expiry(self, told: Told, arguments: list[int]) -> None:
+    def _check_expiry(self, told: Told, arguments: list[int], is_prompt: bool) -> None:
         time_ms, *leases = arguments
         count = self._counts[told.term]
         if count is None:
             return
-        for lease in leases:
+        _judge(f"the end of {leases}", time_ms - count.time_at(told.at), -inf)
+        for lease in leases if is_prompt else ():
             known = self._model.leases.get(lease)
             if known is not None and known.ends_at_ms is not None and known.ends_at_ms <= time_ms:
                 known_at = told.ticks.get(self._end_told[lease], told.led_at)

@@ -66,6 +66,7 @@ class WatchedStorage:
         self._inner = inner
         self._node = node
         self._watcher = watcher
+        self._directory = node.data
         self._snapshot_index = 0  # of the one that was begun last
 
     def load(self) -> Recovered:
@@ -77,14 +78,17 @@ class WatchedStorage:
             else []
         )
         self._watcher.recovered(self._node, replace(recovered, entries=read + recovered.entries[count:]))
+        self._directory.loaded(recovered)
         return recovered
 
     def append(self, hard_state: HardState | None, batch: EntryBatch | None) -> None:
         self._watcher.appended(self._node, hard_state, batch)
+        self._directory.appended(hard_state, batch)
         self._inner.append(hard_state, batch)
 
     def sync(self) -> None:
         self._inner.sync()
+        self._directory.synced()
         self._watcher.synced(self._node)
 
     def begin_snapshot(self, index: Index, term: Term, configuration: bytes) -> None:
@@ -95,6 +99,8 @@ class WatchedStorage:
         self._watcher.snapshot_begun(self._node, self._snapshot_index, replaces_log=replaces_log)
         meta = self._inner.commit_snapshot(replaces_log=replaces_log)
         self._watcher.snapshot_stored(self._node, meta.index)
+        self._directory.snapshot_stored(meta.index, replaces_log=replaces_log)
+        self._node.witness.check_snapshot(meta.index, meta.term, meta.configuration)
         return meta
 
     def __getattr__(self, name: str) -> Any:

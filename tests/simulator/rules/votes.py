@@ -1,0 +1,71 @@
+"""The rules for each campaign, each vote and each election won. They hold in transfers, too."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from raft.core import messages as m
+from raft.core.entries import Term
+from raft.core.membership import Configuration
+from tests.simulator.rules.ledger import Directory, are_majority, counts
+
+if TYPE_CHECKING:
+    from tests.simulator.rules.witness import Witness
+
+
+class Votes:
+    """Owned by one witness."""
+
+    def __init__(self, witness: Witness) -> None:
+        self._witness = witness
+        self._received: dict[Term, set[Directory]] = {}
+
+    def heard(self, sender: Directory, message: Any) -> None:
+        if type(message) is m.VoteResponse and message.granted:
+            self._received.setdefault(message.term, set()).add(sender)
+
+    def said(self, to: str, message: Any) -> None:
+        witness, kind = self._witness, type(message)
+        log, asked = witness.core.log, witness.message
+        if kind is m.RequestVote:
+            self._check_right("campaigns", witness.configuration())
+            if (message.last_term, message.last_index) != (log.last_term, log.last_index):
+                raise witness.broken(f"campaigns with {message}, and its log ends otherwise")
+        elif kind is m.VoteResponse and message.granted:
+            if type(asked) is not m.RequestVote or asked.term != message.term:
+                raise witness.broken(f"votes for {to}, which has not asked in this term")
+            self._check_right(f"votes for {to}", witness.configuration())
+            self._check_logs(f"votes for {to}", asked)
+        elif kind is m.PreVoteResponse and message.granted and message.term:
+            self._check_logs(f"would vote for {to}", asked)
+
+    def _check_right(self, what: str, configuration: Configuration) -> None:
+        if not counts(configuration, self._witness.directory):
+            raise self._witness.broken(f"{what} without its storage id in {configuration.encode()}")
+
+    def _check_logs(self, what: str, asked: m.RequestVote | m.RequestPreVote) -> None:
+        """Raft §5.4.1."""
+        log = self._witness.core.log
+        own, other = (log.last_term, log.last_index), (asked.last_term, asked.last_index)
+        if other < own:
+            raise self._witness.broken(f"{what}, whose log is behind: {other} against {own}")
+
+    def sent(self, to: str, message: Any) -> None:
+        """One vote in a term, over all lives of a directory (Raft §5.2)."""
+        directory = self._witness.directory
+        if type(message) is m.RequestVote:
+            to = directory.name
+        elif type(message) is not m.VoteResponse or not message.granted:
+            return
+        if directory.votes.setdefault(message.term, to) != to:
+            raise self._witness.broken(f"votes for {to} after {directory.votes[message.term]}")
+
+    def check_won(self, configuration: Configuration) -> set[Directory]:
+        """Returns those that have elected this node."""
+        witness = self._witness
+        self._check_right("leads", configuration)
+        electors = {witness.directory, *self._received.get(witness.core.term, ())}
+        if not are_majority(configuration, electors):
+            named = sorted(map(repr, electors))
+            raise witness.broken(f"is elected by {named}, which are no majority of {configuration.encode()}")
+        return electors
