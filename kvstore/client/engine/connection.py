@@ -13,6 +13,7 @@ from kvstore.client.engine import timeouts
 if TYPE_CHECKING:
     from kvstore.client.engine.link import Link
 
+NEVER: Final = float("inf")
 MAX_OPEN_PROBES: Final = 8  # the answer to an older one is ignored
 
 
@@ -34,6 +35,8 @@ class Connection:
         "relay_link",
         "retry_at",
         "too_old",
+        "unanswered_since",
+        "unserved_since",
         "watches_by_channel",
     )
 
@@ -46,6 +49,9 @@ class Connection:
         self.too_old = ""  # why its node gets no call but STATUS; empty if its release is supported
         self.is_introduced = False  # its node was told this client's name
         self.has_served = False  # its node has answered a call
+        # When the first call was sent that has expired here: since its node last gave a result, and since it
+        # last sent anything. The latter is void once the link's `heard_at` is later.
+        self.unserved_since = self.unanswered_since = NEVER
         # Request ids of the probes without an answer, ascending. A distant node is probed again before its
         # first answer arrives, and each answer counts.
         self.open_probes: list[int] = []

@@ -23,12 +23,13 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore import errors, protocol
 from kvstore.client.arguments import wrong
 from kvstore.client.engine.batching import encode_frame, split_frames
+from kvstore.client.engine.connection import NEVER
 from kvstore.client.engine.links import Link, Links, LinkState, Verdict, Wire
 from kvstore.client.engine.pending import PendingCalls
 from kvstore.client.engine.session import Session
+from kvstore.client.engine.standing import Standing
 from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SHUN_SECONDS, SLOW_SECONDS
 from kvstore.client.errors import KeyRefused, RevisionWentBack
-from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import (
     ALONE_IN_FRAME,
     CHANGES,
@@ -70,9 +71,8 @@ class ClientCore:
             raise ValueError(wrong("max_outstanding", max_outstanding, "a whole number from 1 on"))
         self.links = Links(endpoints, wire, rng)
         self.counters = self.links.counters
-        self.state = State.SUSPENDED
-        self._has_told_of_loss = False  # in the log, and not yet of the recovery
-        self.state_changes: deque[State] = deque(maxlen=64)  # taken by the owner, for its listeners
+        self._standing = Standing(self.links.configured)
+        self.state_changes = self._standing.changes
         self.on_rejected: Callable[[], None] = lambda: None  # called when all nodes reject this client
         # For the channels of the watches: takes a frame, and those that have ended, which their owner takes.
         self.on_channel: Callable[[int, bytes, float], None] = lambda channel, frame, now: None
@@ -102,6 +102,10 @@ class ClientCore:
         self._last_link: Link | None = None  # for reads, when the last search ended
         self._last_term = 0
         self._is_closed = False
+
+    @property
+    def state(self) -> State:
+        return self._standing.state
 
     def succeed(self, former: ClientCore) -> None:
         """Inherits the cluster id and revision of the client's former core, so that answers from another
@@ -295,7 +299,7 @@ class ClientCore:
             leader = self.links.believed_leader
             self.is_far = leader is not None and leader.heard_at - call.sent_at > FAR_SECONDS
             if self.state is State.LOST and self.links.leader() is not None:
-                self._set_state(State.CONNECTED)
+                self._standing.set(State.CONNECTED)
             return
         for waiting in list(self._queues.get(protocol.WRITE, ())):
             if waiting.sequence == 0:
@@ -342,7 +346,7 @@ class ClientCore:
             link.connection.connected_at = now
         try:
             reply = protocol.decode_reply(payload)
-            if now - link.heard_at > SLOW_SECONDS and link.pending:
+            if now - link.heard_at > SLOW_SECONDS:
                 link.note_late_answer(now)
             link.heard_at = now
             if isinstance(reply, protocol.Refusal):
@@ -360,8 +364,10 @@ class ClientCore:
                     self._on_probe(link, result, now)
                 else:
                     self.counters["late_replies"] += 1
+                    link.connection.unserved_since = NEVER
             if len(pending) < pending_before:
                 link.connection.has_served, link.served_at = True, now
+                link.connection.unserved_since = NEVER
             self._pause_seconds = FIRST_PAUSE_SECONDS
         except protocol.MalformedFrame:
             self._on_other_frame(link, payload, now)
@@ -384,6 +390,8 @@ class ClientCore:
             self.on_lost(channel, now)
 
     def _on_result(self, call: Call, result: list[Any]) -> None:
+        if self._standing.doubted_until and call.kind in (protocol.WRITE, protocol.READ):
+            self._standing.note_service(has_leader=self.links.for_reads() is not None)
         if result[0] != protocol.OK:
             self._on_failure(call, errors.error_of_result(result))
             return
@@ -416,7 +424,7 @@ class ClientCore:
             error = final_error(error, call)
         if type(error) is errors.SessionExpired and call.session_id == self._session.session_id != 0:
             self._session.expired = True
-            self._set_state(State.LOST)
+            self._standing.set(State.LOST)
             if call.sent_at - self._woke_at < RESTED_SECONDS and not call.may_be_applied and not call.pinned:
                 self._write_in_next_session(call)
                 return
@@ -467,6 +475,7 @@ class ClientCore:
         """A node refused calls that are for the leader. Decides which node gets them now, and when."""
         if refusal.code != protocol.OVERLOADED:
             link.leader_term = 0  # until it names a leader again, it answers no reads
+            self._standing.note_failure(self.links.leader_term, now)
         if refusal.code == protocol.NOT_LEADER:
             self.links.connect_to_leader(now)
             is_redirect = self.links.on_hint(link, refusal.leader_name, refusal.leader_endpoint, now)
@@ -606,7 +615,7 @@ class ClientCore:
         if link is None or (self.links.needs_leader and link is not self.links.leader()):
             self.links.begin_search(now)
             if link is None and self.state is State.CONNECTED:
-                self._set_state(State.SUSPENDED)
+                self._standing.set(State.SUSPENDED)
             return
         if self.links.search_at is not None:
             self.links.end_search()
@@ -617,24 +626,9 @@ class ClientCore:
         if last is not None and last is not link and last.pending:
             last.reclaim_at = self.links.reclaim_time(last, now)
             self._judge(last, now)
+        self._standing.note_leader(self.links.leader_term, now)
         if self.state is State.SUSPENDED:
-            self._set_state(State.CONNECTED)
-
-    def _set_state(self, state: State) -> None:
-        if state is not self.state:
-            self._log_state(state)
-            self.state = state
-            self.state_changes.append(state)
-
-    def _log_state(self, state: State) -> None:
-        """Neither the first connection nor the end of an idle session is news."""
-        endpoints = ",".join(self.links.configured)
-        if state is State.SUSPENDED:
-            self._has_told_of_loss = True
-            log_loss("event=cluster_lost endpoints=%s reason='no leader is within reach'", endpoints)
-        elif state is State.CONNECTED and self._has_told_of_loss:
-            self._has_told_of_loss = False
-            log_loss("event=cluster_recovered endpoints=%s", endpoints)
+            self._check_at = self._check_at or now + CHECK_SECONDS  # until the doubt has ended
 
     # -- time ------------------------------------------------------------------------------------------
 
@@ -650,8 +644,8 @@ class ClientCore:
 
     def on_time(self, now: float) -> None:
         """Does what is due, and sends what can be sent."""
-        for call in self._pending_calls.due(now):
-            self._expire(call)
+        if due := self._pending_calls.due(now):
+            self._expire_all(due, now)
         if self._paused_until and now >= self._paused_until:
             self._paused_until = 0.0
         if self._check_at is not None and now >= self._check_at:
@@ -692,6 +686,20 @@ class ClientCore:
         if verdict is Verdict.DROP:
             self.counters["silent_links"] += 1
             self._drop(link, now)
+
+    def _expire_all(self, calls: list[Call], now: float) -> None:
+        """Also judges the nodes that owed the answers: a short call may begin and end between two checks."""
+        owing: dict[Link, None] = {}
+        for call in calls:
+            if call.link is not None and call.pinned is None:  # a pinned call has no other node to go to
+                call.link.note_expired(call)
+                owing[call.link] = None
+                self._standing.note_failure(self.links.leader_term, now)
+            self._expire(call)
+        if owing and not self._is_closed:
+            for link in owing:
+                self._judge(link, now)
+            self._follow_leader(now)
 
     def _expire(self, call: Call) -> None:
         was_in_flight = call.link is not None

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from kvstore.client.engine import timeouts
-from kvstore.client.engine.connection import Connection
+from kvstore.client.engine.connection import NEVER, Connection
 from kvstore.client.ops.call import Call
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class Link:
         self.leader_term = 0  # of the leader that it named last; 0: it named none
         self.watch_endpoint: str | None = None
         self.served_at = 0.0  # when it last answered a call
-        self.shunned_until = float("-inf")  # it was slow, and so is not used as the near node
+        self.shunned_until = float("-inf")  # it was slow, so near reads and watches prefer others
         self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on its present connection
         self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
         self.heard_at = 0.0
@@ -84,10 +84,31 @@ class Link:
         """Tells whether it is open, and no node has accepted the connection yet."""
         return self.state is LinkState.OPENING and self.connection.connected_at is None
 
+    def note_expired(self, call: Call) -> None:
+        """The node goes on owing the answer to a call whose caller has stopped waiting."""
+        connection = self.connection
+        connection.unserved_since = min(connection.unserved_since, call.sent_at)
+        if call.sent_at >= self.heard_at:
+            connection.unanswered_since = min(self._unanswered_since(), call.sent_at)
+
+    def unserved_seconds(self, now: float) -> float:
+        """Returns for how long the node has owed a result, whatever the deadlines of the calls were."""
+        return now - min(self._pending_since(), self.connection.unserved_since, now)
+
+    def silent_seconds(self, now: float) -> float:
+        """Returns for how long it has owed an answer, and sent nothing at all."""
+        return now - min(max(self._pending_since(), self.heard_at), self._unanswered_since(), now)
+
+    def _pending_since(self) -> float:
+        return next(iter(self.pending.values())).sent_at if self.pending else NEVER
+
+    def _unanswered_since(self) -> float:
+        since = self.connection.unanswered_since
+        return since if since >= self.heard_at else NEVER
+
     def note_late_answer(self, now: float) -> None:
         """Called when a frame arrives after a silence. Marks the node as busy if the answer was slow."""
-        oldest = next(iter(self.pending.values())).sent_at
-        if now - max(oldest, self.heard_at) > timeouts.SLOW_SECONDS:
+        if self.silent_seconds(now) > timeouts.SLOW_SECONDS:
             self.busy_until = now + timeouts.BUSY_SECONDS
 
     def take_waiting(self) -> list[Call]:

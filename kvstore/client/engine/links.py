@@ -324,7 +324,7 @@ class Links:
         if not link.connection.open_probes:
             return link.probed_at
         first_seconds = (
-            timeouts.CALM_GREETING_SECONDS if link.state is LinkState.OPENING else timeouts.PROBE_LOST_SECONDS
+            timeouts.DEAD_SECONDS if link.state is LinkState.OPENING else timeouts.PROBE_LOST_SECONDS
         )
         doubled_seconds = first_seconds * 2 ** (len(link.connection.open_probes) - 1)
         return link.probed_at + min(doubled_seconds, timeouts.MAX_PROBE_LOST_SECONDS)
@@ -388,7 +388,8 @@ class Links:
         leader = self.leader()
         if leader is None or leader.node != link.node or leader.is_relayed:
             return None
-        return None if leader.pending and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
+        is_owing = leader.pending or leader.silent_seconds(now)
+        return None if is_owing and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
 
     def set_members(self, endpoints: Mapping[str, str]) -> None:
         """Takes the members that the leader names, and forgets all others. An endpoint is empty if the leader
@@ -503,7 +504,7 @@ class Links:
 
     def _is_received(self, now: float) -> bool:
         """Tells whether a node has just accepted the connection, and has not answered yet."""
-        calm_seconds = timeouts.CALM_GREETING_SECONDS + self.extra_wait.for_all()
+        calm_seconds = timeouts.DEAD_SECONDS + self.extra_wait.for_all()
         limit_seconds = timeouts.HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
         return any(
             link.connection.connected_at is not None and now - link.connection.connected_at < limit_seconds
@@ -624,24 +625,23 @@ class Links:
         if link.state is LinkState.OPENING:
             # A node with thousands of new clients answers a second connection even later.
             limit_seconds = (
-                timeouts.GREETING_SECONDS if link.waiting else silence_factor * timeouts.DEAD_SECONDS
+                timeouts.SILENT_SECONDS if link.waiting else silence_factor * timeouts.DEAD_SECONDS
             )
             if link.connection.connected_at is None or now - link.connection.connected_at <= limit_seconds:
                 return Verdict.KEEP
             return self._drop_for_silence(link, silence_factor, now)
-        if not link.pending:
+        if link.state is LinkState.CLOSED:
             return Verdict.KEEP
         if link.reclaim_at is not None and now >= link.reclaim_at:
             return Verdict.RECLAIM
-        first_call = next(iter(link.pending.values()))
-        oldest = first_call.sent_at
-        silent_seconds = now - max(oldest, link.heard_at)
+        deadline = next(iter(link.pending.values())).deadline if link.pending else now
+        silent_seconds = link.silent_seconds(now)
         others_answer = any(
             other is not link and now - other.heard_at < timeouts.SILENT_SECONDS for other in self.ready()
         )
         is_worse = others_answer and link.connection.has_served and now >= link.busy_until
         greeting_seconds = 0.0 if link.connection.has_served else link.connection.greeting_seconds
-        crowd_seconds = self.extra_wait.for_node(greeting_seconds, first_call.deadline, now)
+        crowd_seconds = self.extra_wait.for_node(greeting_seconds, deadline, now)
         if (
             silent_seconds
             > silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
@@ -649,7 +649,7 @@ class Links:
         ):
             return self._drop_for_silence(link, silence_factor, now)
         if (
-            now - oldest
+            link.unserved_seconds(now)
             > (timeouts.SLOW_SECONDS if link.connection.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS)
             + crowd_seconds
         ):

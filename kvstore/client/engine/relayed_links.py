@@ -113,7 +113,7 @@ class RelayedLinks:
         if direct.connection.connected_at is not None:
             return (
                 now - direct.connection.connected_at
-                < timeouts.GREETING_SECONDS + self._links.extra_wait.for_all()
+                < timeouts.SILENT_SECONDS + self._links.extra_wait.for_all()
             )
         if self.is_confined and direct.node is None:
             return False
@@ -183,11 +183,11 @@ class RelayedLinks:
     def to_redial(self, now: float) -> Iterator[Link]:
         """Yields the links that may be to a load balancer, and have been of no use to this search."""
         links = self._links
-        is_long = links.search_seconds(now) >= timeouts.REDIAL_SECONDS + links.extra_wait.for_all()
+        is_long = links.search_seconds(now) >= timeouts.SILENT_SECONDS + links.extra_wait.for_all()
         for link in links.all[: len(links.configured)]:
             if link.state is LinkState.READY:
                 is_silent = len(link.connection.open_probes) > 2  # for about a second
-                is_old = now - link.connection.opened_at >= timeouts.REDIAL_SECONDS
+                is_old = now - link.connection.opened_at >= timeouts.SILENT_SECONDS
                 if (is_long or is_silent) and is_old and self.may_redial(link):
                     yield link
             elif is_long and self.gives_up_opening(link, now):
@@ -198,7 +198,7 @@ class RelayedLinks:
 
         A handshake may just be slow, so each further attempt has twice the time.
         """
-        seconds = timeouts.REDIAL_SECONDS * (2 << link.stalls) + self._links.extra_wait.for_all()
+        seconds = timeouts.SILENT_SECONDS * (2 << link.stalls) + self._links.extra_wait.for_all()
         is_late = link.is_connecting and now - link.connection.opened_at >= seconds
         is_given_up = is_late and self.may_redial(link)
         link.stalls = min(link.stalls + is_given_up, 2)
@@ -244,7 +244,7 @@ class RelayedLinks:
         """No relayed link leads to a node. Returns None while the direct way may still open."""
         if direct is None:
             return self._links.unreachable(node_endpoint(node))
-        is_hopeless = self.is_confined and now - direct.connection.opened_at > timeouts.GREETING_SECONDS
+        is_hopeless = self.is_confined and now - direct.connection.opened_at > timeouts.SILENT_SECONDS
         if direct.state is LinkState.OPENING and not direct.connection.refused and not is_hopeless:
             return None
         mismatch = self._links.mismatch

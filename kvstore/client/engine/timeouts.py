@@ -23,23 +23,24 @@ LEARN_AFTER_SECONDS: Final = 0.5  # then the search also tries endpoints that no
 # late has enough to do.
 PROBE_LOST_SECONDS: Final = 0.25
 MAX_PROBE_LOST_SECONDS: Final = 4.0
-# How long a connected node may take for its first answer.
-GREETING_SECONDS: Final = 1.0  # if calls are for this node alone: they fail then
-CALM_GREETING_SECONDS: Final = 3.0  # if a new client has time: it asks another node then
-HASTY_GREETING_SECONDS: Final = 0.5  # if that client's deadline is near
+HASTY_GREETING_SECONDS: Final = 0.5  # in place of DEAD_SECONDS, for a new client whose deadline is near
 BARRED_SECONDS: Final = 5.0  # a node of another cluster is not retried for this long
 # A node that refused this client's key is not retried for this long. Each handshake costs it a third of a
 # millisecond.
 KEY_REFUSED_SECONDS: Final = 1.0
 CHECK_SECONDS: Final = 0.1  # how often links with pending calls are judged
-SLOW_SECONDS: Final = 0.3  # if an answer takes longer, the client probes all nodes
-SLOW_TO_NEW_CLIENTS_SECONDS: Final = 1.5  # the same for the first answer, which may come late in a crowd
+
+# A node is judged by the time for which it has made no progress: with its greeting, with calls whatever their
+# deadlines, or with the revisions of a watch.
+SLOW_SECONDS: Final = 0.3  # then the client probes all nodes
+SILENT_SECONDS: Final = 1.0  # then it is given up if others answer, or another way may lead to a node
+DEAD_SECONDS: Final = 3.0  # then it is given up in any case
+
+SLOW_TO_NEW_CLIENTS_SECONDS: Final = 1.5  # in place of SLOW_SECONDS: a first answer may come late in a crowd
 SLOW_PROBE_SECONDS: Final = 0.5
-SILENT_SECONDS: Final = 1.0  # a link that is silent for longer, while others answer, is closed
 # A node that was slow within this time is busy, and may be silent for as long as if no other answered. A new
 # connection would have to wait behind those of all other clients.
 BUSY_SECONDS: Final = 10.0
-DEAD_SECONDS: Final = 3.0  # a link that is silent for longer is closed in any case
 # A link is also silent while a large answer crosses a slow network. So a link that was closed for silence may
 # be silent for twice as long if it is used again within this time, up to the maximum factor.
 SILENCE_FACTOR_SECONDS: Final = 30.0
@@ -55,7 +56,6 @@ DIRECT_SECONDS: Final = 0.2  # how long connecting may take, before a relayed li
 RELAY_AGAIN_SECONDS: Final = 0.05  # between two attempts to open a relayed link to the leader
 FIRST_DIRECT_AGAIN_SECONDS: Final = 1.0  # then the direct way is tried again: it may only have been slow
 DIRECT_AGAIN_SECONDS: Final = 5.0  # and from then on this often
-REDIAL_SECONDS: Final = 1.0  # how long a search stays with the node that a load balancer chose
 
 # The extra wait.
 CROWD_FACTOR: Final = 4  # for each second of delay, a node may be silent for this many seconds more

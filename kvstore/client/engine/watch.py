@@ -268,6 +268,8 @@ class Subscriber:
     """One connection to a node's watch port, or a channel to it. Closed with its last watch."""
 
     __slots__ = (
+        "awaited_revision",
+        "awaited_since",
         "connection",
         "has_ended",
         "head",
@@ -278,6 +280,7 @@ class Subscriber:
         "name_topic",
         "opened_at",
         "refusal",
+        "revision",
         "streams",
         "taken",
         "trial",
@@ -296,6 +299,8 @@ class Subscriber:
         self.streams: dict[bytes, Stream] = {}  # by topic; never one without watches
         self.opened_at = now
         self.heard_at = now  # when the last message of any stream came
+        self.revision = 0  # the highest that such a message has named
+        self.awaited_revision, self.awaited_since = 0, now  # one that the cluster had at that time
         self.watch_id = link.watch_id  # of the node that it is meant for
         self.id_topic = b""  # under which that node has yet to show itself; until then no message counts
         # Of a channel:
@@ -303,6 +308,12 @@ class Subscriber:
         self.taken = self.unreported_bytes = 0  # frames in all, and bytes since the last report
         self.unsent: deque[bytes] = deque(maxlen=_MAX_UNSENT)  # the connection took no more
         self.trial: Subscriber | None = None  # an attempt to reach the watch port after all
+
+    def behind_seconds(self, known_revision: int, now: float) -> float:
+        """Takes a revision that the cluster has. Returns for how long the node has lacked such a one."""
+        if not self.revision or self.revision >= self.awaited_revision:
+            self.awaited_revision, self.awaited_since = known_revision, now
+        return now - self.awaited_since
 
 
 def size_bytes_of(batch: WatchBatch) -> int:

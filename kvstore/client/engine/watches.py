@@ -19,6 +19,7 @@ from kvstore import errors, protocol
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.links import Link, LinkState
 from kvstore.client.engine.subscribers import Subscribers, SubscriberWire
+from kvstore.client.engine.timeouts import BUSY_SECONDS, DEAD_SECONDS
 from kvstore.client.engine.watch import (
     MAX_BATCHES,
     MAX_WATCH_BYTES,
@@ -207,7 +208,7 @@ class Watches:
         """Returns the link of a node that can serve this watch. If there is none, it looks for others."""
         links = self._core.links
         usable = [link for link in links.ready() if link.watch_endpoint is not None]
-        for link in usable:
+        for link in sorted(usable, key=lambda link: now < link.shunned_until):
             if link.endpoint not in watch.failed and link.endpoint not in watch.refused:
                 return link
         if not usable and links.leader() is None and links.search_at is None:
@@ -468,6 +469,8 @@ class Watches:
         if header.epoch == NO_EPOCH:
             self._on_refusal(stream, now)
             return
+        if header.revision > subscriber.revision:
+            subscriber.revision = header.revision
         stream.heard_at = now
         stream.is_live = True
         for watch in list(stream.watches):
@@ -602,6 +605,22 @@ class Watches:
             seconds += QUEUEING_SECONDS * len(subscriber.streams)
         return now - stream.heard_at > seconds and not self._has_excused_silence
 
+    def _leave_if_behind(self, subscriber: Subscriber, now: float) -> None:
+        """Moves the watches of a follower that goes on lacking a revision which this client has seen."""
+        if subscriber.behind_seconds(self._core.revision, now) <= DEAD_SECONDS or self._has_excused_silence:
+            return
+        links, link = self._core.links, subscriber.link
+        has_better = link is not links.leader() and any(
+            other.node != link.node and other.watch_endpoint and now >= other.shunned_until
+            for other in links.ready()
+        )
+        if has_better:
+            subscriber.revision = 0  # the watches of the cluster stay, and their messages name no revision
+            for topic, stream in list(subscriber.streams.items()):
+                for watch in list(stream.watches) if topic != CLUSTER_TOPIC else ():
+                    link.shunned_until = now + BUSY_SECONDS
+                    self._move(watch, now)
+
     def _tick(self, now: float) -> None:
         self._tick_at = now + TICK_SECONDS if self._watches else None
         was_silent = False
@@ -610,6 +629,7 @@ class Watches:
         for link in self._subscribers.silent_links(now):
             self._core.redial(link, now)
         for subscriber in self._subscribers.all():
+            self._leave_if_behind(subscriber, now)
             for stream in list(subscriber.streams.values()):
                 if self._is_silent(subscriber, stream, now):
                     self.counters["watch_silences"] += 1

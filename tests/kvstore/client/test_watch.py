@@ -537,3 +537,33 @@ def test_a_fenced_node_is_not_waited_for() -> None:
     watch = desk.watch()
     desk.run(0.6)
     assert watch.phase is Phase.STREAMING and place(desk, watch) == "b"
+
+
+# ---------------------------------------------------------------- a node that stays behind
+
+
+@pytest.mark.parametrize(("lag_seconds", "moves"), [(2.0, 0), (5.0, 1)])
+def test_a_watch_leaves_a_follower_that_goes_on_lacking_what_the_client_has_seen(lag_seconds, moves) -> None:
+    desk = WatchDesk()
+    desk.leader = "b"
+    watch = desk.established()
+    desk.core.links.connect_to_leader(desk.now)
+    assert place(desk, watch) == "a"
+    desk.lagging = {"a"}
+    revision = desk.core.revision = desk.store("/flag")
+    desk.run(lag_seconds)
+    assert len(watch.queue) == moves
+    desk.lagging.clear()
+    desk.catch_up("a")
+    desk.run(15.0)
+    assert desk.revisions(watch) == [revision] and desk.core.counters["watch_moves"] == moves
+
+
+def test_a_watch_whose_messages_are_late_from_all_nodes_comes_to_rest_at_the_leader() -> None:
+    desk = WatchDesk()
+    desk.leader = "c"
+    watch = desk.established()
+    desk.core.links.open_all(desk.now)
+    desk.core.revision = 99
+    desk.run(30.0)
+    assert place(desk, watch) == "c" and desk.core.counters["watch_moves"] == 2

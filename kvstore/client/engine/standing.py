@@ -1,0 +1,55 @@
+"""The state of a client, of which its listeners and its log hear once for each outage.
+
+May know: terms, and time as it is passed in.
+
+Nodes go on naming a leader for a while after it has stopped serving. So once a call has failed under a
+leader, their word alone ends no outage. A served call does, or a new leader, or some time without a failure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+
+from kvstore.client.engine.timeouts import DEAD_SECONDS
+from kvstore.client.logger import log_loss
+from kvstore.client.results import State
+
+
+class Standing:
+    """Owned by the core."""
+
+    def __init__(self, endpoints: Sequence[str]) -> None:
+        self.state = State.SUSPENDED
+        self.changes: deque[State] = deque(maxlen=64)  # taken by the core's owner, for its listeners
+        self.doubted_until = 0.0  # 0: no call has failed since the last one was served
+        self._doubted_term = 0
+        self._endpoints = ",".join(endpoints)
+        self._has_told_of_loss = False  # in the log, and not yet of the recovery
+
+    def note_failure(self, term: int, now: float) -> None:
+        """A call that needs the leader of this term was not served."""
+        self._doubted_term, self.doubted_until = term, now + DEAD_SECONDS
+
+    def note_service(self, *, has_leader: bool) -> None:
+        self.doubted_until = 0.0
+        if has_leader and self.state is State.SUSPENDED:
+            self.set(State.CONNECTED)
+
+    def note_leader(self, term: int, now: float) -> None:
+        """A leader is within reach, as the nodes say."""
+        if self.state is State.SUSPENDED and (term > self._doubted_term or now >= self.doubted_until):
+            self.set(State.CONNECTED)
+
+    def set(self, state: State) -> None:
+        """Neither the first connection nor the end of an idle session is news for the log."""
+        if state is self.state:
+            return
+        if state is State.SUSPENDED:
+            self._has_told_of_loss = True
+            log_loss("event=cluster_lost endpoints=%s reason='no leader is within reach'", self._endpoints)
+        elif state is State.CONNECTED and self._has_told_of_loss:
+            self._has_told_of_loss = False
+            log_loss("event=cluster_recovered endpoints=%s", self._endpoints)
+        self.state = state
+        self.changes.append(state)
