@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from actors.address import Address, address_of
+from actors.address import Address, Sender, address_of
 
 NEVER = math.inf  # the deadline of an actor that has none
 
@@ -41,6 +41,10 @@ class Context(Protocol):
     def disconnect_peer(self, node: str) -> None: ...
 
     def mute(self, nodes: Iterable[str]) -> None: ...
+
+    def label_frames(
+        self, actor: Actor, label_for: Callable[[str], str], is_foreign: Callable[[str], bool]
+    ) -> None: ...
 
     def call(self, actor: Actor, endpoint: str, message: object) -> None: ...
 
@@ -94,8 +98,11 @@ class Actor:
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
         """Takes messages from nodes that have another data directory than before.
 
-        They must not be obeyed. This method exists so that such a node can be told that it is refused.
+        They are not checked for their order, and must not count as the words of the node that was known.
         """
+
+    def receive_foreign(self, batch: list[tuple[Sender, object]]) -> None:
+        """Takes the labelled messages of other clusters, for whichever actor. They must not be obeyed."""
 
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         """Takes what other nodes sent with `call`. They may be of any cluster, or be this node itself.
@@ -165,6 +172,14 @@ class Actor:
     def mute(self, nodes: Iterable[str]) -> None:
         """From now on, drop all messages of this node for these nodes, and for no others."""
         self._context.mute(nodes)
+
+    def label_frames(self, label_for: Callable[[str], str], is_foreign: Callable[[str], bool]) -> None:
+        """From now on, all frames of this node have a short text, which depends on the receiving node.
+
+        Frames whose label `is_foreign` go to this actor's `receive_foreign`. Both functions' results are
+        remembered, so call this again when they change.
+        """
+        self._context.label_frames(self, label_for, is_foreign)
 
     def call(self, endpoint: str, message: object) -> None:
         """Send at once to this actor's namesake at a peer endpoint, whichever node is there.

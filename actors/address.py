@@ -23,6 +23,8 @@ class Sender(Address):
 
     # From the frame itself: by the time that an actor reads its mail, another id may be let in for that name.
     storage_id = 0
+    cluster_id = 0
+    label = ""  # see Actor.label_frames()
 
 
 @lru_cache(maxsize=1024)

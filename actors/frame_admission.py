@@ -1,7 +1,7 @@
 """Decides by their headers which frames from other nodes are let in, and writes outgoing headers.
 
 Knows headers and counters, nothing of sockets or payloads. A frame is refused and counted in these cases:
-- it has another version or cluster id, or is for another node;
+- it has another version or cluster id, has a foreign label, or is for another node;
 - its sender is not a peer, unless strangers are welcome;
 - its sender has another data directory than before, or the frame is from an earlier run of the sender;
 - a frame with its sequence, or a later one, was let in already.
@@ -10,7 +10,7 @@ An admitted frame may still be old, or follow a gap: the receiver must be able t
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import count
 
 from actors.address import ANYBODY, Address, Sender
@@ -88,6 +88,7 @@ class FrameFilter:
     __slots__ = (
         "_cluster_id",
         "_counters",
+        "_is_foreign_label",
         "_known",
         "_node",
         "_sources",
@@ -108,8 +109,9 @@ class FrameFilter:
         # Headers that passed every check but that of the sequence, all of present runs. The key is the
         # prefix and the first byte of the sequence, which tells the connection.
         self._known: dict[bytes, tuple[_Connection, Header]] = {}
-        # The last header that `admit` refused only because of its storage id, or that is of a call. The owner
-        # clears it.
+        self._is_foreign_label: Callable[[str], bool] = lambda label: False
+        # The last header that `admit` refused only for its storage id, or that is foreign or of a call.
+        # The owner clears it.
         self.turned_away: Header | None = None
 
     def allow(self, node: str, storage_id: int = 0) -> None:
@@ -126,6 +128,14 @@ class FrameFilter:
         self._sources.pop(node, None)
         self._strangers.pop(node, None)
         self._known.clear()
+
+    def judge_labels(self, is_foreign: Callable[[str], bool]) -> None:
+        self._is_foreign_label = is_foreign
+        self._known.clear()
+
+    def is_foreign(self, header: Header) -> bool:
+        """Is the frame from another cluster?"""
+        return self._cluster_id not in (None, header.cluster_id) or self._is_foreign_label(header.label)
 
     def storage_of(self, node: str) -> int:
         """Returns the storage id of a peer, 0 if it is not known."""
@@ -171,8 +181,10 @@ class FrameFilter:
             return None
         if header.destination.node == ANYBODY:
             self.turned_away = header
-        elif self._cluster_id is not None and header.cluster_id != self._cluster_id:
+        elif self.is_foreign(header):
             report("peer_wrong_cluster", f"theirs={header.cluster_id} ours={self._cluster_id}")
+            if header.label and header.destination.node == self._node:
+                self.turned_away = header
         elif header.destination.node != self._node:
             report("peer_wrong_destination", f"destination={header.destination.node!r}")
         else:
@@ -185,9 +197,7 @@ class FrameFilter:
         """Remembers the header, so that the next one like it needs no check but that of its sequence."""
         if len(self._known) >= MAX_KNOWN_PREFIXES:
             self._known.clear()
-        source = Sender(*header.source)
-        source.storage_id = header.storage_id
-        header = header._replace(source=source)
+        header = header._replace(source=sender_of(header))
         is_express = encoded[-SEQUENCE_BYTES] >= FIRST_EXPRESS_BYTE
         known = self._known[encoded[:_VARYING]] = (run.express if is_express else run.ordinary), header
         return known
@@ -237,16 +247,23 @@ class FrameFilter:
         return run
 
 
+def sender_of(header: Header) -> Sender:
+    sender = Sender(*header.source)
+    sender.storage_id, sender.cluster_id, sender.label = header.storage_id, header.cluster_id, header.label
+    return sender
+
+
 class Prefixes:
     """Writes outgoing headers: caches the constant part for each pair of actors, and adds the sequence."""
 
-    __slots__ = ("_cluster_id", "_incarnation", "_node", "_sequences", "_storage_id", "_ways")
+    __slots__ = ("_cluster_id", "_incarnation", "_label_for", "_node", "_sequences", "_storage_id", "_ways")
 
     def __init__(self, node: str, cluster_id: int, incarnation: int, storage_id: int = 0) -> None:
         self._node = node
         self._storage_id = storage_id
         self._cluster_id = cluster_id
         self._incarnation = incarnation
+        self._label_for: Callable[[str], str] = lambda node: ""
         # The headers to come, by (own actor, destination, is it express). Headers for the same connection
         # take their sequences from the same count.
         self._ways: dict[tuple[str, Address, bool], Iterator[bytes]] = {}
@@ -259,10 +276,15 @@ class Prefixes:
         except KeyError:
             return next(self._find_way(actor, destination, is_express))
 
+    def label(self, label_for: Callable[[str], str]) -> None:
+        self._label_for = label_for
+        self._ways.clear()
+
     def _find_way(self, actor: str, destination: Address, is_express: bool) -> Iterator[bytes]:
         source = Address(self._node, actor)
+        label = self._label_for(destination.node)
         prefix = encode_prefix(
-            Header(self._cluster_id, self._incarnation, source, destination, self._storage_id)
+            Header(self._cluster_id, self._incarnation, source, destination, self._storage_id, label)
         )
         counted = map(encode_sequence, count(FIRST_EXPRESS_SEQUENCE if is_express else 0))
         sequences = self._sequences.setdefault((destination.node, is_express), counted)

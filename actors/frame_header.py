@@ -5,6 +5,9 @@ source node, source actor, destination node and destination actor (a length byte
 sequence (8 bytes). Everything before the sequence is the same for all frames of one pair of actors, so both
 ends remember it as one string. Express frames have their own connection and count, and the highest bit of
 their sequence is set.
+
+A zero byte and a label may follow the name of the source actor. Releases before 0.6 take both for that name,
+which they do not use.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ class Header(NamedTuple):
     source: Address
     destination: Address
     storage_id: int = 0  # random for each data directory; 0: the sender has none
+    label: str = ""
 
 
 class WrongVersion(MalformedFrame):
@@ -45,7 +49,8 @@ class WrongVersion(MalformedFrame):
 def encode_prefix(header: Header) -> bytes:
     """Encodes the header without its sequence."""
     parts = [_FIXED.pack(MAGIC, HEADER_VERSION, header.cluster_id, header.incarnation, header.storage_id)]
-    for name in (*header.source, *header.destination):
+    actor = f"{header.source.actor}\0{header.label}" if header.label else header.source.actor
+    for name in (header.source.node, actor, *header.destination):
         encoded = name.encode()
         assert 0 < len(encoded) <= LONGEST_NAME_BYTES, f"a name of {len(encoded)} bytes does not fit a header"
         parts.append(bytes([len(encoded)]) + encoded)
@@ -76,5 +81,8 @@ def decode_prefix(prefix: bytes) -> Header:
         offset = end
     if offset != len(prefix):
         raise MalformedFrame("a header is too long")
-    source, destination = Address(names[0], names[1]), Address(names[2], names[3])
-    return Header(cluster_id, incarnation, source, destination, storage_id)
+    actor, mark, label = names[1].partition("\0")
+    if mark and not label:
+        raise MalformedFrame("a header has an empty label")
+    source, destination = Address(names[0], actor), Address(names[2], names[3])
+    return Header(cluster_id, incarnation, source, destination, storage_id, label)

@@ -25,7 +25,7 @@ from actors.clock import Clock
 from actors.codec import MAX_MESSAGES_IN_FRAME, Codec
 from actors.drop_counters import Counters
 from actors.errors import MalformedFrame
-from actors.frame_admission import FrameFilter, Prefixes
+from actors.frame_admission import FrameFilter, Prefixes, sender_of
 from actors.histogram import Histogram
 from actors.transport import PEER_PORT, Transport
 
@@ -127,6 +127,7 @@ class System:
         self._unreached: set[str] = set()  # the peers without a connection, as far as actors were told
         self._called: set[str] = set()  # endpoints with a connection for calls
         self._muted: frozenset[str] = frozenset()
+        self._labeller: _Cell | None = None
         self._owner: int | None = None  # the thread that runs the loop
         self._stopping = False
         self._grace_seconds = 0.0
@@ -197,6 +198,15 @@ class System:
     def mute(self, nodes: Iterable[str]) -> None:
         """Drop messages for these nodes, and for no others, without counting them as lost."""
         self._muted = frozenset(nodes)
+
+    def label_frames(
+        self, actor: Actor, label_for: Callable[[str], str], is_foreign: Callable[[str], bool]
+    ) -> None:
+        """See Actor.label_frames()."""
+        self.flush(actor)
+        self._labeller = self._by_name[actor.name]
+        self._prefixes.label(label_for)
+        self._filter.judge_labels(is_foreign)
 
     def call(self, actor: Actor, endpoint: str, message: object) -> None:
         """Send to the actor of the same name on whichever node listens at `endpoint`, of whichever cluster.
@@ -460,18 +470,20 @@ class System:
             cell.is_stirred = True
 
     def _pass_on_refused(self, frame: bytes) -> None:
-        """Give a call to `receive_calls`, and a frame with another storage id to `receive_refused`."""
+        """Give a frame that was not let in to `receive_calls`, `receive_foreign` or `receive_refused`."""
         header, self._filter.turned_away = self._filter.turned_away, None
         assert header is not None
         cell = self._by_name.get(header.destination.actor)
         method = "receive_calls" if header.destination.node == ANYBODY else "receive_refused"
+        if header.destination.node != ANYBODY and self._filter.is_foreign(header):
+            cell, method = self._labeller, "receive_foreign"
         if cell is None or getattr(type(cell.actor), method) is getattr(Actor, method):
             return
         try:
             messages = self._codec.decode_remote(frame)
         except MalformedFrame:
             return
-        getattr(cell.actor, method)([(header.source, message) for message in messages])
+        getattr(cell.actor, method)([(sender_of(header), message) for message in messages])
         self.flush(cell.actor)
 
     def _receive_posted(self) -> None:

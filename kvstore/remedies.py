@@ -53,6 +53,23 @@ REMEDIES: Final = {
         # The longest election timeout is 1.3 s, and few elections take three of them.
         alarm_after_seconds=10.0,
     ),
+    "contradicted": Remedy(
+        "bad",
+        "{subject} has writes that the cluster has lost",
+        "Another node probably runs on an old copy of its disk. Stop {subject}, and save its data with "
+        "`assent snapshot salvage`. To go on from that data, stop all nodes and see `assent cluster recover "
+        "--help`. To go on without it, start {subject} on an empty data directory, and then:",
+        "assent member replace {subject}",
+        alarm_after_seconds=0.0,
+    ),
+    "displaced": Remedy(
+        "bad",
+        "{subject} has founded a second cluster",
+        "It serves no more. Check that the right disk is mounted. If that is lost, run this at the other "
+        "members, and {subject} moves what it was sent meanwhile to the folder `aside`:",
+        "assent member replace {subject}",
+        alarm_after_seconds=0.0,
+    ),
     "divergence": Remedy(
         "bad",
         "{subject} has another state than the others",
@@ -117,7 +134,8 @@ REMEDIES: Final = {
         "warning",
         "{subject} has data of another cluster",
         "Find out which of the two clusters is the right one. Stop the nodes of the other one, move their "
-        "data directories away, and start them again. They then join by themselves.",
+        "data directories away, and start them again. With --seeds they then join by themselves, and "
+        "otherwise by `assent member replace`.",
         # A name server may still have an address that another cluster has taken over.
         alarm_after_seconds=30.0,
     ),
@@ -183,7 +201,8 @@ REMEDIES: Final = {
         "warning",
         "The founders of {subject} are no majority of the voters",
         "Name more than half of the voters in --founders, or in --seeds if you give no --founders. Give all "
-        "nodes the same list, and restart them one by one.",
+        "nodes the same list, and restart them one by one. If {subject} has --cluster, restart it with "
+        "--join and the client endpoints of the other members instead.",
         alarm_after_seconds=0.0,
     ),
     "founder_missing": Remedy(

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from raft.core.ready import Forgotten
+from raft.core.ready import Dispute, Forgotten
+from raft.fence_mark import FenceMark
 
 
 class Reason(StrEnum):
@@ -314,12 +315,23 @@ class NodeFenced:
     reason: str
     has_forgotten: bool = False
 
+    @property
+    def mark(self) -> FenceMark:
+        return FenceMark(self.index, self.own, self.theirs, self.reason, self.has_forgotten)
+
 
 @dataclass(slots=True)
 class LogForgotten:
     """replication to applier, which owns the fence: this node has lost entries that it had acknowledged."""
 
     forgotten: Forgotten
+
+
+@dataclass(slots=True)
+class LogDisputed:
+    """replication to applier, which owns the fence: this node and a leader cannot both be right."""
+
+    dispute: Dispute
 
 
 @dataclass(slots=True)
@@ -393,6 +405,7 @@ LOCAL_MESSAGES: tuple[type, ...] = (
     TransferOverdue,
     NodeFenced,
     LogForgotten,
+    LogDisputed,
     SpaceChanged,
     StateSize,
     StatesDiffer,

@@ -20,7 +20,9 @@ class FenceMark(NamedTuple):
     """Why a node is fenced.
 
     If its state differs from a majority: the log index, its own fingerprint and theirs. If it has forgotten
-    entries: the last index that it had acknowledged, and 0 for both fingerprints.
+    entries: the last index that it had acknowledged, and 0 for both fingerprints. If a leader contradicts it:
+    the index and the term of its committed entry, and the leader's term. If it is displaced: 0, its storage
+    id, and the one that the other cluster knows.
     """
 
     index: Index  # type: ignore[assignment]  # hides tuple.index
@@ -29,6 +31,16 @@ class FenceMark(NamedTuple):
     reason: str
     # Its disk may lack acknowledged entries or votes. So it must not vote, nor count for a quorum.
     has_forgotten: bool = False
+
+    @property
+    def is_disputed(self) -> bool:
+        """Its data may be the only copy of acknowledged writes, so only a person may give it up."""
+        return self.has_forgotten and self.own != 0
+
+    @property
+    def is_displaced(self) -> bool:
+        """It has founded a cluster alone, and is a member of another one."""
+        return self.is_disputed and self.index == 0
 
     def fields(self) -> dict[str, object]:
         """Return the fields for display and status reports, with fingerprints as hexadecimal digits."""
@@ -45,6 +57,8 @@ class FenceMark(NamedTuple):
         There is only one mark, so a node that has forgotten entries may have had a wrong state before.
         """
         where = f" at index {self.index}" if self.index else ""
+        if self.is_disputed:
+            return f"this node had fenced itself{where}: {self.reason}"
         log = "its log may lack what was acknowledged, and " if self.has_forgotten else ""
         what = f"{log}its state may be wrong, its snapshots too"
         return f"this node had fenced itself{where}: {self.reason}; {what}"
@@ -93,6 +107,7 @@ def withdraw_behind(fence: Fence, core: Core) -> None:
     """Make the core of a node that has forgotten entries withdraw. Call this before it gets any message."""
     if fence.mark is not None and fence.mark.has_forgotten:
         core.withdraw()
+        core.founding.is_displaced = fence.mark.is_displaced
 
 
 def mark_of(forgotten: Forgotten) -> FenceMark:

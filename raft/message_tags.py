@@ -24,6 +24,7 @@ from raft.core.messages import (
     AppendEntries,
     AppendRejected,
     AppendResponse,
+    BeyondLog,
     FollowerAttended,
     Heartbeat,
     HeartbeatResponse,
@@ -65,6 +66,7 @@ _PEER_TAGS: dict[int, type] = {
     19: MemberHealth,
     20: InstallSnapshot,
     21: FollowerAttended,
+    22: BeyondLog,
 }
 _APPEND_ENTRIES_TAG = 5
 _EXPRESS = frozenset(

@@ -28,7 +28,7 @@ from raft.core import Core
 from raft.core.entries import NodeId
 from raft.core.errors import NotLeader, OutcomeUnknown, TooLarge
 from raft.core.membership import Configuration
-from raft.core.ready import Role, RoleChange
+from raft.core.ready import Right, Role, RoleChange
 from raft.disk.data_directory import DataDirectory
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, FenceMark, MemoryFence, restored_unless_fenced, withdraw_behind
@@ -37,6 +37,7 @@ from raft.proposer.commands_in_flight import Abandonment, Command, Errand, Query
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES, Hooks, ReplicaSettings
+from raft.replication.meetings import Home
 from raft.replication.replication_actor import ReplicationActor
 from raft.state_machine import BaseStateMachine, Housekeeper, StateMachine, overridden
 from raft.storage import Storage
@@ -66,7 +67,7 @@ class Replica(OperatorApi):
         *,
         members: Mapping[NodeId, str],
         joins: bool = False,
-        storage: Storage | Path | str,
+        storage: Storage | DataDirectory | Path | str,
         transport: Transport | None = None,
         settings: ReplicaSettings | None = None,
         hooks: Hooks | None = None,
@@ -98,13 +99,14 @@ class Replica(OperatorApi):
         self._thread: threading.Thread | None = None
         self._directory: DataDirectory | None = None
         if isinstance(storage, Path | str):
-            self._directory = DataDirectory(
+            storage = DataDirectory(
                 Path(storage),
                 f"{self.settings.cluster_id:016x}",
                 node_id,
                 storage_id=f"{Random().getrandbits(63) or 1:016x}",  # kept, if there is one already
             )
-            storage = self._directory.open_log(drops_bodies=True)
+        if isinstance(storage, DataDirectory):
+            self._directory, storage = storage, storage.open_log(drops_bodies=True)
         self._storage: Storage = storage
         transport = transport or ZeroMqTransport()
         try:
@@ -118,7 +120,8 @@ class Replica(OperatorApi):
     def _build(
         self, machine: StateMachine, members: Mapping[NodeId, str], transport: Transport, rng: Random
     ) -> System:
-        settings = self.settings
+        settings, directory = self.settings, self._directory
+        storage_id = int(directory.founding.storage_id or "0", 16) if directory else 0
         codec = Codec()
         register_messages(codec)
         system = System(
@@ -128,12 +131,13 @@ class Replica(OperatorApi):
             codec,
             cluster_id=settings.cluster_id,
             incarnation=rng.getrandbits(63),
-            storage_id=int(self._directory.founding.storage_id or "0", 16) if self._directory else 0,
+            storage_id=storage_id,
             welcomes_strangers=True,  # its log may not have new members yet (dissertation 4.1)
         )
         config = replace(settings.raft, incarnation=rng.getrandbits(31))
         recovered = self._storage.load()
-        core = Core(self.node_id, self._configuration, recovered, config)
+        right = directory.right if directory else Right.BY_NAME
+        core = Core(self.node_id, self._configuration, recovered, config, storage_id=storage_id, right=right)
         system.add(
             ProposerActor(
                 on_end=self._close_one,
@@ -142,9 +146,10 @@ class Replica(OperatorApi):
                 on_fenced=self._note_fence,
             )
         )
-        fence: Fence = self._directory.fence() if self._directory is not None else MemoryFence()
+        fence: Fence = directory.fence() if directory else MemoryFence()
         withdraw_behind(fence, core)
-        system.add(ReplicationActor(core, self._storage))
+        home = Home(settings.election_timeout_seconds, directory.keep_right) if directory else None
+        system.add(ReplicationActor(core, self._storage, home=home))
         has_chores = overridden(machine, BaseStateMachine.due_commands) is not None
         housekeeper = machine if has_chores and isinstance(machine, Housekeeper) else None
         applied_index = restored_unless_fenced(fence, machine, self._storage, recovered)

@@ -24,6 +24,7 @@ from kvstore.protocol.snapshot_requests import SLICE_BYTES
 from kvstore.protocol_codes import ETCD
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
+from raft.core.membership import PENDING
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.snapshot_files import SnapshotHeader
 
@@ -110,7 +111,7 @@ def write_node(
     }
     # From the new content and the notes, so that members that would raise differently do not mix.
     cluster_id = derive_restored_id(header, addresses, token)
-    configuration = Configuration(members, addresses=addresses).encode()
+    configuration = Configuration(members, addresses=addresses).founded(PENDING).encode()
     meta = header.meta._replace(configuration=configuration)
     storage_id = f"{secrets.randbits(63) or 1:016x}"
     restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)

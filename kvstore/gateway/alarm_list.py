@@ -52,6 +52,8 @@ class View(NamedTuple):
     clock_offsets_ms: Mapping[str, int] = {}  # how far the clocks of other members are ahead of this one
     waiting: Mapping[str, str] = {}  # nodes that get no place without an operator, and why
     strangers: Mapping[str, int] = {}  # nodes among the seeds that have data of another cluster, with its id
+    is_disputed: bool = False  # these two are those of its fence mark
+    is_displaced: bool = False
 
 
 def member_causes(view: View) -> Iterator[AlarmCause]:
@@ -73,7 +75,7 @@ def member_causes(view: View) -> Iterator[AlarmCause]:
             "quorum_at_risk", "", f"the cluster stops if one more voter fails: {', '.join(lone)}"
         )
     if view.fenced:
-        yield AlarmCause("fenced", node, f"{node} serves nothing any more: {view.fenced}")
+        yield _fence_cause(view)
     if view.refused_by:
         other, reason = min(view.refused_by.items())
         yield AlarmCause("refused", node, f"{other} ignores {node}: {reason}")
@@ -84,6 +86,15 @@ def member_causes(view: View) -> Iterator[AlarmCause]:
         yield AlarmCause("insecure", node, f"everyone who reaches {node} can read and change all data")
     for each in wrong_clocks({**view.clock_offsets_ms, node: 0}):
         yield AlarmCause("clock_wrong", each, f"the clock of {each} differs from the others by more than 5 s")
+
+
+def _fence_cause(view: View) -> AlarmCause:
+    text = f"{view.node} serves nothing any more: {view.fenced}"
+    if view.is_displaced:
+        return AlarmCause("displaced", view.node, text)
+    if view.is_disputed:
+        return AlarmCause("contradicted", view.node, text)
+    return AlarmCause("fenced", view.node, text)
 
 
 def _left_to_spares(view: View) -> set[str]:

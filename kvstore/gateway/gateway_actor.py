@@ -37,7 +37,6 @@ from kvstore.gateway.overview import Overview, Sources
 from kvstore.gateway.peers import Announce, Peers
 from kvstore.gateway.pending_requests import (
     HANDOVER_TICKET,
-    STORAGE_IDS_TICKET,
     PendingFrame,
     PendingFrames,
 )
@@ -676,7 +675,7 @@ class GatewayActor(Actor):
 
     def _on_node_fenced(self, message: NodeFenced) -> None:
         self._fence = message
-        log.error("event=out_of_service reason=%r remedy=%r", message.reason, remedy_for(self.node))
+        log.error("event=out_of_service reason=%r remedy=%r", message.reason, remedy_for(self.node, message))
         self._space_alarm.fall_silent()
         self._start_or_end_service()
 
@@ -700,7 +699,7 @@ class GatewayActor(Actor):
     def _on_change_refused(self, message: ChangeRefused) -> None:
         if message.ticket == HANDOVER_TICKET:
             self._is_handing_over = False
-        elif message.ticket != STORAGE_IDS_TICKET:
+        else:
             self.membership.on_refused(message, self.now())
             self._schedule(self.now())
 

@@ -51,6 +51,7 @@ class GossipSettings(NamedTuple):
     # A node that waits to be added announces itself to these members, at their peer endpoints.
     hosts: Mapping[str, str] = MappingProxyType({})
     seeding: Seeding | None = None
+    listed: tuple[str, ...] = ()  # the names in --cluster
 
 
 class Standing(NamedTuple):
@@ -82,7 +83,6 @@ class Gossip:
         self._host = host
         self._node = host.node
         self._settings = settings
-        self._storage_id = storage_id
         self._peers = peers
         self._membership = membership
         self._space_alarm = space_alarm
@@ -119,14 +119,9 @@ class Gossip:
         self._judge_memory(repeats=True)
         self._call_seeds(now)
         self._look_for_alarms(now)
-        if self._standing().is_leader:
-            self._membership.note_storages(self._known_storage)
         self.version.tend(frozenset(self._peers.audience()))
         self._compare_clocks(sorted(self.other_members()))
         self._raise_version()
-
-    def _known_storage(self, node: str) -> int:
-        return self._storage_id if node == self._node else self._host.storage_of(node)
 
     def _on_space_changed(self, message: SpaceChanged) -> None:
         self._space_alarm.note(self._node, SpaceNotice(message.is_low, message.free_bytes), self._host.now())
@@ -185,6 +180,8 @@ class Gossip:
             differing=self._differing,
             refused_by=self._peers.refused_by,
             fenced="" if fence is None else fence.reason,
+            is_disputed=fence is not None and fence.mark.is_disputed,
+            is_displaced=fence is not None and fence.mark.is_displaced,
             is_open=self._settings.is_open,
             has_keys=self._settings.has_keys,
             clock_offsets_ms=self._clock_offsets_ms(),
@@ -229,7 +226,7 @@ class Gossip:
                 self._own_ways.append(message.called)
 
     def _call_seeds(self, now: float) -> None:
-        configuration = self._membership.configuration
+        configuration, fence = self._membership.configuration, self._standing().fence
         if not self._membership.is_known:
             return  # it has just started, and would pass for empty
         facts = Facts(
@@ -237,7 +234,8 @@ class Gossip:
             self._committed.index,
             self._committed.configuration,
             self._standing().leader_id,
-            is_fenced=self._standing().fence is not None,
+            is_fenced=fence is not None,
+            is_disputed=fence is not None and fence.mark.is_disputed,
             is_complete=not self._peers.silent(now),
             knows_notes=self.version.applied >= NOTES_VERSION or bool(self._membership.wanted_voters),
             differing=self._differing,
@@ -254,6 +252,8 @@ class Gossip:
             self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
 
     def _founders(self, now: float) -> Founders:
+        if self._seeding is None and self._settings.listed == (self._node,):
+            return Founders(self._settings.listed, setting="--cluster")
         if self._seeding is None or self._seeding.no_founding:
             return Founders()
         if self._seeding.founders or not self.member.neighbours.is_list:

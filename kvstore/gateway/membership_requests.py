@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from kvstore.gateway.pending_requests import STORAGE_IDS_TICKET
 from kvstore.protocol.admin import (
     ALREADY_INITIALISED,
     AddMember,
@@ -36,7 +35,6 @@ from kvstore.protocol.admin import (
     encode_change_unfinished,
     encode_membership,
     is_spare,
-    join_address,
     mark_spare,
     split_address,
     split_storage,
@@ -506,17 +504,3 @@ class MembershipRequests:
         """True if the configuration has the storage id of each member's data directory."""
         now = self.configuration
         return all(split_address(now.addresses.get(node, ""))[1] for node in now.members)
-
-    def note_storages(self, storage_of: Callable[[str], int]) -> None:
-        """Adds missing storage ids to the configuration. With them, every member refuses a node that comes
-        back with another data directory, even if it never met that node before."""
-        now = self.configuration
-        if self._open_requests or not self.is_committed or now.is_joint or now.retiring:
-            return
-        news = {}
-        for node, address in now.addresses.items():
-            place, storage_id = split_storage(address)
-            if storage_id == 0 and (found := storage_of(node)):
-                news[node] = join_address(place, found)
-        if news:
-            self._send(ChangeConfiguration(STORAGE_IDS_TICKET, Verb.MOVE, sorted(news), news, False))

@@ -20,7 +20,7 @@ from kvstore.protocol.admin import join_address, split_address
 from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.protocol.member_notes import retired_among
 from raft import Configuration
-from raft.core.membership import CorruptConfiguration
+from raft.core.membership import PENDING, CorruptConfiguration
 from raft.core.messages import Removed
 
 log = logging.getLogger("assent.peers")
@@ -82,6 +82,7 @@ class Peers:
         self._retired: frozenset[str] = frozenset()
         self._is_mute = False
         self._index = 0  # of the configuration in force
+        self._founding: str | None = None  # its mark; None: the log has no founding yet
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
         self._addresses: Mapping[str, str] = {}  # of the configuration in force
@@ -93,6 +94,9 @@ class Peers:
     def follow(self, configuration: Configuration, index: int, now: float) -> None:
         """Connects to the members of a new configuration."""
         self._index = index
+        self._founding = configuration.founding if index and configuration.founding != PENDING else None
+        if not self._is_own(self._news[1]):
+            self._news = 0, Configuration()
         self._frequent_until = now + FREQUENT_FOR_SECONDS
         self.refused_by.clear()  # the change may have let this node in; otherwise it is refused again
         self._retired = retired_among(configuration.addresses)
@@ -136,8 +140,12 @@ class Peers:
         """
         if (not self._members or node in self._members) and news.index > max(self._index, self._news[0]):
             with suppress(CorruptConfiguration):
-                self._news = news.index, Configuration.decode(news.configuration)
-                self._connect_members({})
+                if self._is_own(told := Configuration.decode(news.configuration)):
+                    self._news = news.index, told
+                    self._connect_members({})
+
+    def _is_own(self, configuration: Configuration) -> bool:
+        return self._founding in (None, configuration.founding)
 
     def find(self, endpoints: Mapping[str, str]) -> None:
         """Connects to members where they have answered a call, which needs no leader."""

@@ -17,7 +17,6 @@ MAX_REQUESTS: Final = 65_536
 MAX_BYTES: Final = 64 << 20
 
 # The gateway's own requests to replication, for which no client waits. The tickets of clients begin at 1.
-STORAGE_IDS_TICKET: Final = 0  # a leader writes the members' storage ids into the configuration
 HANDOVER_TICKET: Final = -1  # a leader that was told to stop transfers its leadership
 # Writes that still wait this long before their deadline are refused, so that their client learns in time that
 # they were not applied.

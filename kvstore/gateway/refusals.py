@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from kvstore import protocol
 from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import LIMIT_TEXT
+from kvstore.remedies import REMEDIES
 from raft.actor_messages import NodeFenced, Reason
 
 
@@ -66,6 +67,8 @@ def out_of_service(node: str, role: str, fence: NodeFenced | None) -> Cause | No
         return Cause(protocol.NOT_MEMBER, f"{node} was removed from the cluster: go to another node")
     if role == "waiting":
         return Cause(protocol.NOT_MEMBER, f"{node} waits to be added to a cluster")
+    if fence is not None and fence.mark.is_disputed:
+        return Cause(protocol.FENCED, f"{node} is fenced, for {fence.reason}: go to another node")
     if fence is not None:
         what = "has forgotten what it acknowledged up to" if fence.has_forgotten else "has a wrong state at"
         text = f"{node} is fenced, for it {what} index {fence.index}: go to another node"
@@ -73,8 +76,11 @@ def out_of_service(node: str, role: str, fence: NodeFenced | None) -> Cause | No
     return None
 
 
-def remedy_for(node: str) -> str:
+def remedy_for(node: str, fence: NodeFenced) -> str:
     """Returns the operator's remedy for a fenced node."""
+    if fence.mark.is_disputed:
+        remedy = REMEDIES["displaced" if fence.mark.is_displaced else "contradicted"]
+        return f"{remedy.advice} `{remedy.command}`".format(subject=node)
     return (
         f"stop {node}, move its data directory away, start it again, and run `assent member replace {node}`; "
         f"or have a new node take its place: `assent member replace {node} NEW ENDPOINT`"

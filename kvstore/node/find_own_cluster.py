@@ -12,26 +12,32 @@ import re
 import secrets
 import time
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
+from random import SystemRandom
 
 from actors import ZeroMqTransport
 from kvstore.errors import AssentError
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.node_without_cluster import wait_to_be_added
+from kvstore.node.seeded_directory import SeededDirectory
 from kvstore.node.setting_checks import MAX_ELECTION_MS
 from kvstore.node.settings import NodeSettings
 from kvstore.node.systemd import ServiceManager
 from kvstore.protocol.admin import endpoints_of, split_address
 from kvstore.seeds.member import Seeding
 from raft import Configuration
-from raft.disk.data_directory import IDENTITY_NAME, DataDirectory, Founding, read_founding
-from raft.disk.file_system import failure_of
+from raft.core.ready import Right
+from raft.disk.data_directory import (
+    IDENTITY_NAME,
+    PENDING_IDENTITY_NAME,
+    DataDirectory,
+    Founding,
+    read_founding,
+)
+from raft.disk.file_system import Files, OsFiles, failure_of
 from raft.storage import DamagedIdentity
-
-if TYPE_CHECKING:
-    pass
 
 log = logging.getLogger("assent.founding")
 
@@ -59,6 +65,10 @@ class Origin:
     # Members of the cluster that this node waits to be added to, with their peer endpoints.
     hosts: Mapping[str, str] = field(default_factory=dict)
     seeding: Seeding | None = None  # None: the node has no seeds
+    right: Right = Right.BY_NAME
+    keep_right: Callable[[Right], None] = lambda right: None
+    # Stops a displaced node, which then begins again without data in the cluster with this id.
+    rejoin: Callable[[int], None] = lambda cluster_id: None
 
 
 def open_directory(
@@ -73,6 +83,9 @@ def open_directory(
     If it asked a cluster for its id, `hosts` gets the members, with their peer endpoints. Returns None if the
     node is told to stop first.
     """
+    if os.path.exists(settings.data_dir / PENDING_IDENTITY_NAME):
+        with closing(SeededDirectory(settings.data_dir, settings.name, OsFiles(), SystemRandom())) as home:
+            home.prepare()  # finishes a move of old data that was interrupted
     try:
         found = read_founding(settings.data_dir)
     except OSError as error:
@@ -108,10 +121,26 @@ def open_directory(
     return directory
 
 
-def origin_of(founding: Founding, settings: NodeSettings) -> Origin:
+def rejoin(settings: NodeSettings, cluster_id: int, files: Files) -> None:
+    """Moves the data of a displaced node aside. Its directory must be closed."""
+    with closing(SeededDirectory(settings.data_dir, settings.name, files, SystemRandom())) as home:
+        home.prepare()
+        home.open().close()
+        home.rejoin(cluster_id)
+
+
+def origin_of(directory: DataDirectory, settings: NodeSettings) -> Origin:
+    founding = directory.founding
     members = settings.cluster if founding.members is None else dict(founding.members)
     storage_id = int(founding.storage_id or "0", 16)
-    return Origin(int(founding.cluster_id, 16), storage_id, members)
+    return Origin(
+        int(founding.cluster_id, 16),
+        storage_id,
+        members,
+        directory.forget_members,
+        right=directory.right,
+        keep_right=directory.keep_right,
+    )
 
 
 def check_ids(settings: NodeSettings, found: Founding) -> None:

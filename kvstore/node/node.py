@@ -53,7 +53,7 @@ from kvstore.node.certificate_watch import CertificateWatch, check_certificates,
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.ephemeral_port_warning import warn_of_outgoing_ports
-from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of
+from kvstore.node.find_own_cluster import Origin, compare_endpoint, open_directory, origin_of, rejoin
 from kvstore.node.key_file_watch import join_guard
 from kvstore.node.node_without_cluster import MEMBER_NEWS_TAG
 from kvstore.node.raise_after_restore import RaiseAfterRestore, noted_bump
@@ -93,11 +93,12 @@ from raft.applier.applier_actor import WATCH_PORT
 from raft.core.entries import Recovered
 from raft.core.raft_config import MEBIBYTE
 from raft.disk.data_directory import LOG_NAME, DataDirectory
-from raft.disk.file_system import KEPT_DESCRIPTORS
+from raft.disk.file_system import KEPT_DESCRIPTORS, OsFiles
 from raft.disk.snapshot_files import snapshot_name
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, MemoryFence, restored_unless_fenced, withdraw_behind
 from raft.message_tags import FIRST_FREE_TAG, register_messages
+from raft.replication.meetings import Home
 from raft.storage import Storage
 
 log = logging.getLogger("assent.node")
@@ -135,15 +136,11 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     with ExitStack() as stack:
         stack.enter_context(http_process(settings, guard))  # which tells that a node is alive while it starts
         process = _Process(limits, guard, stopping, manager, make_transport)
-        hosts: dict[str, str] = {}
         goes_on = await_own_names(settings, lambda: stopping.is_asked)
         if goes_on and settings.seeds:
             run_seeded(settings, process.run_phase, lambda: stopping.is_asked)
-        elif goes_on and (
-            directory := open_directory(settings, lambda: stopping.is_asked, guard, manager, hosts)
-        ):
-            stack.enter_context(closing(directory))
-            process.serve(settings, directory, hosts)
+        elif goes_on:
+            process.run_unseeded(settings)
     log.info("stopped")
 
 
@@ -155,6 +152,19 @@ class _Process(NamedTuple):
     stopping: _Stopping
     manager: ServiceManager
     make_transport: MakeTransport
+
+    def run_unseeded(self, settings: NodeSettings) -> None:
+        hosts: dict[str, str] = {}
+        while directory := open_directory(
+            settings, lambda: self.stopping.is_asked, self.guard, self.manager, hosts
+        ):
+            with closing(directory):
+                cluster_id = self.serve(settings, directory, hosts)
+            if cluster_id is None:
+                return
+            rejoin(settings, cluster_id, OsFiles())
+            if self.guard is not None:
+                self.guard.forget_users()
 
     def run_phase(self, settings: NodeSettings, loop: RunLoop, directory: DataDirectory | None) -> None:
         if self.guard is not None:
@@ -177,16 +187,22 @@ class _Process(NamedTuple):
         directory: DataDirectory,
         hosts: dict[str, str],
         loop: RunLoop | None = None,
-    ) -> None:
-        """Reads the node's data, opens its ports and serves until it is told to stop."""
+    ) -> int | None:
+        """Serves until it is told to stop. Returns the cluster that a displaced node is to rejoin."""
+        rejoins: list[int] = []
+
+        def stop_to_rejoin(cluster_id: int) -> None:
+            rejoins.append(cluster_id)
+            system.stop()
+
         stop_collecting()
         keep_freed_memory()
         gauge = MemoryGauge(settings.memory_mib * MEBIBYTE, spared_bytes=PROXY_BYTES if settings.etcd else 0)
         settings = replace(settings, most_memory_mib=gauge.read().most_bytes // MEBIBYTE)
         self.manager.tell_recovery(sum(file.stat().st_size for file in (directory.path / LOG_NAME).glob("*")))
         origin = replace(
-            origin_of(directory.founding, settings),
-            forget_members=directory.forget_members,
+            origin_of(directory, settings),
+            rejoin=stop_to_rejoin if loop is None else loop.rejoin,
             hosts=hosts,
             seeding=None if loop is None else loop.seeding(),
         )
@@ -211,6 +227,10 @@ class _Process(NamedTuple):
             undo.pop_all()
         if loop is not None:
             loop.stop = system.stop
+        self._run(settings, system, transport)
+        return rejoins[0] if rejoins else None
+
+    def _run(self, settings: NodeSettings, system: System, transport: Transport) -> None:
         self.stopping.watch_over(system)
         freeze()
         log.info(
@@ -296,6 +316,7 @@ def build_system(
         settings, storage, recovered, rng, fence, transport, guard, clocks, system.incarnation
     )
     sources = _make_sources(applier, transport, gauge)
+    sources.causes.append(replication.causes)
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
     election = _make_election(settings, rng)
@@ -421,6 +442,7 @@ def _make_gateway(
             clocks=clocks,
             hosts=origin.hosts,
             seeding=origin.seeding,
+            listed=tuple(settings.cluster),
         ),
         measure_loop=lambda: {**series_of_loop(system), **tcp_segments()},
         guard=guard,
@@ -460,7 +482,15 @@ def _make_replication(
     config = replace(settings.raft_config, incarnation=rng.getrandbits(31))
     members = origin.members or {}
     founding = Configuration(members, addresses=members)
-    core = Core(settings.name, founding, recovered, config, storage_id=origin.storage_id)
+    core = Core(
+        settings.name,
+        founding,
+        recovered,
+        config,
+        storage_id=origin.storage_id,
+        right=origin.right,
+        ids_in_addresses=True,
+    )
     if config.priority == 0 and origin.members == {} and core.configuration.electorate == {settings.name}:
         # A recovered survivor has its old settings, and without a leader no other voter could be added.
         core.config = replace(config, priority=1)
@@ -474,9 +504,10 @@ def _make_replication(
     return StoreReplication(
         core,
         storage,
-        connect_seconds=settings.election_timeout_ms / 1000,
+        home=Home(
+            settings.election_timeout_ms / 1000, origin.keep_right, origin.forget_members, origin.rejoin
+        ),
         spare_after_timeouts=ceil(settings.spare_after_seconds * 1000 / settings.election_timeout_ms),
-        forget_founders=origin.forget_members,
         clocks=clocks,
         disk_reserve_bytes=settings.disk_reserve_mib * MEBIBYTE,
     )

@@ -48,6 +48,7 @@ class RunLoop:
         self._served = 0  # the cluster whose data the path has led to, until it was displaced
         self._successor = ""  # the cluster that has replaced the one of the present data
         self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
+        self._rejoins: int | None = None  # the cluster that has given a displaced node its place
 
     @property
     def files(self) -> Files:
@@ -126,6 +127,10 @@ class RunLoop:
         self._leaves_for = [join]
         self.stop()
 
+    def rejoin(self, cluster_id: int) -> None:
+        self._rejoins = cluster_id
+        self.stop()
+
     def end(self, error: StorageError | None = None) -> None:
         """To be called when a phase has closed its files. Raises `error` again, unless a rebuild repairs
         it."""
@@ -137,6 +142,7 @@ class RunLoop:
             self._read_anew(change)
 
     def _end(self, error: StorageError | None, leaves_for: list[Join | None]) -> None:
+        rejoins, self._rejoins = self._rejoins, None
         if error is not None:
             is_repaired = _is_damage(error) and not self._settings.no_repair
             self._damaged = self._home.note_damage() if is_repaired else None
@@ -144,6 +150,8 @@ class RunLoop:
                 raise error
             what = str(error).removesuffix(getattr(error, "remedy", "")).strip()
             log.error("event=data_damaged reason=%r remedy='the node asks its leader for a rebuild'", what)
+        elif rejoins is not None:
+            self._home.rejoin(rejoins)
         elif leaves_for and leaves_for[0] is None:
             self._home.discard()
             self._served = 0

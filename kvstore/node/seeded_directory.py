@@ -255,6 +255,14 @@ class SeededDirectory:
         DataDirectory(self.path, *ids, self._files, storage_id=storage_id, members=members).close()
         self.use_identity()
 
+    def rejoin(self, cluster_id: int) -> None:
+        """Begins again with the present storage id, under which that cluster has never counted anything."""
+        assert self._known is not None, "open() comes first"
+        self._lock_in_place()
+        self._write(PendingIdentity(self._known[1]))
+        self.begin_again(cluster_id, {})
+        log.info("event=joined cluster=%016x", cluster_id)
+
     def make_way(self) -> int:
         """Leaves the directory without data and unlocked, for whoever fills it. Returns the storage id.
 

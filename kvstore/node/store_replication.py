@@ -1,8 +1,6 @@
 """The replication actor of a node of the service. Knows the core, its messages and the clock.
 
-It gives the rules for a node without data (raft/core/blank.py) what the core lacks: the time to ask, who is
-in reach, and refusals. As the leader, it checks changes of the members and takes those that repair the
-cluster.
+As the leader, it checks changes of the members and takes those that repair the cluster.
 
 All proposals pass this actor, so it is also the one that writes the date into the log.
 """
@@ -10,38 +8,52 @@ All proposals pass this actor, so it is also the one that writes the date into t
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Iterator
+from contextlib import suppress
 from math import ceil, inf
 from typing import Any, Final
 
-from actors import Address
+from actors import Address, EndpointUnusable
+from actors.address import Sender
 from kvstore.gateway.clocks import Clocks
 from kvstore.gateway.lease_renewals import is_renewal
 from kvstore.gateway.membership_requests import ChangeVoters
-from kvstore.gateway.peers import StorageRefused
+from kvstore.gateway.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
 from kvstore.node.repairs import log_asked_rebuild, take_step, view_of
 from kvstore.node.spares import begin_takeover
-from kvstore.protocol.admin import join_address, split_address, split_storage
+from kvstore.protocol import MalformedFrame
+from kvstore.protocol.admin import MAX_MEMBERS, check_name, join_address, split_address, split_storage
+from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.protocol.history import is_step, time_body
 from kvstore.protocol.member_notes import retired_among
+from kvstore.remedies import AlarmCause
 from kvstore.seeds.autopilot import applicant_for, holds
 from kvstore.seeds.hello import storage_in
 from kvstore.seeds.member import Heard, Held
+from raft import Configuration
 from raft.actor_messages import ChangeConfiguration, ChangeRefused, Propose
 from raft.changes import Verb
 from raft.core import Core, Role
-from raft.core.blank import QUESTION, Blank
+from raft.core.blank import QUESTION
 from raft.core.errors import ConfigurationRefused
+from raft.replication.meetings import Home
 from raft.replication.replication_actor import ReplicationActor
 from raft.storage import Storage
 
 log = logging.getLogger("assent.replication")
 
-ASK_SECONDS: Final = 0.05
-ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
-WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
-WARN_AGAIN_SECONDS: Final = 30.0
+_REMEDIES: Final[dict[str, Any]] = {
+    "if_disk_lost": "check that the volume of {name} is mounted, and start it on the directory that it had. "
+    "If that is lost, run `assent member replace {name}`, and this node gets all data from the others. Only "
+    "if a majority has lost its data for good, restore a backup, or run `assent cluster recover` on the "
+    "directory of a member that still has its own",
+    "if_unanswered": "if that member was restored from a backup, restore this node too, into an empty "
+    "directory; otherwise check that the others reach this node's --peer, and that all began with the same "
+    "--cluster; if this node did not, empty its directory",
+    "if_founded": "start the voters that have had data. If a majority of them has lost it for good, run "
+    "`assent cluster recover` on the directory of one that still has its own",
+}
 # Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
 PAUSE_SECONDS: Final = 0.01
 OLD_TIME_SECONDS: Final = 0.1
@@ -57,41 +69,28 @@ class StoreReplication(ReplicationActor):
         core: Core,
         storage: Storage,
         *,
-        connect_seconds: float,
+        home: Home,
         spare_after_timeouts: int,
-        forget_founders: Callable[[], None] = lambda: None,
         clocks: Clocks | None = None,
         **others: Any,
     ) -> None:
-        """After `connect_seconds` there is a connection to every member that runs. A spare takes the place of
-        a voter that is silent for `spare_after_timeouts` election timeouts.
-
-        `forget_founders` records in the data directory that this node waits to be added. Without `clocks`,
-        revisions get no times.
-        """
-        super().__init__(core, storage, **others)
-        self._local[ChangeConfiguration] = self._change_members
+        """A spare takes the place of a voter that is silent for `spare_after_timeouts` election timeouts.
+        Without `clocks`, revisions get no times."""
+        super().__init__(core, storage, home=home._replace(**_REMEDIES), **others)
         self._local[ChangeVoters] = self._change_voters
         self._local[Heard] = self._note_heard
         self._news: tuple[Heard | None, float] = None, -inf
-        self._quiet_timeouts = ceil(QUIET_SECONDS / connect_seconds)
+        self._quiet_timeouts = ceil(QUIET_SECONDS / home.connect_seconds)
         self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
-        self._forget_founders = forget_founders
-        self._connect_seconds = connect_seconds
         self._spare_after_timeouts = spare_after_timeouts
-        self._connected_at = self._ask_at = self._warn_at = 0.0
+        self._applied_to: set[str] = set()  # nodes of the cluster that has displaced this one
 
     def addresses(self) -> dict[str, str]:
         """The other members and their addresses in the configuration."""
         now = self._core.configuration
         others = sorted(now.members - {self._core.node_id} - retired_among(now.addresses))
         return {node: now.addresses[node] for node in others if node in now.addresses}
-
-    def on_start(self) -> None:
-        now = self.now()
-        self._connected_at, self._warn_at = now + self._connect_seconds, now + WARN_SECONDS
-        super().on_start()
 
     def _propose(self, message: Propose) -> None:
         if self._clocks is not None:
@@ -111,13 +110,32 @@ class StoreReplication(ReplicationActor):
             if message == QUESTION:
                 known = f"{self.storage_of(sender.node):016x}"
                 self.send(Address(sender.node, self.name), StorageRefused(known))
+        super().receive_refused(batch)
+
+    def receive_foreign(self, batch: list[tuple[Sender, object]]) -> None:
+        """A displaced node answers the other cluster, which needs its storage id for `member replace`."""
+        super().receive_foreign(batch)
+        for sender, message in batch:
+            may_ask = sender.node != self.node and len(self._applied_to - {sender.node}) < MAX_MEMBERS
+            if self._core.founding.is_displaced and type(message) is Announce and may_ask:
+                with suppress(ValueError, EndpointUnusable):
+                    parse_endpoint(message.peer_endpoint)
+                    self.connect_peer(sender.node, message.peer_endpoint)
+                    self._applied_to.add(sender.node)
+                    self.send(Address(sender.node, self.name), QUESTION)
+
+    def causes(self, members: Configuration) -> Iterator[AlarmCause]:
+        for node, cluster in self.meetings.strangers().items():
+            with suppress(MalformedFrame):
+                check_name(node)  # it becomes a part of messages
+                yield AlarmCause("other_cluster", node, f"{node} has data of another cluster, {cluster}")
 
     def _change_members(self, message: ChangeConfiguration) -> None:
         name = message.nodes[0] if message.nodes else ""
         if message.verb == Verb.RENEW and not message.addresses:
             self._name_applicant(message, name)
         try:
-            complete(self._core, message, self.refused_storage_of(name), is_connected=self.reaches(name))
+            complete(self._core, message, self.meetings.newcomer(name), is_connected=self.reaches(name))
         except ConfigurationRefused as refusal:
             self.send_local("gateway", ChangeRefused(message.ticket, refusal.reason, refusal.detail))
         else:
@@ -148,6 +166,8 @@ class StoreReplication(ReplicationActor):
         for hello in heard.hellos:
             if hello.cluster_id == heard.hellos[0].cluster_id:
                 self._core.note_named(hello.configuration)
+            elif hello.leads:  # its frames may still go to an address that this node had before
+                self._core.founding.meet_leader(hello.name, storage_in(hello.configuration, self.node))
 
     def _fresh_news(self) -> Heard | None:
         heard, at = self._news
@@ -168,66 +188,9 @@ class StoreReplication(ReplicationActor):
             self.hand_over("gateway", Held(holds(view)))
             take_step(self._core, view)
 
-    # -- while it is blank -----------------------------------------------------------------------------
-
     def receive(self, batch: list[tuple[Address, object]]) -> None:
-        if (blank := self._core.blank) is not None:
+        if self._core.blank is not None:
             for sender, message in batch:
-                if isinstance(message, StorageRefused) and not self._core.storages.is_replacement:
-                    self._note_refusal(blank, sender.node, message.known_storage_id)
+                if isinstance(message, StorageRefused):
+                    self.meetings.note_refusal(sender.node, message.known_storage_id)
         super().receive(batch)
-
-    def on_deadline(self) -> None:
-        if (blank := self._core.blank) is not None and self.now() >= self._ask_at:
-            self._ask(blank, self.now())
-        super().on_deadline()
-
-    def _next_due(self) -> float:
-        due_at, blank = super()._next_due(), self._core.blank
-        return min(due_at, self._ask_at) if blank is not None and blank.unheard else due_at
-
-    def peer_found(self, node: str) -> None:
-        if (blank := self._core.blank) is not None and node in blank.unheard:
-            self._ask_at = 0.0
-        super().peer_found(node)
-
-    def _drive(self) -> None:
-        if (blank := self._core.blank) is not None:
-            blank.release(self._is_in_reach)
-        super()._drive()
-
-    def _is_in_reach(self, node: str) -> bool:
-        return self.now() < self._connected_at or self.reaches(node)
-
-    def _ask(self, blank: Blank, now: float) -> None:
-        self._ask_at = now + (ASK_REFUSED_SECONDS if self._core.storages.is_replacement else ASK_SECONDS)
-        blank.ask()
-        silent = sorted(filter(self.reaches, blank.unheard))
-        if silent and not blank.waits and now >= self._warn_at:
-            self._warn_at = now + WARN_AGAIN_SECONDS
-            log.warning(
-                "event=may_not_begin silent=%s reason=%r remedy=%r",
-                ",".join(silent),
-                "this node has no data, and a running member that may have some does not answer it",
-                "if that member was restored from a backup, restore this node too, into an empty directory; "
-                "otherwise check that the others reach this node's --peer, and that all began with the same "
-                "--cluster; if this node did not, empty its directory",
-            )
-
-    def _note_refusal(self, blank: Blank, node: str, known_storage_id: str) -> None:
-        """This node has the name of a member, whose disk was lost. So it waits to be added, as a new one.
-
-        Its directory remembers that, because the member that refused may be down at the next start.
-        """
-        name = self.node
-        log.error(
-            "event=disk_lost reason=%r remedy=%r",
-            f"{node} knows {name} with another data directory, {known_storage_id[:16]}; this one is new",
-            f"check that the volume of {name} is mounted, and start it on the directory that it had. If that "
-            f"is lost, run `assent member replace {name}`, and this node gets all data from the others. Only "
-            "if a majority has lost its data for good, restore a backup, or run `assent cluster recover` on "
-            "the directory of a member that still has its own",
-        )
-        if not blank.waits:
-            self._forget_founders()
-        blank.note_refused()

@@ -177,7 +177,12 @@ def _change(
     addresses = {name: with_note(places.get(name) or now.addresses[name], notes[name]) for name in notes}
     learners = (now.members | addresses.keys()) - voters
     return Configuration(
-        voters, learners, addresses=addresses, removed=now.removed, incoming=now.incoming - voters
+        voters,
+        learners,
+        addresses=addresses,
+        removed=now.removed,
+        incoming=now.incoming - voters,
+        marks=now.marks,
     )
 
 

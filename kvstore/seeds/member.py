@@ -19,6 +19,7 @@ from kvstore.seeds.founding import Join, Redraw, View, Wait, admission, cluster_
 from kvstore.seeds.hello import Hello, Hold, State, hold_text, members_among, storage_in
 from kvstore.seeds.neighbours import LookUp, Neighbours
 from raft import Configuration
+from raft.core.membership import PENDING
 
 log = logging.getLogger("assent.seeds")
 
@@ -52,6 +53,7 @@ class Facts(NamedTuple):
     knows_notes: bool  # the cluster's version has the members' notes
     differing: Collection[str]
     unix_seconds: int
+    is_disputed: bool = False  # its data stays until a person decides
 
 
 @dataclass(slots=True)
@@ -94,11 +96,11 @@ class Member:
 
     def tend(self, facts: Facts, now: float) -> Heard | None:
         """Calls the others. Returns None if there are none, and this node has no seeds."""
-        self._others = others = self.neighbours.others(now)
+        self._others = others = [self._told_apart(each, facts) for each in self.neighbours.others(now)]
         self._own = own = self._hello(facts)
         is_giving_up = own.state in (State.FENCED, State.REPLACED)
         self._lacks_room = self._seeding.lacks_room() if self._seeding and is_giving_up else ""
-        if self._lacks_room:
+        if self._lacks_room or facts.is_disputed:
             self._own = own = own._replace(asks=0)
         addresses = facts.configuration.addresses
         gone = retired_among(addresses)
@@ -110,13 +112,24 @@ class Member:
         if self._seeding is not None and own.state is State.EMPTY:
             self._leave_if_void(self._seeding, now)
         elif self._seeding is not None and own.offered_id:
-            self._follow_leader(self._seeding, now)
+            self._follow_leader(self._seeding, now, is_asking=not facts.is_disputed)
         if self._seeding is None and not others:
             return None
         founders = () if self._seeding is None else self._seeding.founders
         return Heard(
             [own, *others], self._hold(facts), founders, frozenset(facts.differing), facts.unix_seconds
         )
+
+    def _told_apart(self, hello: Hello, facts: Facts) -> Hello:
+        """Two foundings from one --cluster have the same cluster id. Here the other one gets its own."""
+        if hello.cluster_id != self._base.cluster_id or hello.committed == facts.committed:
+            return hello
+        if not (hello.committed_index and facts.committed_index):
+            return hello
+        ours, theirs = Configuration.decode(facts.committed).founding, hello.configuration.founding
+        if ours == theirs or PENDING in (ours, theirs):
+            return hello
+        return hello._replace(cluster_id=int(theirs or "1", 16))
 
     def members_heard(self, configuration: Configuration) -> list[Hello]:
         """What the other members have said."""
@@ -205,7 +218,7 @@ class Member:
         speaking = {hello.name for hello in (self._own, *self._others)}
         return None if facts.knows_notes or facts.configuration.members <= speaking else Hold.OLD_MEMBERS
 
-    def _follow_leader(self, seeding: Seeding, now: float) -> None:
+    def _follow_leader(self, seeding: Seeding, now: float, *, is_asking: bool) -> None:
         decision = admission(self._own, self._others)
         if isinstance(decision, Wait) and self._lacks_room:
             decision = Wait(self._lacks_room)
@@ -213,7 +226,7 @@ class Member:
             seeding.leave(decision)
         elif isinstance(decision, Redraw):
             seeding.redraw()
-        elif isinstance(decision, Wait) and decision.reason != self._reason:
+        elif isinstance(decision, Wait) and is_asking and decision.reason != self._reason:
             self._reason, self._tell_at = decision.reason, now + SETTLE_SECONDS
         elif isinstance(decision, Wait) and now >= self._tell_at:
             self._tell_at = inf

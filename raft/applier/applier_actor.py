@@ -20,6 +20,7 @@ from raft.actor_messages import (
     ApplierBehind,
     Committed,
     LocalRead,
+    LogDisputed,
     LogForgotten,
     MembershipChanged,
     NodeFenced,
@@ -157,6 +158,7 @@ class ApplierActor(Actor):
             IncomingSlice: lambda message: self._snapshots.restore_early(message, self.applied_index),
             InstalledSlice: self._snapshots.feed,
             LogForgotten: self._fence_forgetful,
+            LogDisputed: self._fence_disputed,
             MemberHealth: self._follow_health,
         }
 
@@ -443,6 +445,9 @@ class ApplierActor(Actor):
         """Put the fence up even if it is up: a node may vote with a wrong state, but not without its log."""
         self._put_up_fence(mark_of(message.forgotten))
 
+    def _fence_disputed(self, message: LogDisputed) -> None:
+        self._put_up_fence(FenceMark(*message.dispute, has_forgotten=True))
+
     def _put_up_fence(self, mark: FenceMark) -> None:
         """Store the mark first, so that the fence is up after a restart. Drop this turn's results."""
         self._state_check.fence.put_up(mark)
@@ -464,6 +469,7 @@ class ApplierActor(Actor):
             RestoreSnapshot: self._pass_over_snapshot,
             QueryStatus: self._report,
             LogForgotten: self._fence_forgetful,
+            LogDisputed: self._fence_disputed,
         }
         if self._snapshots.restoring is not None:
             self._pass_over_snapshot(self._snapshots.restoring)

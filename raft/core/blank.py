@@ -1,18 +1,17 @@
 """The rules for a node that has no data, and asks the other members before it votes.
 
-A node is *blank* if its log is empty and it has no term. Either it is new, or its disk was lost. A node that
-lost its disk has forgotten what it acknowledged. Two such nodes could form a majority without the
-acknowledged writes. So, while a node is blank:
+A node is *blank* from a start with an empty log until it takes part. Either it is new, or its disk was lost.
+It must not found a second cluster beside the one that it has forgotten. So, while a node is blank:
 
 1. As one of the first members of a cluster, it neither votes nor campaigns until all the others have answered
    it. It does not wait for members that are out of reach, so that a new cluster can begin without them.
 2. It takes entries and terms only from members that have answered it.
 3. A member that knows another storage id for its name refuses it. Then the node is no longer one of the first
    members. It waits until it is given the lost member's place; until then, no member answers it.
-4. A member of another cluster never answers. So no second cluster begins beside a restored one.
+4. A member with another cluster id never answers. So no second cluster begins beside a restored one.
 
-A node that waits to be added never votes while it is blank. None of this applies to a node without a storage
-id, or to one that finds its own in a configuration: its disk is the one that the members know.
+None of this applies to a node without a storage id, or to one that finds its own in a configuration: its disk
+is the one that the members know.
 
 The question is a pre-vote for term 0. Its answer changes nothing, every version answers it, and only nodes
 that are let in get one. May know the core and its messages.
@@ -24,7 +23,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from raft.core.entries import NodeId
+from raft.core.label import Label
 from raft.core.messages import AppendEntries, PreVoteResponse, Removed, RequestPreVote, RequestVote
+from raft.core.ready import Right
 
 if TYPE_CHECKING:
     from raft.core.core import Core
@@ -32,13 +33,26 @@ if TYPE_CHECKING:
 QUESTION: Final = RequestPreVote(0, 0, 0)
 _ELECTION: Final = (RequestPreVote, PreVoteResponse, RequestVote)
 
-_Step = tuple[NodeId, object, int | None]  # the arguments of Core.step()
+_Step = tuple[NodeId, object, int | None, Label | None]  # the arguments of Core.step()
+
+
+def note_refused(core: Core) -> None:
+    """A member knows another storage id for the name of this empty node. So it waits to be added."""
+    core.storages.change_right(Right.JOINED)
+    if core.configuration.members:
+        core.become_follower(core.term, None)
+        core.forget_founders()
+    unheard = set() if core.blank is None else core.blank.unheard
+    core.blank = Blank(core)
+    core.blank.unheard |= unheard
 
 
 def blank_of(core: Core) -> Blank | None:
     """Returns the state of a core that starts blank, and None for any other."""
     first, storages = core.configuration, core.storages
-    if storages.own_id is None or core.term or core.last_index or storages.is_named_in(first):
+    if not storages.own_id or core.last_index or storages.is_named_in(first):
+        return None
+    if core.term and not storages.records:
         return None
     must_ask = core.node_id in first.voters and len(first.members) > 1
     return Blank(core) if must_ask or not first.members else None
@@ -47,10 +61,20 @@ def blank_of(core: Core) -> Blank | None:
 class Blank:
     """`Core.blank`, until the node has taken part. The core's owner calls ask() and release()."""
 
-    __slots__ = ("_core", "_heard", "_is_campaign_due", "_kept", "_may_vote", "_unanswered", "unheard")
+    __slots__ = (
+        "_core",
+        "_heard",
+        "_is_campaign_due",
+        "_kept",
+        "_may_vote",
+        "_term",
+        "_unanswered",
+        "unheard",
+    )
 
     def __init__(self, core: Core) -> None:
         self._core = core
+        self._term = core.term
         # The members that have answered this node, and those that have not.
         self._heard = {core.node_id}
         self.unheard = set(core.configuration.members - self._heard)
@@ -71,9 +95,9 @@ class Blank:
         for node_id in sorted(self.unheard):
             self._core.send(node_id, QUESTION)
 
-    def holds(self, sender: NodeId, message: object, storage_id: int | None) -> bool:
+    def holds(self, sender: NodeId, message: object, storage_id: int | None, label: Label | None) -> bool:
         """Takes note of a message. Returns True if the core must not act on it now."""
-        if self._may_vote:
+        if self._may_vote or self._core.storages.is_named_by(label):
             return False
         if isinstance(message, (PreVoteResponse, Removed)):
             self._heard.add(sender)
@@ -82,16 +106,16 @@ class Blank:
         else:
             self.unheard.add(sender)  # it may have joined after this disk was lost
         if message == QUESTION:
-            if self.waits and not self._core.storages.is_replacement:
+            if self.waits and self._core.storages.right is not Right.JOINED:
                 # It may be a first member that was not told so. The others would wait for it for ever.
                 self._core.send(sender, PreVoteResponse(0, True))
             return self.waits
         if isinstance(message, _ELECTION):
             if not self.waits:
-                self._kept[sender, type(message)] = sender, message, storage_id
+                self._kept[sender, type(message)] = sender, message, storage_id, label
             return True
         if sender not in self._heard and isinstance(message, AppendEntries) and not message.batch.entries:
-            self._unanswered = sender, message, storage_id
+            self._unanswered = sender, message, storage_id, label
         return sender not in self._heard
 
     def holds_campaign(self) -> bool:
@@ -109,16 +133,9 @@ class Blank:
             self._may_vote = True
             for step in self._kept.values():
                 core.step(*step)
-            if self._is_campaign_due and not core.term:
+            if self._is_campaign_due and core.term == self._term:
                 core.campaign()
             self._kept.clear()
             self._may_vote = False
-        if core.term or core.last_index or not (self.unheard or self.waits):
+        if core.term > self._term or core.last_index or not (self.unheard or self.waits):
             core.blank = None  # it has taken part and remembers that, or all have let it in
-
-    def note_refused(self) -> None:
-        """A member knows another storage id for this node's name. So this node waits to be added."""
-        self._core.storages.is_replacement = True
-        self._kept.clear()
-        if not self.waits:
-            self._core.forget_founders()

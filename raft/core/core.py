@@ -11,20 +11,20 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, get_args
 
-from raft.core.blank import blank_of
+from raft.core.blank import QUESTION, blank_of
 from raft.core.candidate import Candidate, PreCandidate
 from raft.core.configuration_history import ConfigurationHistory, Logged, recovered_history
 from raft.core.entries import EntryBatch, HardState, Index, NodeId, SnapshotMeta, Term
 from raft.core.errors import NotLeader
 from raft.core.follower import Follower
+from raft.core.founding import Founding
 from raft.core.invariants import Watch, broken, check_configurations
+from raft.core.label import Label
 from raft.core.leader import Leader
 from raft.core.log import Log
 from raft.core.membership import Configuration
 from raft.core.messages import (
-    AppendEntries,
-    Heartbeat,
-    InstallSnapshot,
+    FROM_LEADERS,
     Message,
     ReadIndexRefused,
     ReadIndexRequest,
@@ -32,11 +32,10 @@ from raft.core.messages import (
     Removed,
     RequestPreVote,
     RequestVote,
-    TimeoutNow,
 )
 from raft.core.progress import Progress
 from raft.core.raft_config import RaftConfig
-from raft.core.ready import Forgotten, Ready, Role, RoleChange
+from raft.core.ready import Dispute, Forgotten, Ready, Right, Role, RoleChange
 from raft.core.snapshot_schedule import Snapshots
 from raft.core.stale_terms import answer_stale
 from raft.core.storages import Storages
@@ -51,8 +50,6 @@ MAX_TERM = 1 << 62
 # terms.
 MAX_TERM_JUMP = 1 << 32
 
-_FROM_LEADERS = frozenset({AppendEntries, Heartbeat, InstallSnapshot, TimeoutNow})
-
 
 class Core:
     """Each node has one, owned by its replication actor. Not safe for use by two threads."""
@@ -65,12 +62,14 @@ class Core:
         config: RaftConfig | None = None,
         *,
         storage_id: int | None = None,
+        right: Right | None = None,
+        ids_in_addresses: bool = False,
     ) -> None:
         """`configuration` applies until the log has one. It holds the founding members, or nobody if this
         node waits to be added to a cluster. With a `storage_id`, members are told apart by theirs, too,
-        and the owner looks after `blank`."""
+        and the owner looks after `blank`. With a `right`, the core records the ids and the founding, and
+        the owner passes labels on."""
         self.node_id = node_id
-        self.storages = Storages(node_id, storage_id)
         self.config = config or RaftConfig()
         self.log = Log(storage_state.first_index, storage_state.entries, storage_state.previous_term)
         self.log.bodiless_index = storage_state.bodiless_index
@@ -81,8 +80,9 @@ class Core:
         self.configuration: Configuration = self.configurations.in_force
         self.is_removed = False  # a member or the committed configuration says that this node was removed
         self.is_withdrawn = False  # this node ignores all messages and sends none; see withdraw()
-        # Tells whether the member with this name in a configuration is this node. A member that had another
-        # disk is not. Its votes are not this node's, so this node then neither votes nor campaigns.
+        self.upcoming = Ready()  # collects what ready() will return
+        self.founding = Founding(self, configuration)
+        self.storages = Storages(self, storage_id, right, in_addresses=ids_in_addresses)
         self.is_same_member: Callable[[Configuration], bool] = self.storages.is_own
         hard_state = storage_state.hard_state
         self.term: Term = hard_state.term  # never decreases
@@ -101,7 +101,6 @@ class Core:
         self._role: Follower | PreCandidate | Candidate | Leader = Follower(self)
         self.role: Role = Role.FOLLOWER  # that of _role
         self._read_requests = 0
-        self.upcoming = Ready()  # collects what ready() will return
         if self.configurations.last_index > self.configurations.base_index:
             self._tell_configuration()  # it is from the log, and may not be committed
         # The last hard state and role change that ready() returned: only a new one is returned again.
@@ -141,8 +140,10 @@ class Core:
 
     # -- input: messages -------------------------------------------------------------------------------
 
-    def step(self, sender: NodeId, message: object, storage_id: int | None = None) -> None:
-        """Take in a message of a peer with `storage_id`. The caller has checked the types of its fields.
+    def step(
+        self, sender: NodeId, message: object, storage_id: int | None = None, label: Label | None = None
+    ) -> None:
+        """Take in a message of a peer with that id and label. The caller has checked the types of its fields.
 
         A message that breaks the rules is only counted, in ignored_messages. Raises InvariantBroken when
         safety is proved to be lost.
@@ -155,24 +156,10 @@ class Core:
         if term != self.term and not 0 <= term <= min(self.term + MAX_TERM_JUMP, MAX_TERM):
             self.ignored_messages += 1
             return
-        if self.blank is not None and self.blank.holds(sender, message, storage_id):
-            return
-        if (
-            kind not in _OPEN_TO_STRANGERS
-            and sender not in self.configuration.members
-            and sender != self.leader_id
-        ):
-            # The configuration here may be out of date, so leaders and candidates need not be members
-            # (dissertation 4.1). Answers come only from nodes that were asked: members or the leader.
-            self.ignored_messages += 1
-            return
-        # A blank node asks with term 0 whether it is the member of its name. An answer would say yes.
-        is_counted = kind not in _NEVER_COUNTED or (kind is RequestPreVote and term == 0)
-        if is_counted and not self.storages.counts(self.configuration, sender, storage_id):
-            self.ignored_messages += 1
+        if not self._admits(sender, message, storage_id, label):  # type: ignore[arg-type]
             return
         if kind in _ELECTION_HANDLERS:
-            _ELECTION_HANDLERS[kind](self, sender, message)
+            _ELECTION_HANDLERS[kind](self, sender, message, label)
             return
         if term != self.term:
             if term < self.term:
@@ -182,7 +169,7 @@ class Core:
             # win: its answer to the leader ends the leader's term.
             self.become_follower(term, None)
         if (
-            kind in _FROM_LEADERS
+            kind in FROM_LEADERS
             and (sender != self.leader_id or self.is_gate_open)
             and not self._hear_leader(sender)
         ):
@@ -193,6 +180,33 @@ class Core:
             handler(self._role, sender, message)
         elif isinstance(message, ReadIndexRequest):
             self.send(sender, ReadIndexRefused(self.term, message.context))
+
+    def _admits(self, sender: NodeId, message: Message, storage_id: int | None, label: Label | None) -> bool:
+        """Judges the sender: its cluster, its membership and its directory."""
+        storages, kind = self.storages, type(message)
+        if storages.records:
+            if not self.founding.admits(sender, message, label):
+                self.ignored_messages += 1
+                return False
+            is_news = sender not in self.configuration.storage_ids and storages.hear(
+                sender, storage_id, label
+            )
+            if is_news and isinstance(self._role, Leader):
+                self._role.reconfiguration.record_storages()
+        if self.blank is not None and self.blank.holds(sender, message, storage_id, label):
+            return False
+        if kind in _OPEN_TO_STRANGERS:
+            # The configuration here may be out of date, so leaders and candidates need not be members
+            # (dissertation 4.1). But an answer to a blank node would say that it is the member of its name.
+            is_admitted = not (
+                kind is RequestPreVote and message == QUESTION and storages.is_other(sender, storage_id)
+            )
+        elif sender in self.configuration.members:
+            is_admitted = kind in _NEVER_COUNTED or storages.counts(sender, storage_id, label)
+        else:
+            is_admitted = sender == self.leader_id  # answers come only from nodes that were asked
+        self.ignored_messages += not is_admitted
+        return is_admitted
 
     def _hear_leader(self, sender: NodeId) -> bool:
         """Returns False if the sender cannot be the leader of this term."""
@@ -240,6 +254,13 @@ class Core:
         counts any more. Raises NotLeader and ConfigurationRefused.
         """
         return self._leading().reconfiguration.propose(target, force=force, renewed=renewed)
+
+    @property
+    def is_recording(self) -> bool:
+        """True while storage ids that this leader has appended by itself keep other changes waiting."""
+        return (
+            isinstance(self._role, Leader) and self._role.reconfiguration.recorded_index > self.commit_index
+        )
 
     def transfer_leadership(self, target: NodeId | None) -> None:
         """Hand leadership to `target`, or to the most up-to-date voter that may lead (dissertation 3.10).
@@ -363,6 +384,7 @@ class Core:
         self.leader_id = self.node_id
         self.is_gate_open = False
         self._enter(Leader(self, supporters))
+        self.storages.heard.clear()  # those nodes may be gone long since
 
     def withdraw(self, forgotten: Forgotten | None = None) -> None:
         """Behave as if this node were down, because it lost entries that it had acknowledged. Messages that
@@ -374,9 +396,14 @@ class Core:
         if forgotten is not None:
             self.upcoming.forgotten, self.upcoming.has_events = forgotten, True
 
+    def dispute(self, dispute: Dispute) -> None:
+        """Withdraw, because either this node's data or a leader's is wrong."""
+        self.withdraw()
+        self.upcoming.dispute, self.upcoming.has_events = dispute, True
+
     def forget_founders(self) -> None:
         """This node began with the list of first members, and is not one of them: it waits to be added."""
-        assert self.configurations.is_initial_only and not self.term, f"{self.node_id} has taken part"
+        assert self.configurations.is_initial_only, f"{self.node_id} has taken part"
         self.configurations = ConfigurationHistory(0, Configuration(), (), is_logged=False)
         self._configuration_changed()
 
@@ -427,6 +454,8 @@ class Core:
         """Replace the log by this snapshot (Raft figure 13, rules 7 and 8)."""
         if snapshot.index <= self.commit_index:
             raise broken("a snapshot of the past is installed:", snapshot.index, self.commit_index)
+        if not self.founding.is_bound:
+            self.founding.renounce()  # the snapshot of a restore must not make it one of the founders
         self.log.restore(snapshot.index, snapshot.term)
         self.commit_index = self.delivered_index = snapshot.index
         self.configurations.restore(snapshot.index, configuration)
@@ -441,12 +470,15 @@ class Core:
 
     def adopt(self, logged: list[Logged]) -> None:
         """Put configurations into force whose entries were just appended (Raft §6)."""
+        if self.founding.is_open:
+            self.founding.note_first(*logged[0])
         for index, configuration in logged:
             check_configurations(self.configurations, configuration)
             self.configurations.append(index, configuration)
         self._configuration_changed()
 
     def _configuration_changed(self) -> None:
+        self.storages.follow(self.configuration, self.configurations.in_force)
         self.configuration = self.configurations.in_force
         self._tell_configuration()
         if isinstance(self._role, Leader):
@@ -562,6 +594,6 @@ class Core:
         return batch
 
 
-_OPEN_TO_STRANGERS = frozenset({RequestPreVote, RequestVote}) | _FROM_LEADERS
-_NEVER_COUNTED = _OPEN_TO_STRANGERS | {ReadIndexResponse, ReadIndexRefused, Removed}
+_OPEN_TO_STRANGERS = frozenset({RequestPreVote, RequestVote}) | FROM_LEADERS
+_NEVER_COUNTED = frozenset({ReadIndexResponse, ReadIndexRefused, Removed})
 _KINDS = frozenset(get_args(Message))

@@ -9,13 +9,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from raft.core.configuration_history import Logged, configurations_of
+from raft.core.contradictions import contradict, is_contradicted
 from raft.core.entries import EntryBatch, Index, NodeId
 from raft.core.errors import NotLeader, Overloaded
-from raft.core.invariants import broken
 from raft.core.messages import (
     AppendEntries,
     AppendRejected,
     AppendResponse,
+    BeyondLog,
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
@@ -37,6 +38,7 @@ class Follower:
         "_acknowledged_index",
         "_asked_reads",
         "_core",
+        "_inherited_index",
         "_known_index",
         "_match_index",
         "_new_reads",
@@ -52,6 +54,7 @@ class Follower:
         self._acknowledged_index: Index = -1  # the highest match index sent to this leader
         # The leader knows that this node has acknowledged entries up to here, perhaps before a restart.
         self._known_index: Index = 0
+        self._inherited_index = core.commit_index  # committed here before this leader was heard
         self._new_reads: list[int] = []  # contexts for which the leader was not asked yet
         self._asked_reads: dict[int, list[int]] = {}  # number of the request -> contexts, oldest first
         self._reads_waiting = 0  # how many contexts are in these two
@@ -136,19 +139,22 @@ class Follower:
         """Find where the logs meet, and append what is new. False if on_append_entries() has nothing left to
         do."""
         core, batch = self._core, message.batch
-        if batch.last_index < core.commit_index:
-            # All these entries are committed here, and so they are the same (Leader Completeness, Raft
-            # §5.4.3).
-            self._acknowledge(core.commit_index)
-            return False
         prev_index, prev_term = message.prev_index, message.prev_term
-        if prev_index < core.commit_index:
+        if prev_index < core.commit_index and batch.entries:
             # A late append begins below the commit index, perhaps among entries that are compacted away.
-            prev_index = core.commit_index
+            prev_index = min(core.commit_index, batch.last_index)
             prev_term = batch.entries[prev_index - batch.first_index][0]
+        if is_contradicted(core, prev_index, prev_term):
+            return False
+        if batch.last_index < core.commit_index:
+            # The leader has what is committed here (Raft §5.4.3). That is taken on trust only if it has
+            # written those entries, or if they were compared.
+            is_its_own = bool(batch.entries) and core.log.term_at(core.commit_index) == core.term
+            is_compared = max(self._acknowledged_index, self._match_index or 0) >= self._inherited_index
+            self._acknowledge(core.commit_index if is_its_own or is_compared else batch.last_index)
+            return False
+        if prev_index > message.prev_index:
             batch = batch.from_index(prev_index + 1)
-            if core.log.term_at(prev_index) != prev_term:
-                raise broken("a committed entry differs at", prev_index, prev_term)
         if core.log.term_at(prev_index) != prev_term:
             if prev_index <= self._known_index:
                 # This node had acknowledged the leader's entry here, and now it has another one: its disk is
@@ -194,6 +200,10 @@ class Follower:
                 conflict_index = max(conflict_index, log.first_index_of_term_at(prev_index))
         core.send_after_sync(leader_id, AppendRejected(core.term, prev_index, conflict_index, conflict_term))
 
+    def on_beyond_log(self, leader_id: NodeId, message: BeyondLog) -> None:
+        if 0 < message.match_index <= min(self._core.commit_index, self._acknowledged_index):
+            contradict(self._core, message.match_index)
+
     def on_install_snapshot(self, leader_id: NodeId, message: InstallSnapshot) -> None:
         match_index = self._core.snapshots.receiver.take(leader_id, message)
         if match_index is not None:
@@ -237,11 +247,21 @@ class Follower:
         contexts = self._asked_reads.pop(message.context, None) if sender == self._core.leader_id else None
         if contexts is not None:
             self._reads_waiting -= len(contexts)
+            if message.read_index <= self._inherited_index and self._lacks_committed(message.read_index):
+                self._core.refuse_reads(contexts)
+                return
             # The index is committed, and this log is the leader's as far as it was acknowledged. So the reads
             # wait neither for the next message that tells the commit index, nor for a larger batch.
             self._core.apply_delay_entries = 0
             self._core.commit_to(min(message.read_index, self._acknowledged_index))
             self._core.grant_reads(contexts, message.read_index)
+
+    def _lacks_committed(self, read_index: Index) -> bool:
+        """A read index is an entry of the leader's term, and covers all that was committed before."""
+        if read_index < self._inherited_index:
+            contradict(self._core, self._inherited_index)
+            return True
+        return is_contradicted(self._core, read_index, self._core.term)
 
     def on_read_index_refused(self, sender: NodeId, message: ReadIndexRefused) -> None:
         contexts = self._asked_reads.pop(message.context, None) if sender == self._core.leader_id else None
@@ -251,6 +271,7 @@ class Follower:
 
     handlers: ClassVar[dict[type, Callable[[Any, NodeId, Any], None]]] = {
         AppendEntries: on_append_entries,
+        BeyondLog: on_beyond_log,
         Heartbeat: on_heartbeat,
         InstallSnapshot: on_install_snapshot,
         TimeoutNow: on_timeout_now,

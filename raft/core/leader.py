@@ -26,6 +26,7 @@ from raft.core.messages import (
     AppendEntries,
     AppendRejected,
     AppendResponse,
+    BeyondLog,
     FollowerAttended,
     Heartbeat,
     HeartbeatResponse,
@@ -102,7 +103,7 @@ class Leader:
 
     def begin(self) -> None:
         """Append an entry of its own term (Raft §8): counting replicas commits no other entry (§5.4.2)."""
-        if self._core.configurations.is_initial_only:
+        if self._core.founding.is_open:
             # The founding members, so that a node that joins later learns of them from the log.
             self.reconfiguration.begin_with_initial()
         else:
@@ -142,6 +143,8 @@ class Leader:
         assert bodies, "0 bodies are no proposal"
         if self.transfer is not None:
             raise Transferring(self.transfer.target)
+        if core.founding.holds_commands:
+            raise Overloaded
         if core.delivered_index < core.commit_index:
             self._check_unapplied()
         size = sum(map(len, bodies)) + ENTRY_OVERHEAD_BYTES * len(bodies)
@@ -220,6 +223,11 @@ class Leader:
 
     def _send_snapshot(self, node_id: NodeId, sender: SnapshotSender) -> None:
         core = self._core
+        is_uncompared = not self.progress[node_id].match_index and self._begin_index <= sender.meta.index
+        if is_uncompared and core.storages.own_id and (sender.question_due or sender.wants_chunk()):
+            # The peer may have committed another entry where this term began. The snapshot would hide it.
+            nothing = EntryBatch(self._begin_index + 1, [])
+            core.send(node_id, AppendEntries(core.term, self._begin_index, core.term, 0, nothing))
         if sender.question_due:
             core.send(node_id, sender.next_question(core.term))  # it leaves before the chunks of this turn
         for _ in range(BURST_CHUNKS):
@@ -270,6 +278,7 @@ class Leader:
         if match_index > core.log.last_index:
             progress.heard_answer()
             core.ignored_messages += 1  # no peer can have more of this log than its leader
+            core.send(sender, BeyondLog(core.term, match_index))
             return
         if progress.state is not ProgressState.REPLICATE or not progress.inflights.has_room:
             self.has_sent_all = False  # appends may have waited for this answer

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping
+from hashlib import sha256
 from typing import Any
 
 from raft.core.entries import MAX_CONFIGURATION_BYTES, NodeId
@@ -17,6 +18,10 @@ from raft.core.majority import VoteResult, has_majority, majority_value, vote_re
 
 LONGEST_NAME_BYTES = 255  # of a node's name; messages have no room for longer ones
 _STORAGE_ID = re.compile(r"#(?!0{16})([0-9a-f]{16})\Z")
+# Marks are encoded among the removed names. Releases before 0.6 refuse unknown fields, but pass these on.
+_MARK = re.compile(r"#founding:(pending|[0-9a-f]{16})|#storage:[0-9a-f]{16}:[0-9a-f]{16}")
+_FOUNDING = "#founding"
+PENDING = "pending"  # the founding of a restored snapshot, whose members have had no leader yet
 
 
 class CorruptConfiguration(ValueError):
@@ -46,8 +51,10 @@ class Configuration:
     __slots__ = (
         "addresses",
         "electorate",
+        "founding",
         "incoming",
         "learners",
+        "marks",
         "members",
         "outgoing",
         "quorums",
@@ -67,6 +74,7 @@ class Configuration:
         removed: Iterable[NodeId] = (),
         incoming: Iterable[NodeId] = (),
         retiring: Iterable[NodeId] = (),
+        marks: Iterable[str] = (),
     ) -> None:
         self.voters: frozenset[NodeId] = frozenset(voters)  # the new ones, while joint
         # Learners receive the log and count for no quorum (dissertation 4.2.1). While joint, an old voter
@@ -76,11 +84,14 @@ class Configuration:
         self.members: frozenset[NodeId] = self.voters | self.learners | self.outgoing
         # The addresses of members only; some may be missing.
         self.addresses: Mapping[NodeId, str] = dict(addresses or {})
-        # An address may end with "#" and 16 hex digits: the member's storage id (see storages.py).
+        self.marks: frozenset[str] = frozenset(marks)  # each is a key, a colon and a value
+        marked = dict(mark.rsplit(":", 1) for mark in sorted(self.marks))
+        self.founding: str = marked.get(_FOUNDING, "")  # see founding.py
+        # A storage id (see storages.py) stands in a mark, or after a "#" at the end of the member's address.
+        ids = {node: marked.get(_storage_key(node)) for node in sorted(self.members) if marked}
+        ids |= {node: found[1] for node, at in self.addresses.items() if (found := _STORAGE_ID.search(at))}
         self.storage_ids: Mapping[NodeId, int] = {
-            node: int(found[1], 16)
-            for node, at in self.addresses.items()
-            if (found := _STORAGE_ID.search(at))
+            node: int(its, 16) for node, its in ids.items() if its and int(its, 16)
         }
         # Names of former members, which are never used again: a node that lost its disk must not vote under
         # the name with which it voted before.
@@ -169,6 +180,26 @@ class Configuration:
             incoming=self.incoming - entering,
         )
 
+    def founded(self, founding: str) -> Configuration:
+        """The same, with this mark of a founding, or with none."""
+        marks = _without(self.marks, {_FOUNDING}) | ({f"{_FOUNDING}:{founding}"} if founding else set())
+        return self._with(self.addresses, marks)
+
+    def with_storage_ids(self, ids: Mapping[NodeId, int], *, in_addresses: bool = False) -> Configuration:
+        """The same, with these ids; 0 takes one out. The service of release 0.5 looks for them in the
+        addresses, where the library of that release would take them for a part of the endpoint."""
+        if in_addresses:
+            places = {node: _STORAGE_ID.sub("", self.addresses.get(node, "")) for node in ids}
+            addresses = {node: places[node] + (f"#{its:016x}" if its else "") for node, its in ids.items()}
+            return self._with({**self.addresses, **addresses}, self.marks)
+        marks = {f"{_storage_key(node)}:{its:016x}" for node, its in ids.items()}
+        return self._with(self.addresses, _without(self.marks, {*map(_storage_key, ids)}) | marks)
+
+    def _with(self, addresses: Mapping[NodeId, str], marks: Iterable[str]) -> Configuration:
+        return Configuration(
+            **{name: getattr(self, name) for name in _SETS}, addresses=addresses, marks=marks
+        )
+
     def _successor(
         self,
         voters: frozenset[NodeId],
@@ -178,6 +209,7 @@ class Configuration:
     ) -> Configuration:
         members = voters | learners | outgoing
         addresses = {**self.addresses, **other.addresses}
+        marks = _without(self.marks, {*map(_key_of, other.marks)}) | other.marks
         return Configuration(
             voters,
             learners,
@@ -186,6 +218,7 @@ class Configuration:
             removed=self.removed | (self.members - members),
             incoming=other.incoming,
             retiring=other.retiring,
+            marks=_without(marks, {*map(_storage_key, self.members - members)}),
         )
 
     # -- bytes -----------------------------------------------------------------------------------------
@@ -194,6 +227,7 @@ class Configuration:
         """Equal configurations give the same bytes on any node. Empty fields are left out."""
         fields: dict[str, object] = {name: sorted(getattr(self, name)) for name in _SETS}
         fields["addresses"] = self.addresses
+        fields["removed"] = sorted(self.removed | self.marks)
         kept = {name: value for name, value in fields.items() if value}
         return json.dumps(kept, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode()
 
@@ -213,8 +247,10 @@ class Configuration:
             raise CorruptConfiguration("addresses are not a map of strings")
         if not all(isinstance(names, list) and _are_names(names) for names in fields.values()):
             raise CorruptConfiguration("a set of members is not a list of names")
+        removed = {*fields.pop("removed", ())}
+        marks = {*filter(_MARK.fullmatch, removed)}
         try:
-            made = cls(**fields, addresses=addresses)
+            made = cls(**fields, addresses=addresses, removed=removed - marks, marks=marks)
             again = made.encode()
         except (AssertionError, UnicodeEncodeError) as error:
             raise CorruptConfiguration(str(error)) from None
@@ -225,7 +261,7 @@ class Configuration:
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Configuration):
             return NotImplemented
-        return all(getattr(self, name) == getattr(other, name) for name in (*_SETS, "addresses"))
+        return all(getattr(self, name) == getattr(other, name) for name in (*_SETS, "addresses", "marks"))
 
     def __hash__(self) -> int:
         return hash((self.voters, self.learners, self.outgoing))
@@ -237,6 +273,19 @@ class Configuration:
 
 _SETS = ("voters", "learners", "outgoing", "removed", "incoming", "retiring")
 _FIELDS = frozenset({*_SETS, "addresses"})
+
+
+def _storage_key(node: NodeId) -> str:
+    """A mark must be as short as a name, so it has a digest of the member's."""
+    return f"#storage:{sha256(node.encode(errors='replace')).hexdigest()[:16]}"
+
+
+def _key_of(mark: str) -> str:
+    return mark.rpartition(":")[0]
+
+
+def _without(marks: Iterable[str], keys: Collection[str]) -> set[str]:
+    return {mark for mark in marks if _key_of(mark) not in keys}
 
 
 def _are_names(values: list[Any]) -> bool:

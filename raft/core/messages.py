@@ -73,6 +73,14 @@ class AppendRejected:
 
 
 @dataclass(slots=True)
+class BeyondLog:
+    """A leader's answer to an AppendResponse for more than its log has. Some disk has lost entries."""
+
+    term: Term
+    match_index: Index
+
+
+@dataclass(slots=True)
 class Heartbeat:
     term: Term
     commit_index: Index  # never beyond what the receiver has acknowledged to this leader in this term
@@ -213,4 +221,6 @@ Message = (
     | InstallSnapshot
     | InstallSnapshotResponse
     | Removed
+    | BeyondLog
 )
+FROM_LEADERS = frozenset({AppendEntries, Heartbeat, InstallSnapshot, TimeoutNow, BeyondLog})

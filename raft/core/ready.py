@@ -1,8 +1,8 @@
 """What the core wants its owner to do now: the Ready, and the values in it. Data only.
 
-Safety depends on the order. Send `messages`. Write `hard_state` and `batch`, and sync if `must_sync`. Only
-then send `messages_after_sync` and call advance(). The rest may follow in any order, but `truncated_from`
-comes before `committed`."""
+Safety depends on the order. Store `right`. Send `messages`. Write `hard_state` and `batch`, and sync if
+`must_sync`. Only then send `messages_after_sync` and call advance(). The rest may follow in any order, but
+`truncated_from` comes before `committed`."""
 
 from __future__ import annotations
 
@@ -22,6 +22,14 @@ class Role(Enum):
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
     LEADER = "leader"
+
+
+class Right(Enum):
+    """What a data directory may do under a configuration that lacks its storage id. It is durable."""
+
+    NEW = "new"  # it may take part in a founding, while its log has none
+    JOINED = "joined"  # nothing: it has learned that its cluster exists
+    BY_NAME = "by_name"  # it may vote: an earlier release has left it
 
 
 class RoleChange(NamedTuple):
@@ -59,6 +67,15 @@ class Forgotten(NamedTuple):
     held_index: Index  # the log that is left ends here at the latest
 
 
+class Dispute(NamedTuple):
+    """Why this node and a leader cannot both be right. The fields are those of a FenceMark."""
+
+    at_index: Index
+    own: int
+    theirs: int
+    reason: str
+
+
 @dataclass(init=False)
 class Ready:
     """Filled by the core until ready() returns it; owned by the caller from then on.
@@ -86,6 +103,8 @@ class Ready:
     # This node takes part in nothing any more. Its owner must remember that: the next leader has no such
     # proof.
     forgotten: Forgotten | None = None
+    dispute: Dispute | None = None  # likewise, and its data must stay until a person decides
+    right: Right | None = None  # if it has changed
 
     def __init__(self) -> None:
         self.messages = []

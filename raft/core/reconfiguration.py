@@ -7,6 +7,7 @@ entry of the log."""
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from raft.core.configuration_history import NEVER
@@ -54,7 +55,7 @@ class CatchUp:
 class Reconfiguration:
     """Owned by one leader, for one term."""
 
-    __slots__ = ("_catching_up", "_core", "_leader", "_leaving", "attention_index")
+    __slots__ = ("_catching_up", "_core", "_leader", "_leaving", "attention_index", "recorded_index")
 
     def __init__(self, core: Core, leader: Leader) -> None:
         self._core = core
@@ -64,6 +65,7 @@ class Reconfiguration:
         # The leader calls on_commit() once this index is committed. At first it is the first entry of this
         # term, later the configuration that is not committed yet.
         self.attention_index: Index = core.log.last_index + 1
+        self.recorded_index: Index = 0  # of the last entry with which this leader has recorded storage ids
 
     # -- requested changes -----------------------------------------------------------------------------
 
@@ -93,7 +95,7 @@ class Reconfiguration:
             )
         if not force:
             self._refuse_unless_safe_for_service(target)
-        elif self._core.storages.own_id is not None:
+        elif self._core.storages.own_id or (now.storage_ids and self._core.storages.records):
             self._refuse_voters_without_log(target)
         for node_id in {*renewed, *replaced}:
             self._catching_up.pop(node_id, None)
@@ -169,7 +171,7 @@ class Reconfiguration:
 
     def begin_with_initial(self) -> None:
         """Append the founding members as the first leader's first entry."""
-        self._append(self._core.configuration)
+        self._append(self._core.founding.first_configuration())
 
     # -- steps that the leader takes by itself ---------------------------------------------------------
 
@@ -198,10 +200,13 @@ class Reconfiguration:
         elif core.node_id not in now.voters:
             # The leader completed its own removal, and now steps down (dissertation 4.2.2).
             self._leader.resign()
+        else:
+            self.record_storages()
 
     def observe(self) -> None:
         """At each heartbeat, see which learners have caught up, and complete the next change if possible."""
         core = self._core
+        self.record_storages()
         if not core.configuration.learners:
             self._catching_up.clear()
             return
@@ -213,6 +218,29 @@ class Reconfiguration:
         self._catching_up = catching_up
         if core.configuration.incoming:
             self._complete(core.configuration)
+
+    def record_storages(self) -> None:
+        """Put the ids of the members that were heard into the configuration. From then on they count."""
+        core, storages, now = self._core, self._core.storages, self._core.configuration
+        if not storages.records or now.is_joint or len(now.storage_ids) == len(now.members):
+            return
+        ids = {node_id: its for node_id, (its, _) in sorted(storages.heard.items())}
+        uncounted = {node_id for node_id in ids if not storages.counts(node_id, *storages.heard[node_id])}
+        # Another directory may have counted under such a name. Then this one begins as a learner.
+        lost = {node_id for node_id in uncounted & now.voters if not now.founding}
+        if storages.own_id and core.node_id in now.members - now.storage_ids.keys():
+            ids[core.node_id] = storages.own_id
+        if not ids:
+            return
+        target = Configuration(
+            now.voters - lost,
+            now.learners | lost,
+            addresses=now.addresses,
+            incoming=now.incoming | (lost - now.retiring),
+            retiring=now.retiring,
+        )
+        with suppress(ConfigurationRefused):  # the next heartbeat tries again
+            self.recorded_index = self.propose(storages.recorded(target, ids), force=False, renewed=uncounted)
 
     def note_timeout(self) -> None:
         for catch_up in self._catching_up.values():

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from raft.core.contradictions import is_contradicted
 from raft.core.crc import crc32_behind
 from raft.core.entries import LIMIT, Index, NodeId, SnapshotMeta
 from raft.core.membership import Configuration, CorruptConfiguration
@@ -79,6 +80,8 @@ class SnapshotReceiver:
             return None
         if message.chunk_checksum != message.checksum_of_chunk():
             self._note_damage(leader_id, message)
+            return None
+        if is_contradicted(core, message.index, message.snapshot_term):
             return None
         if message.index <= core.commit_index:
             return core.commit_index  # late: all entries that it stands for are here

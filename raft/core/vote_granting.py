@@ -9,15 +9,16 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from raft.core.entries import NodeId
+from raft.core.label import Label
 from raft.core.messages import PreVoteResponse, Removed, RequestPreVote, RequestVote, VoteResponse
 
 if TYPE_CHECKING:
     from raft.core.core import Core
 
 
-def on_request_pre_vote(core: Core, sender: NodeId, message: RequestPreVote) -> None:
+def on_request_pre_vote(core: Core, sender: NodeId, message: RequestPreVote, label: Label | None) -> None:
     """Would this node vote for the sender (dissertation 9.6)? Promises nothing."""
-    if is_known_removed(core, sender) or not core.is_same_member(core.configuration):
+    if is_known_removed(core, sender) or not may_vote(core, message, label):
         return
     is_free = message.term > core.term or (
         message.term == core.term and core.leader_id is None and core.voted_for in (None, sender)
@@ -30,15 +31,15 @@ def on_request_pre_vote(core: Core, sender: NodeId, message: RequestPreVote) -> 
         core.dispatch(sender, message)  # a pre-candidate may make way for the sender
 
 
-def on_pre_vote_response(core: Core, sender: NodeId, message: PreVoteResponse) -> None:
+def on_pre_vote_response(core: Core, sender: NodeId, message: PreVoteResponse, label: Label | None) -> None:
     if message.term > core.term and not message.granted:
         core.become_follower(message.term, None)
     else:
         core.dispatch(sender, message)
 
 
-def on_request_vote(core: Core, sender: NodeId, message: RequestVote) -> None:
-    if is_known_removed(core, sender) or not core.is_same_member(core.configuration):
+def on_request_vote(core: Core, sender: NodeId, message: RequestVote, label: Label | None) -> None:
+    if is_known_removed(core, sender) or not may_vote(core, message, label):
         return
     if message.term > core.term:
         if not core.is_gate_open and not message.transfer:
@@ -56,11 +57,23 @@ def on_request_vote(core: Core, sender: NodeId, message: RequestVote) -> None:
     core.send_after_sync(sender, VoteResponse(core.term, granted))
 
 
-def on_vote_response(core: Core, sender: NodeId, message: VoteResponse) -> None:
+def on_vote_response(core: Core, sender: NodeId, message: VoteResponse, label: Label | None) -> None:
     if message.term > core.term:
         core.become_follower(message.term, None)
     elif message.term == core.term:
         core.dispatch(sender, message)
+
+
+def may_vote(core: Core, request: RequestPreVote | RequestVote, label: Label | None) -> bool:
+    """Has this directory a vote in the sender's election? storages.py has the rule."""
+    storages = core.storages
+    if core.founding.is_open and storages.records and storages.own_id:
+        if storages.is_named_by(label):
+            return True  # it has no configuration from a leader yet, so the candidate's decides
+        is_named = storages.is_named_voter or storages.is_named_in(core.configuration)
+        if not is_named and request.last_index > core.last_index:
+            return False  # a founder votes by name only in a founding
+    return core.is_same_member(core.configuration)
 
 
 def is_known_removed(core: Core, sender: NodeId) -> bool:
@@ -74,12 +87,12 @@ def is_known_removed(core: Core, sender: NodeId) -> bool:
     return True
 
 
-def on_removed(core: Core, sender: NodeId, message: Removed) -> None:
+def on_removed(core: Core, sender: NodeId, message: Removed, label: Label | None) -> None:
     """The cluster has removed this node. That is final, because names are never used again."""
     core.note_removed()
 
 
-HANDLERS: dict[type, Callable[[Core, NodeId, Any], None]] = {
+HANDLERS: dict[type, Callable[[Core, NodeId, Any, Label | None], None]] = {
     RequestPreVote: on_request_pre_vote,
     PreVoteResponse: on_pre_vote_response,
     RequestVote: on_request_vote,

@@ -1,7 +1,8 @@
 """The data directory of one node: its lock, and the identity file that says whose it is.
 
 The identity is written last, after an empty log is durable. So a directory with an identity and without a log
-has lost its log, and is refused. The identity also has the members that the node was first started with.
+has lost its log, and is refused. The identity also has the members that the node was first started with,
+and its right to vote. Format 2 has no right: such a directory counts by name, and stays in that format.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raft.core.membership import has_bytes
+from raft.core.ready import Right
 from raft.disk.checksummed_json import decode_fields, write_fields
 from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME, FileFence
 from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles
@@ -33,7 +35,8 @@ from raft.storage import (
     WrongDirectory,
 )
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
+BY_NAME_FORMAT = 2
 LOCK_NAME = "lock"
 IDENTITY_NAME = "identity"
 DRAFT_NAME = "identity.tmp"
@@ -47,7 +50,7 @@ NO_DATA_NAMES = frozenset(
 )
 OWN_NAMES = NO_DATA_NAMES | {DRAFT_NAME, LOG_NAME}  # with those that an interrupted start may leave
 LONGEST_PID_DIGITS = 10
-_FIELDS = ("format", "cluster_id", "node_id", "storage_id", "members")  # the last two are optional
+_FIELDS = ("format", "cluster_id", "node_id", "right", "storage_id", "members")  # the last two are optional
 _STORAGE_ID = re.compile("[0-9a-f]{1,32}")
 
 
@@ -81,6 +84,7 @@ class _Identity(NamedTuple):
 
     identity: Identity
     founding: Founding
+    right: Right
 
 
 class DataDirectory:
@@ -102,6 +106,7 @@ class DataDirectory:
         self.path = path
         self.identity = Identity(cluster_id, node_id)
         self.founding = Founding(cluster_id, storage_id, members)
+        self.right = Right.NEW
         self._held = make_and_hold(path, OsFiles() if files is None else files)
         self._files = self._held.files
         self._disk = FailStop(self._files)
@@ -150,6 +155,11 @@ class DataDirectory:
     def forget_members(self) -> None:
         """Remember durably that this node waits to be added to the cluster, and did not begin with it."""
         self.founding = self.founding._replace(members={})
+        self._write_identity(draft_is_there=DRAFT_NAME in self._names())
+
+    def keep_right(self, right: Right) -> None:
+        """Remember durably what this directory may do under a configuration that lacks its storage id."""
+        self.right = right
         self._write_identity(draft_is_there=DRAFT_NAME in self._names())
 
     def close(self) -> None:
@@ -207,13 +217,15 @@ class DataDirectory:
             if is_there != expected:
                 name = field.replace("_", " ")
                 raise WrongDirectory(self.path, name, expected=expected, found=is_there)
-        self.founding = found.founding
+        self.founding, self.right = found.founding, found.right
 
     def _write_identity(self, *, draft_is_there: bool) -> None:
         disk, draft = self._disk, self.path / DRAFT_NAME
         if draft_is_there:
             disk.call(draft, disk.files.unlink, draft)
-        content: dict[str, object] = {"format": FORMAT_VERSION, **self.identity._asdict()}
+        content: dict[str, object] = {"format": BY_NAME_FORMAT, **self.identity._asdict()}
+        if self.right is not Right.BY_NAME:
+            content |= {"format": FORMAT_VERSION, "right": self.right.value}
         if self.founding.storage_id:
             content["storage_id"] = self.founding.storage_id
         if self.founding.members is not None:
@@ -275,7 +287,8 @@ def _read(directory: Path, disk: FailStop) -> _Identity:
     found = content.get("format")
     if isinstance(found, int) and found > FORMAT_VERSION:
         raise UnknownFormat(path, found, FORMAT_VERSION)
-    if found != FORMAT_VERSION or list(content) != [name for name in _FIELDS if name in content]:
+    expected = FORMAT_VERSION if "right" in content else BY_NAME_FORMAT
+    if found != expected or list(content) != [name for name in _FIELDS if name in content]:
         raise DamagedIdentity(path, f"its fields are {', '.join(content)}")
     return _identity(path, content)
 
@@ -299,7 +312,10 @@ def _identity(path: Path, content: Mapping[str, object]) -> _Identity:
         members = {text("members", name): text("members", where) for name, where in written.items()}
     elif "members" in content:
         raise DamagedIdentity(path, f"members is {written!r}")
-    return _Identity(Identity(cluster_id, node_id), Founding(cluster_id, storage_id, members))
+    if content.get("right", Right.NEW.value) not in (Right.NEW.value, Right.JOINED.value):
+        raise DamagedIdentity(path, f"right is {content['right']!r}")
+    right = Right(content.get("right", Right.BY_NAME))
+    return _Identity(Identity(cluster_id, node_id), Founding(cluster_id, storage_id, members), right)
 
 
 def sign_lock(path: Path, disk: FailStop, descriptor: Descriptor | None) -> None:

@@ -84,7 +84,7 @@ class ProposerActor(Actor):
         self._is_leader = False
         self._members: frozenset[NodeId] = frozenset()  # the others in the configuration in force
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
-        self._unconnected: dict[NodeId, str] = {}  # the endpoints of members that could not be connected
+        self._unconnected: dict[NodeId, tuple[str, int]] = {}  # endpoint and id, where connecting has failed
         self._connect_at = 0.0  # when these are tried next
         # The ticket of the transfer that a leader begins before it stops; None before that.
         self._last_transfer_ticket: int | None = None
@@ -247,8 +247,7 @@ class ProposerActor(Actor):
             self._abandon(ticket, Abandonment(Reason.OUTCOME_UNKNOWN, True))
         for ticket in list(self._queries):
             self._abandon(ticket, Abandonment(Reason.FENCED, False))
-        mark = (message.index, message.own, message.theirs, message.reason, message.has_forgotten)
-        self._on_fenced(FenceMark(*mark))
+        self._on_fenced(message.mark)
 
     # -- members ---------------------------------------------------------------------------------------
 
@@ -264,23 +263,23 @@ class ProposerActor(Actor):
         for node in members:
             self._leaving.pop(node, None)
             if node in configuration.addresses:
-                self._connect(node, configuration.addresses[node])
+                self._connect(node, configuration.addresses[node], configuration.storage_ids.get(node, 0))
         self._members = members
         self._schedule(now)
         self._on_members(configuration)
 
-    def _connect(self, node: NodeId, endpoint: str) -> None:
+    def _connect(self, node: NodeId, endpoint: str, storage_id: int) -> None:
         try:
-            self.connect_peer(node, endpoint)
+            self.connect_peer(node, endpoint, storage_id)
         except EndpointUnusable as error:
             log.error("event=member_unreachable node=%s reason=%s", node, error)
-            self._unconnected[node] = endpoint
+            self._unconnected[node] = endpoint, storage_id
 
     def _connect_again(self, now: float) -> None:
         self._connect_at = now + CONNECT_AGAIN_SECONDS
-        for node, endpoint in list(self._unconnected.items()):
+        for node, place in list(self._unconnected.items()):
             with suppress(EndpointUnusable):  # it was logged the first time
-                self.connect_peer(node, endpoint)
+                self.connect_peer(node, *place)
                 del self._unconnected[node]
 
     def _on_configuration_changed(self, message: ConfigurationChanged) -> None:

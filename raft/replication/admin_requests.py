@@ -6,7 +6,7 @@ actors, and asks the election actor to time the transfers. May know the core and
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from raft.actor_messages import (
@@ -60,11 +60,13 @@ class AdminRequests:
 
     # -- messages from the gateway ---------------------------------------------------------------------
 
-    def change(self, message: ChangeConfiguration) -> None:
+    def change(self, message: ChangeConfiguration, new_ids: Mapping[NodeId, int] | None = None) -> None:
         try:
             target = target_of(
                 self._core.configuration, Change(message.verb, message.nodes, message.addresses)
             )
+            if new_ids:
+                target = self._core.storages.recorded(target, new_ids)
             renewed = message.nodes if message.verb == Verb.RENEW else ()
             index = self._core.propose_configuration(target, force=message.force, renewed=renewed)
         except NotLeader as refusal:

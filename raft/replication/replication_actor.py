@@ -13,6 +13,7 @@ from dataclasses import replace
 from math import inf
 
 from actors import Actor, Address, address_of
+from actors.address import Sender
 from raft.actor_messages import (
     Abandoned,
     ApplierAttended,
@@ -26,6 +27,7 @@ from raft.actor_messages import (
     LeaderContact,
     LeaderIdle,
     LeaderSilent,
+    LogDisputed,
     LogForgotten,
     NodeFenced,
     Propose,
@@ -39,15 +41,19 @@ from raft.actor_messages import (
     TransferLeadership,
     TransferOverdue,
 )
+from raft.changes import Verb
 from raft.core import Core, Ready, Role, RoleChange
+from raft.core.contradictions import contradict
 from raft.core.entries import EntryBatch, EntryKind
 from raft.core.errors import NotLeader, Overloaded, Transferring
+from raft.core.label import decode_label
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
 from raft.replication.admin_requests import AdminRequests
 from raft.replication.commit_notice_delay import CommitDelay
 from raft.replication.disk_space_check import DEFAULT_RESERVE_BYTES, DiskSpace
 from raft.replication.entry_arrival_times import ArrivalTimes
 from raft.replication.measurements import Measurements
+from raft.replication.meetings import Home, Meetings
 from raft.replication.pending_reads import PendingReads
 from raft.replication.silent_members import SilentMembers
 from raft.replication.snapshot_manager import SnapshotManager
@@ -81,11 +87,19 @@ class ReplicationActor(Actor):
     name = "replication"
 
     def __init__(
-        self, core: Core, storage: Storage, *, disk_reserve_bytes: int = DEFAULT_RESERVE_BYTES
+        self,
+        core: Core,
+        storage: Storage,
+        *,
+        disk_reserve_bytes: int = DEFAULT_RESERVE_BYTES,
+        home: Home | None = None,
     ) -> None:
         super().__init__()
         self._core = core
         self._storage = storage = completed(storage)
+        self.meetings = Meetings(self, core, home or Home())
+        # These wait for the commit of a founding or of storage ids. A leader that cannot commit steps down.
+        self._held: list[object] = []
         self._tickets = Tickets()
         self._measured = Measurements()
         self._noticed: set[int] = set()  # those of _tickets whose owner wants a notice at each stage
@@ -112,7 +126,7 @@ class ReplicationActor(Actor):
             LeaderSilent: self._leader_silent,
             HeartbeatDue: self._heartbeat_due,
             CheckQuorumDue: self._check_quorum_due,
-            ChangeConfiguration: self._admin_requests.change,
+            ChangeConfiguration: self._change_members,
             TransferLeadership: self._admin_requests.transfer,
             TransferOverdue: self._transfer_overdue,
             SnapshotSlice: self._take_slice,
@@ -125,6 +139,7 @@ class ReplicationActor(Actor):
         }
 
     def on_start(self) -> None:
+        self.meetings.start()
         self._arrivals = ArrivalTimes(self._core.last_index, self.now())
         self._tell_role(RoleChange(self._core.role, self._core.term, self._core.leader_id))
         self._admin_requests.tell_membership()
@@ -143,16 +158,56 @@ class ReplicationActor(Actor):
             if node == own_node:
                 local.append(message)
             else:
-                core.step(node, message, getattr(sender, "storage_id", None))
+                self._step(sender, message)
                 if self._measured.awaited and type(message) is AppendResponse:
                     self._measured.note_answer(node, message.match_index, self.now())
+        if self._held:
+            local, self._held = self._held + local, []
         for message in local:
+            if self._must_wait(message):
+                self._held.append(message)
             # A leader that was heard in this very turn is alive, whatever election thought before.
-            if not (type(message) in _LEADER_IS_GONE and self._has_heard_leader(batch)):
+            elif not (type(message) in _LEADER_IS_GONE and self._has_heard_leader(batch)):
                 self._local[type(message)](message)
         self._drive()
         if core.role is Role.FOLLOWER and self._has_heard_leader(batch):
             self._tell_contact()  # after the answer to the leader has left
+
+    def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
+        """Hears members of this cluster whose disks were replaced while this node was away. The core knows
+        what they count for."""
+        label = decode_label(getattr(batch[0][0], "label", "")) if batch else None
+        if label is not None and label.is_bound:
+            self.receive(batch)
+            self.on_turn_end()
+
+    def receive_foreign(self, batch: list[tuple[Sender, object]]) -> None:
+        for sender, message in batch:
+            self.meetings.meet_stranger(sender, message)
+        self._drive()
+        self.on_turn_end()
+
+    def _step(self, sender: Address, message: object) -> None:
+        core, label = self._core, decode_label(getattr(sender, "label", ""))
+        if label is not None and core.storages.is_denied_by(label):
+            self.meetings.note_denial(sender.node, message, label)
+        commit_index = core.commit_index
+        core.step(sender.node, message, getattr(sender, "storage_id", None), label)
+        if type(message) is AppendEntries and message.prev_index < commit_index:
+            is_own_leader = (sender.node, message.term) == (core.leader_id, core.term)
+            if is_own_leader and not core.founding.is_foreign(label):
+                self._compare(message.batch, commit_index)
+
+    def _compare(self, batch: EntryBatch, commit_index: int) -> None:
+        """A voter that has forgotten its vote gives a term two leaders, whose entries differ only in their
+        bodies. The core may not have those."""
+        if index := self._bodies.first_difference(batch, commit_index):
+            contradict(self._core, index)
+
+    def _must_wait(self, message: object) -> bool:
+        if type(message) is Propose:
+            return self._core.founding.holds_commands
+        return type(message) is ChangeConfiguration and self._core.is_recording
 
     def _has_heard_leader(self, batch: list[tuple[Address, object]]) -> bool:
         """Whether `batch` has a message from the leader of this term that only a leader sends."""
@@ -170,11 +225,13 @@ class ReplicationActor(Actor):
             self._has_handed_over = False
             self._snapshot_manager.take_if_due()
         self._commit_delay.begin_if_due(self.now)
-        self.set_deadline(self.now() if core.has_ready() else self._next_due())
+        may_go_on = self._held and not self._must_wait(self._held[0])
+        self.set_deadline(self.now() if core.has_ready() or may_go_on else self._next_due())
 
     def _next_due(self) -> float:
         """Returns the earliest due time of these parts. on_deadline() calls them in the same order."""
         return min(
+            self.meetings.due_at,  # asks the members, while this node has no data
             self._commit_delay.due_at,  # announces a commit to peers, or applies it
             self._reads.due_at,  # refuses reads that no quorum has confirmed
             self._snapshot_manager.due_at,  # goes on with a snapshot or a compaction, step by step
@@ -184,6 +241,10 @@ class ReplicationActor(Actor):
 
     def on_deadline(self) -> None:
         now, snapshots = self.now(), self._snapshot_manager
+        if self._held:
+            self.receive([])
+        if now >= self.meetings.due_at:
+            self.meetings.ask(now)
         if now >= self._commit_delay.due_at:
             self._commit_delay.end()
         if now >= self._reads.due_at:
@@ -212,6 +273,13 @@ class ReplicationActor(Actor):
                 self._noticed.update(message.tickets)
                 queued = Queued(first_index, self._core.term, message.tickets, message.counts)
                 self.send_local("gateway", queued)
+
+    def _change_members(self, message: ChangeConfiguration) -> None:
+        """A member that is renewed gets the storage id of the node that asks for its place, now or later."""
+        renewed = (
+            self._core.configuration.storage_ids.keys() & message.nodes if message.verb == Verb.RENEW else ()
+        )
+        self._admin_requests.change(message, {name: self.meetings.newcomer(name) for name in renewed})
 
     def _open_snapshot(self, message: OpenSnapshot) -> None:
         if self._snapshot_manager.exports.open(message, self.now()):
@@ -249,6 +317,7 @@ class ReplicationActor(Actor):
     def _campaign(self, message: Campaign) -> None:
         if message.term == self._core.term:
             self._core.campaign()
+            self.meetings.note_timeout()
 
     def _leader_silent(self, message: LeaderSilent) -> None:
         if message.term == self._core.term:
@@ -301,6 +370,7 @@ class ReplicationActor(Actor):
         self._measured.awaited.pop(node, None)  # its absence is no round trip
         if node == self._core.leader_id:
             self._tell_attended(is_new_connection=True)
+        self.meetings.peer_found(node)
         self._core.peer_found(node)
         self._drive()
         self.on_turn_end()
@@ -321,6 +391,8 @@ class ReplicationActor(Actor):
     def _drive(self) -> None:
         """Carry out what the core wants, until that is nothing or the turn is long enough."""
         core = self._core
+        if core.blank is not None:
+            core.blank.release(self.meetings.is_in_reach)
         for _ in range(MAX_READY_ROUNDS):
             if not core.has_ready():
                 break
@@ -329,6 +401,10 @@ class ReplicationActor(Actor):
                 break  # another round is worth its time only if this one has committed entries
 
     def _carry_out(self, ready: Ready) -> None:
+        if ready.right is not None:
+            self.meetings.home.keep_right(ready.right)
+        if ready.has_events or not self.meetings.is_settled:
+            self.meetings.label_frames()
         if ready.messages:
             self._send(ready.messages)
             if ready.batch is not None and self._core.role is Role.LEADER:
@@ -369,6 +445,8 @@ class ReplicationActor(Actor):
         """To be called before the next entries are applied."""
         if ready.forgotten is not None:
             self.send_local("applier", LogForgotten(ready.forgotten))
+        if ready.dispute is not None:
+            self.send_local("applier", LogDisputed(ready.dispute))
         if ready.truncated_from is not None:
             # Another node may still have these entries and lead with them (Raft figure 8), and the first ones
             # of a ticket may be committed. So nobody can say "not applied".

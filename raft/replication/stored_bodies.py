@@ -55,6 +55,19 @@ class StoredBodies:
         assert [each[0] for each in read] == [each[0] for each in known[:count]], f"{batch} has changed"
         return EntryBatch(batch.first_index, read + known[count:])
 
+    def first_difference(self, batch: EntryBatch, last_index: Index) -> Index:
+        """The first index up to `last_index` at which this log has another entry; 0 if none is known."""
+        own_log = self._core.log
+        first_index, last_index = (
+            max(batch.first_index, own_log.first_index),
+            min(batch.last_index, last_index),
+        )
+        if first_index > last_index:
+            return 0
+        own = self.whole_if_intact(EntryBatch(first_index, own_log.slice(first_index, last_index)))
+        pairs = zip(() if own is None else own.entries, batch.entries[first_index - batch.first_index :])
+        return next((index for index, (one, other) in enumerate(pairs, first_index) if one != other), 0)
+
     def whole_if_intact(self, batch: EntryBatch) -> EntryBatch | None:
         """Like whole(), for entries that a snapshot can stand in for. Damaged ones are compacted away."""
         snapshots = self._core.snapshots

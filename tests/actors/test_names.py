@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import resource
-import select
 import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
+from multiprocessing.connection import wait
 
 import pytest
 
@@ -26,7 +26,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
 
 def answers(asked: Names) -> dict[str, host_lookup.Addresses]:
     """What comes next."""
-    ready, _, _ = select.select([asked.descriptor], [], [], DEADLINE_SECONDS)
+    ready = wait([asked.descriptor], DEADLINE_SECONDS)
     assert ready, "no answer came"
     return asked.take()
 

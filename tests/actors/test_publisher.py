@@ -1,9 +1,9 @@
 """The loop goes on while libzmq works on subscriptions, and a key cannot make libzmq keep any amount of
 them."""
 
-import select
 import threading
 import time
+from multiprocessing.connection import wait
 
 import pytest
 import zmq
@@ -41,7 +41,7 @@ class Work:
         self.may_end.clear()
         cause()
         descriptor = service.transport._ports["watch"].socket.get(zmq.FD)
-        assert select.select([descriptor], [], [], DEADLINE_SECONDS)[0]
+        assert wait([descriptor], DEADLINE_SECONDS)
         pump([service.system], self.has_begun.is_set)
 
 

@@ -3,12 +3,13 @@ it."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING
 
 from actors import System
 from actors.transport import PEER_PORT
-from kvstore.node.find_own_cluster import Origin, origin_of
+from kvstore.node.find_own_cluster import origin_of
 from kvstore.node.node import LIMITS, _make_codec, build_system
 from kvstore.node.run_loop import RunLoop
 from kvstore.node.seeded_waiting import Surroundings
@@ -102,7 +103,7 @@ class Machine:
         self.wake()
 
     def _serving(self, directory: DataDirectory, transport) -> System:
-        found = origin_of(directory.founding, self.settings)
+        found = origin_of(directory, self.settings)
         seeding = self._loop.seeding()
         return build_system(
             self.settings,
@@ -110,9 +111,7 @@ class Machine:
             transport=transport,
             clock=self._clock,
             rng=Random(self.rng.getrandbits(64)),
-            origin=Origin(
-                found.cluster_id, found.storage_id, found.members, directory.forget_members, {}, seeding
-            ),
+            origin=replace(found, seeding=seeding, rejoin=self._loop.rejoin),
             fence=directory.fence(),
             unix_time=self._unix_time,
         )

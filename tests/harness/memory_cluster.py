@@ -7,6 +7,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from kvstore.node.node import LIMITS, build_system
 from kvstore.node.settings import NodeSettings
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, encode_admin
+from raft.core.ready import Right
 from raft.fence_mark import MemoryFence
 from raft.storage import MemoryStorage
 
@@ -69,6 +71,7 @@ class MemoryCluster:
         self.names = [f"n{number}" for number in range(1, size + 1)]
         self._cluster = {name: peer_of(name) for name in self.names}
         self.disks = {name: MemoryStorage() for name in self.names}
+        self.rights: dict[int, Right] = {}  # by storage id
         self.fences = {name: MemoryFence() for name in self.names}  # they survive a crash, as disks do
         self.storage_ids = {name: self.rng.getrandbits(63) for name in self.names}
         self.cluster_ids = dict.fromkeys(self.names, 7)
@@ -111,7 +114,12 @@ class MemoryCluster:
             else None,
             rng=random.Random(self.rng.getrandbits(64)),
             origin=Origin(
-                self.cluster_ids[name], self.storage_ids[name], members, lambda: self._waiting.add(name)
+                self.cluster_ids[name],
+                self.storage_ids[name],
+                members,
+                lambda: self._waiting.add(name),
+                right=self.rights.get(self.storage_ids[name], Right.NEW),
+                keep_right=partial(self.rights.__setitem__, self.storage_ids[name]),
             ),
             fence=self.fences[name],
             guard=guard,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raft.core import Core, Role
-from raft.core.blank import QUESTION
+from raft.core.blank import QUESTION, note_refused
 from raft.core.entries import EntryBatch, HardState, Recovered
 from raft.core.membership import Configuration
 from raft.core.messages import AppendEntries, PreVoteResponse, RequestPreVote, RequestVote
@@ -64,7 +64,7 @@ def test_a_refused_node_drops_what_it_has_held_and_answers_nobody():
     core = started()
     turn(core, ("b", RequestVote(1, 0, 0)))
     core.campaign()
-    core.blank.note_refused()
+    note_refused(core)
     assert not turn(core, ("b", QUESTION), in_reach="")
     assert (core.term, core.role, core.blank.waits) == (0, Role.FOLLOWER, True)
 

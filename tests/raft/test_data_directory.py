@@ -139,11 +139,11 @@ def test_the_directory_of_another_is_refused(
 def test_an_identity_of_a_later_format_is_refused_by_name(tmp_path: Path) -> None:
     """With fields of which nobody has heard yet; its checksum stands where it always does."""
     DataDirectory(tmp_path / "data", "cluster", "n1").close()
-    later = {"format": 3, "cluster_id": "cluster", "colour": "blue"}
+    later = {"format": 4, "cluster_id": "cluster", "colour": "blue"}
     (tmp_path / "data" / "identity").write_bytes(encode_fields(later))
     with pytest.raises(WrongDirectory, match="or with a later one") as caught:
         DataDirectory(tmp_path / "data", "cluster", "n1")
-    assert (caught.value.field, caught.value.found) == ("format version", 3)
+    assert (caught.value.field, caught.value.found) == ("format version", 4)
 
 
 def test_an_identity_of_version_1_is_refused_with_a_way_to_keep_the_keys(tmp_path: Path) -> None:
@@ -152,7 +152,7 @@ def test_an_identity_of_version_1_is_refused_with_a_way_to_keep_the_keys(tmp_pat
     earlier = b'{"format": 1, "cluster_id": "cluster", "node_id": "n1"}\n'
     (tmp_path / "data" / "identity").write_bytes(earlier)
     with pytest.raises(
-        UnknownFormat, match="identity has format version 1, this program reads version 2"
+        UnknownFormat, match="identity has format version 1, this program reads version 3"
     ) as caught:
         DataDirectory(tmp_path / "data", "cluster", "n1")
     assert "assent export" in str(caught.value)

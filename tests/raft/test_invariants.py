@@ -311,8 +311,8 @@ def test_a_new_progress_knows_nothing() -> None:
 def test_a_breach_names_the_numbers() -> None:
     core = make_core(log=[1, 1, 1], commit_index=3)
     with pytest.raises(InvariantBroken, match="3"):
-        core.step("b", AppendEntries(2, 2, 1, 0, batch(3, [2])))
-    assert core.leader_id == "b"
+        core.truncate_from(3)
+    assert core.last_index == 3
 
 
 def test_configurations_that_are_not_those_of_the_log_are_found() -> None:

@@ -137,8 +137,8 @@ def test_b2_a_late_append_does_not_shorten_the_log() -> None:
 
 def test_b3_a_committed_entry_is_never_removed() -> None:
     core = make_core(log=[1, 1, 1], commit_index=2)
-    with pytest.raises(InvariantBroken, match="2"):
-        core.step("b", append_of(3, 1, 1, [2, 2]))
+    core.step("b", append_of(3, 1, 1, [2, 2]))
+    assert drain(core).dispute.at_index == 2
     assert terms_of(core) == [1, 1, 1]
     with pytest.raises(InvariantBroken):
         core.truncate_from(2)
@@ -185,16 +185,19 @@ def test_b9_an_append_that_ends_below_the_snapshot_is_acknowledged_and_changes_n
     core.step("b", append_of(3, 0, 0, [1, 1], commit_index=9))
     ready = drain(core)
     assert (terms_of(core), core.commit_index) == ([2], 5)
-    assert outgoing(ready, AppendResponse) == [AppendResponse(3, 5)]
+    assert outgoing(ready, AppendResponse) == [AppendResponse(3, 2)]  # nothing later was compared
+    core.step("b", append_of(3, 5, 2, []))
+    drain(core)
+    core.step("b", append_of(3, 0, 0, [1, 1]))
+    assert outgoing(drain(core), AppendResponse) == [AppendResponse(3, 5)]
 
 
 def test_b9_the_end_of_the_snapshot_matches_with_its_own_term_only() -> None:
+    for wrong_term in (0, 1, 3):
+        core = compacted(5, 2, [])
+        core.step("b", append_of(3, 5, wrong_term, [3]))
+        assert (core.last_index, drain(core).dispute.at_index) == (5, 5)
     core = compacted(5, 2, [])
-    core.step("b", append_of(3, 5, 0, [3]))
-    core.step("b", append_of(3, 5, 1, [3]))
-    core.step("b", append_of(3, 4, 0, []))
-    ready = drain(core)
-    assert core.last_index == 5 and [m.prev_index for m in outgoing(ready, AppendRejected)] == [5, 5]
     core.step("b", append_of(3, 5, 2, [3]))
     assert core.last_index == 6
 

@@ -18,7 +18,7 @@ from raft.core.messages import (
     RequestVote,
     VoteResponse,
 )
-from raft.core.ready import Role
+from raft.core.ready import Right, Role
 from tests.raft.network import drain
 
 A, B, C, NEW = 1, 2, 3, 99
@@ -105,20 +105,19 @@ def test_a_blank_node_with_another_storage_is_not_told_that_it_is_the_member():
 
 
 @pytest.mark.parametrize(
-    ("configuration", "facts", "votes"),
+    ("configuration", "right", "is_named_voter", "votes"),
     [
-        (members(a=NEW), ["is_named_voter"], False),
-        (members(), ["is_replacement"], True),
-        (Configuration("abc"), ["is_replacement"], False),
-        (Configuration("abc"), [], True),
-        (Configuration(), [], False),
-        (Configuration(), ["is_named_voter"], True),
+        (members(a=NEW), Right.BY_NAME, True, False),
+        (members(), Right.JOINED, False, True),
+        (Configuration("abc"), Right.JOINED, True, False),
+        (Configuration("abc"), Right.BY_NAME, False, True),
+        (Configuration(), Right.BY_NAME, False, False),
+        (Configuration(), Right.JOINED, True, True),
     ],
 )
-def test_a_node_that_is_being_rebuilt_gives_no_vote(configuration, facts, votes):
+def test_a_node_that_is_being_rebuilt_gives_no_vote(configuration, right, is_named_voter, votes):
     core = core_of(configuration, term=1)
-    for fact in facts:
-        setattr(core.storages, fact, True)
+    core.storages.right, core.storages.is_named_voter = right, is_named_voter
     core.step("b", RequestVote(4, 9, 3), B)
     assert (core.voted_for == "b") is votes
 

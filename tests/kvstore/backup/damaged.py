@@ -224,7 +224,7 @@ DAMAGES = (
         _identity_of_a_later_version,
         exit_codes.DATA_DIRECTORY,
         "identity",
-        "has format version 9, this program reads version 2",
+        "has format version 9, this program reads version 3",
         where="",
         remedy="or with a later one",
     ),

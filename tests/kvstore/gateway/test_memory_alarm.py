@@ -59,7 +59,7 @@ def put(cluster, leader, key=b"k", value=b"v"):
 def test_the_leader_refuses_puts_for_a_follower_until_that_is_gone():
     cluster, leader, gauge = with_gauged_follower()
     gauge.free_mib = 200
-    cluster.run(12.0)
+    cluster.run(12.5)  # a second each until n3 and the leader look, and then the cause must last for ten
     assert [each[:3] for each in map(tuple, cluster.status(leader)["alarms"])] == [
         ("memory_low", "n3", "the memory of n3 is nearly full")
     ]

@@ -177,7 +177,7 @@ class SeededCluster(Cluster):
             return
         era = node.era = self._era(int(directory.identity.cluster_id, 16))
         settings = self._settings(node, era.number)
-        origin = origin_of(directory.founding, settings)
+        origin = origin_of(directory, settings)
         node.storage_id, node.watcher = origin.storage_id, era.oracles
         if node.disk.data != (data := Data(era, node.storage_id)):
             node.disk.data = data

@@ -1,0 +1,40 @@
+"""What a node says of itself with each frame, beside its name and its storage id. Data only.
+
+Nodes before release 0.6 send no label.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import NamedTuple
+
+# A later release may add flags, and fields at the end.
+_FORM = re.compile(r"(-|[0-9a-f]{16}|),([a-z]*),([0-9a-f]{1,16})(?:,.*)?", re.DOTALL)
+
+
+class Label(NamedTuple):
+    founding: str | None = None  # the mark of the founding in the sender's log; None: there is none yet
+    is_bound: bool = False  # that founding is committed, so the sender never leaves it
+    is_by_name: bool = False  # an earlier release has left its directory
+    is_displaced: bool = False  # it has founded a cluster in error, and asks for its place in the receiver's
+    receiver_id: int = 0  # the storage id under which its configuration has the receiver; 0: none
+
+    def encode(self) -> str:
+        flags = "b" * self.is_bound + "n" * self.is_by_name + "d" * self.is_displaced
+        return f"{'-' if self.founding is None else self.founding},{flags},{self.receiver_id:x}"
+
+
+@lru_cache(maxsize=256)
+def decode_label(text: str) -> Label | None:
+    """Returns None for a frame without a label. A label that cannot be read claims nothing."""
+    if not text:
+        return None
+    found = _FORM.fullmatch(text)
+    if found is None:
+        return Label()
+    founding, flags, receiver_id = found.groups()
+    if founding == "-":
+        founding = None
+    is_bound = "b" in flags and founding is not None
+    return Label(founding, is_bound, "n" in flags, "d" in flags, int(receiver_id, 16))

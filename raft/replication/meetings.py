@@ -1,0 +1,183 @@
+"""Gives the rules for directories and foundings what the core lacks: frames, the clock and who is in reach.
+
+It labels this node's frames, asks for a node without data (raft/core/blank.py), and remembers the nodes of
+other clusters. The core decides everything.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from actors import Actor
+from actors.address import Sender
+from raft.core import Core
+from raft.core.blank import QUESTION, note_refused
+from raft.core.label import Label, decode_label
+from raft.core.messages import FROM_LEADERS, Heartbeat
+from raft.core.ready import Right
+
+log = logging.getLogger("assent.replication")
+
+ASK_SECONDS: Final = 0.05
+ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
+WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
+WARN_AGAIN_SECONDS: Final = 30.0
+STRANGER_SECONDS: Final = 5.0  # of silence; then a node of another cluster is forgotten
+MAX_STRANGERS: Final = 64
+
+
+class Home(NamedTuple):
+    """What the program around the core provides. In the remedies, {name} is this node's name."""
+
+    connect_seconds: float = 0.0  # after this time, there is a connection to every member that runs
+    keep_right: Callable[[Right], None] = lambda right: None  # durably
+    forget_founders: Callable[[], None] = lambda: None  # durably: this node waits to be added
+    # A displaced node has got its place in the cluster with this id, and is to begin again without data.
+    rejoin: Callable[[int], None] = lambda cluster_id: None
+    if_disk_lost: str = (
+        "start {name} on the directory that it had. If that is lost, call change(Verb.RENEW, {name!r}) at "
+        "the leader, and this replica gets all data from the others"
+    )
+    if_unanswered: str = "check that the others reach this replica, and that all have the same cluster_id"
+    if_founded: str = (
+        "start a majority of its voters. If {name} is no member yet, call change(Verb.ADD_VOTER, ...) at the "
+        "leader: a longer list of members adds nobody"
+    )
+
+
+class _Stranger(NamedTuple):
+    heard_at: float
+    cluster: str  # the mark of its founding, or else its cluster id
+    offered_id: int  # its storage id, if it is displaced
+
+
+class Meetings:
+    """Owned by the replication actor, which is the `host`."""
+
+    def __init__(self, host: Actor, core: Core, home: Home) -> None:
+        self._host = host
+        self._core = core
+        self.home = home
+        self._told: tuple[Label, object] | None = None  # the label and the ids that frames have now
+        self._strangers: dict[str, _Stranger] = {}
+        self._is_refused = False
+        self._connected_at = self._ask_at = self._warn_at = 0.0
+
+    def start(self) -> None:
+        now = self._host.now()
+        self._connected_at, self._warn_at = now + self.home.connect_seconds, now + WARN_SECONDS
+        self.label_frames()
+
+    def label_frames(self) -> None:
+        """To be called before the messages of a Ready leave, if it has events or this node is not bound."""
+        core = self._core
+        own, ids = core.founding.label(), core.configuration.storage_ids
+        if core.storages.records and (own, ids) != self._told:
+            self._told = own, ids
+            self._host.label_frames(
+                lambda node: own._replace(receiver_id=ids.get(node, 0)).encode(),
+                lambda text: core.founding.is_foreign(decode_label(text)),
+            )
+
+    @property
+    def is_settled(self) -> bool:
+        """True if only an event can change the label."""
+        return self._told is None or self._told[0].is_bound
+
+    # -- nodes of other clusters -----------------------------------------------------------------------
+
+    def meet_stranger(self, sender: Sender, message: object) -> None:
+        core, label = self._core, decode_label(sender.label) or Label()
+        core.founding.meet_stranger(sender.node, message, label)
+        if core.founding.is_displaced and type(message) in FROM_LEADERS and core.storages.is_named_by(label):
+            self.home.rejoin(sender.cluster_id)
+        known = self.strangers()
+        if not (label.is_bound or label.is_displaced) or len(known.keys() - {sender.node}) >= MAX_STRANGERS:
+            return
+        cluster = label.founding or f"{sender.cluster_id:016x}"
+        if sender.node not in known:
+            remedy = "find out which cluster is the right one, and stop the nodes of the other"
+            log.warning("event=other_cluster node=%r cluster=%s remedy=%r", sender.node, cluster, remedy)
+        offered_id = sender.storage_id if label.is_displaced else 0
+        self._strangers[sender.node] = _Stranger(self._host.now(), cluster, offered_id)
+
+    def strangers(self) -> dict[str, str]:
+        """The nodes of other clusters that have spoken lately, each with a name for its cluster."""
+        since = self._host.now() - STRANGER_SECONDS
+        self._strangers = {node: each for node, each in self._strangers.items() if each.heard_at > since}
+        return {node: each.cluster for node, each in self._strangers.items()}
+
+    def newcomer(self, node: str) -> int:
+        """The storage id of a node that asks for this member's place; 0 if none does."""
+        offered_id = self._strangers[node].offered_id if node in self.strangers() else 0
+        return self._host.refused_storage_of(node) or offered_id
+
+    # -- while this node has no data -------------------------------------------------------------------
+
+    def note_denial(self, node: str, message: object, label: Label) -> None:
+        """The sender knows this node under another id. A leader is asked, so that it hears this one."""
+        is_leader = type(message) in FROM_LEADERS
+        if label.is_bound and (is_leader or self._core.storages.right is Right.NEW):
+            self.note_refusal(node, f"{label.receiver_id:016x}")
+        if type(message) is Heartbeat and not self._core.is_withdrawn:
+            self._core.send(node, QUESTION)
+
+    def note_refusal(self, node: str, known_storage_id: str) -> None:
+        """This node has the name of a member, whose disk was lost. So it waits to be added, as a new one."""
+        core, name = self._core, self._core.node_id
+        if core.last_index or core.is_withdrawn or self._is_refused:
+            return
+        self._is_refused = True
+        log.error(
+            "event=disk_lost reason=%r remedy=%r",
+            f"{node} knows {name} with another data directory, {known_storage_id[:16]}; this one is new",
+            self.home.if_disk_lost.format(name=name),
+        )
+        if core.configuration.members:
+            self.home.forget_founders()
+        note_refused(core)
+
+    def peer_found(self, node: str) -> None:
+        if (blank := self._core.blank) is not None and node in blank.unheard:
+            self._ask_at = 0.0
+
+    def is_in_reach(self, node: str) -> bool:
+        return self._host.now() < self._connected_at or self._host.reaches(node)
+
+    @property
+    def due_at(self) -> float:
+        blank = self._core.blank
+        return self._ask_at if blank is not None and blank.unheard else float("inf")
+
+    def ask(self, now: float) -> None:
+        blank = self._core.blank
+        assert blank is not None, "only a node without data asks"
+        self._ask_at = now + (ASK_REFUSED_SECONDS if self._is_refused else ASK_SECONDS)
+        blank.ask()
+        silent = sorted(filter(self._host.reaches, blank.unheard))
+        if silent and not blank.waits and self._core.storages.right is Right.NEW and self._may_warn(now):
+            log.warning(
+                "event=may_not_begin silent=%s reason=%r remedy=%r",
+                ",".join(silent),
+                "this node has no data, and a running member that may have some does not answer it",
+                self.home.if_unanswered,
+            )
+
+    def note_timeout(self) -> None:
+        """No leader is heard. Says why this node does not campaign, although its name is a voter's."""
+        core, name = self._core, self._core.node_id
+        is_kept_out = name in core.configuration.voters and not core.is_same_member(core.configuration)
+        if is_kept_out and self._may_warn(self._host.now()):
+            log.warning(
+                "event=not_counted reason=%r remedy=%r",
+                f"the cluster exists, and {name} has no vote until a leader has recorded its data directory",
+                self.home.if_founded.format(name=name),
+            )
+
+    def _may_warn(self, now: float) -> bool:
+        if now < self._warn_at:
+            return False
+        self._warn_at = now + WARN_AGAIN_SECONDS
+        return True
