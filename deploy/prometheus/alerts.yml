@@ -42,6 +42,14 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook: docs/operations.md#member_silent
 
+      - alert: AssentMemberRestarts
+        # It may be back too soon for any other alert.
+        expr: changes(process_start_time_seconds{job="assent"}[15m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was started {{ $value }} times in 15 minutes"
+          runbook: docs/operations.md#a-node-keeps-crashing
+
       - alert: AssentMemberMissing
         # A pod that is deleted, or not placed yet, has no address. So it is no target, and has no `up`.
         expr: max by (job) (sum by (job, instance) (assent_raft_members)) - count by (job) (up{job="assent"}) > 0

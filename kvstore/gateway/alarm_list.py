@@ -27,6 +27,9 @@ ALARMS: Final = {
     name: row.alarm_after_seconds for name, row in REMEDIES.items() if row.alarm_after_seconds is not None
 }
 GONE_SECONDS: Final = 5.0  # an alarm ends when its cause has been gone for this long
+# The time that these causes have lasted runs back while they are gone, and does not begin anew. So a node
+# that keeps crashing is told of, if it is down for longer than it runs.
+_ADDING_UP: Final = frozenset({"member_silent"})
 # The gateway checks every second. After a longer gap than this, the process was not running, and knows
 # nothing of the time in between.
 MAX_BETWEEN_SECONDS: Final = 2.0
@@ -144,7 +147,7 @@ class Alarms:
             if cause is None:
                 cause = self._causes[key] = _Lasting(int(self._unix_time()))
             else:
-                cause.lasted_seconds += passed_seconds
+                cause.lasted_seconds = min(cause.lasted_seconds + passed_seconds, ALARMS[key[0]])
             cause.text, cause.gone_seconds = text, 0.0
             if not cause.is_alarm and cause.lasted_seconds >= ALARMS[key[0]]:
                 cause.is_alarm = True
@@ -152,11 +155,12 @@ class Alarms:
         for key in self._causes.keys() - found.keys():
             cause = self._causes[key]
             cause.gone_seconds += passed_seconds
-            if not cause.is_alarm:
-                del self._causes[key]
-            elif cause.gone_seconds >= GONE_SECONDS:
-                del self._causes[key]
+            cause.lasted_seconds = cause.lasted_seconds - passed_seconds if key[0] in _ADDING_UP else 0.0
+            if cause.is_alarm and cause.gone_seconds >= GONE_SECONDS:
+                cause.is_alarm = False
                 log.info("event=alarm_over name=%s subject=%s", *key)
+            if not cause.is_alarm and cause.lasted_seconds <= 0:
+                del self._causes[key]
 
     def listed(self) -> list[tuple[str, str, str, int]]:
         """Returns name, subject, text and Unix time of each alarm, as the status has them."""

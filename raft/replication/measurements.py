@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from actors.histogram import Histogram
+from actors.histogram import Histogram, RecentHistogram
 from raft.core import Core
 from raft.core.entries import Index, NodeId, Term
 from raft.core.messages import AppendEntries
@@ -19,7 +19,7 @@ class Measurements:
     """Owned by one replication actor."""
 
     def __init__(self) -> None:
-        self.syncs = Histogram()
+        self.syncs = RecentHistogram()
         self.snapshots = Histogram()
         self.written_bytes = 0  # of entries, to the log
         self.refused_count = 0  # commands of clients that were not proposed
@@ -29,7 +29,7 @@ class Measurements:
         self.is_append_due = False  # the next one that leaves is measured
         # By peer: the last index and the send time of the measured append, until it is answered.
         self.awaited: dict[NodeId, tuple[Index, float]] = {}
-        self._round_trips: dict[NodeId, Histogram] = {}
+        self._round_trips: dict[NodeId, RecentHistogram] = {}
 
     def note_leader(self, term: Term) -> None:
         """This node knows the leader of `term`. A term has at most one."""
@@ -50,10 +50,11 @@ class Measurements:
         """The peer has all entries up to `match_index`."""
         if peer in self.awaited and match_index >= self.awaited[peer][0]:
             _, sent_at = self.awaited.pop(peer)
-            self._round_trips.setdefault(peer, Histogram()).observe(now - sent_at)
+            self._round_trips.setdefault(peer, RecentHistogram()).observe_span(sent_at, now)
 
-    def series(self, core: Core, tickets: Tickets) -> dict[str, object]:
+    def series(self, core: Core, tickets: Tickets, now: float) -> dict[str, object]:
         """Returns the series by their names."""
+        trips = {peer: each for peer, each in self._round_trips.items() if peer in core.configuration.members}
         return {
             "raft_leader_changes_total": self._leader_changes,
             "raft_proposals_total": {
@@ -64,11 +65,11 @@ class Measurements:
             "peer_lag_entries": {
                 peer: core.last_index - progress.match_index for peer, progress in core.progress.items()
             },
-            "peer_round_trip_seconds": {
-                peer: seconds.numbers()
-                for peer, seconds in self._round_trips.items()
-                if peer in core.configuration.members
+            "peer_round_trip_seconds": {peer: each.numbers() for peer, each in trips.items()},
+            "peer_round_trip_recent_milliseconds": {
+                peer: each.recent_milliseconds(now) for peer, each in trips.items()
             },
+            "wal_sync_recent_milliseconds": self.syncs.recent_milliseconds(now),
             "wal_sync_seconds": self.syncs.numbers(),
             "wal_written_bytes_total": self.written_bytes,
             "snapshot_seconds": self.snapshots.numbers(),

@@ -309,7 +309,7 @@ class ReplicationActor(Actor):
             **self._space.fields(),
         )
         if message.metrics is not None:
-            message.metrics.update(self._measured.series(core, self._tickets))
+            message.metrics.update(self._measured.series(core, self._tickets, self.now()))
         self.send_local("applier", message)
 
     # -- messages from election and from the applier's fence -------------------------------------------
@@ -419,7 +419,7 @@ class ReplicationActor(Actor):
             came_at = self.now()
             self._storage.append(ready.hard_state, ready.batch)
             self._storage.sync()
-            self._measured.syncs.observe(self.now() - came_at)
+            self._measured.syncs.observe_span(came_at, self.now())
         if ready.messages_after_sync:
             self._send(ready.messages_after_sync)
             if ready.must_sync:

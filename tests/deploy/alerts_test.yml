@@ -316,3 +316,18 @@ tests:
             exp_annotations:
               summary: The continuous backup has not been verified for a month
               runbook: docs/operations.md#the-archive-is-behind
+
+  - name: one node keeps crashing, and another is restarted once
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="assent", instance="n1"}', values: 1 stale 2 stale 3 4x30}
+      - {series: 'process_start_time_seconds{job="assent", instance="n2"}', values: 1 2x34}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: AssentMemberRestarts
+        exp_alerts:
+          - exp_labels: {job: assent, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 was started 3 times in 15 minutes
+              runbook: docs/operations.md#a-node-keeps-crashing
+      - {eval_time: 30m, alertname: AssentMemberRestarts}

@@ -43,3 +43,12 @@ def test_a_peer_that_comes_back_was_not_slow_for_all_that_time() -> None:
     measured.note_appends([append(6)], 11.0 + LOST_SECONDS)
     measured.note_answer("b", 6, 11.25 + LOST_SECONDS)
     assert times_of(measured) == [1, 0.25]
+
+
+def test_the_recent_syncs_forget_a_good_past_and_a_bad_one() -> None:
+    syncs = Measurements().syncs
+    for first, end, seconds in ((0, 30_000, 0.001), (30_000, 30_005, 0.3), (30_005, 30_130, 0.001)):
+        for now in range(first, end):
+            syncs.observe_span(now - seconds, now)
+        assert 500 * seconds < syncs.recent_milliseconds(end) < 2000 * seconds
+    assert syncs.recent_milliseconds(30_260) == 0 and sum(syncs.counts) == 30_130

@@ -273,20 +273,27 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
         found = "; ".join(f"{name}: {ms} ms" for name, ms in sorted(timeouts.items()) if ms)
         remedy = "Start all nodes with the same --election-timeout-ms."
         yield CheckResult(WARNING, "round trips", f"the election timeouts differ: {found}", remedy)
-    slowest = _slowest(
-        (f"from {node.name} to {peer}", times)
+    timings = [
+        _timing(
+            f"from {node.name} to {peer}",
+            times,
+            node.metrics.get("peer_round_trip_recent_milliseconds", {}).get(peer),
+        )
         for node in cluster.nodes
         if node.status is not None and node.status.role == "leader"
         for peer, times in node.metrics.get("peer_round_trip_seconds", {}).items()
-    )
-    if slowest is None or not known:
+    ]
+    if not timings or not known:
         return
-    where, seconds = slowest
+    seconds, where, span = max(timings)
+    if not seconds:
+        yield CheckResult(OK, "round trips", f"none was measured {span}")
+        return
     # A histogram tells only the bucket of a time. The rule is surely broken if the bucket's bottom breaks it.
     least = max((bound for bound in BOUNDS_SECONDS if bound < seconds), default=0.0)
-    most = min(bound for bound in BOUNDS_SECONDS if bound > least)
+    most = min((bound for bound in BOUNDS_SECONDS if bound > least), default=least)
     found = (
-        f"the 99th percentile {where} is between {_milliseconds(least)} and {_milliseconds(most)}; "
+        f"the 99th percentile {where} {span} is between {_milliseconds(least)} and {_milliseconds(most)}; "
         f"the election timeout is {min(known)} ms"
     )
     if least * 1000 * ROUND_TRIPS_IN_ELECTION > min(known):
@@ -300,23 +307,27 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _syncs(cluster: SeenCluster) -> Iterator[CheckResult]:
-    slowest = _slowest((node.name, node.metrics.get("wal_sync_seconds")) for node in cluster.nodes)
-    if slowest is None:
+    timings = [
+        _timing(node.name, times, node.metrics.get("wal_sync_recent_milliseconds"))
+        for node in cluster.nodes
+        if (times := node.metrics.get("wal_sync_seconds"))
+    ]
+    if not timings:
         return
-    name, seconds = slowest
-    found = f"99 % take at most about {_milliseconds(seconds)} on {name}, the slowest disk"
+    seconds, name, span = max(timings)
+    found = f"99 % {span} took at most about {_milliseconds(seconds)} on {name}, the slowest disk"
     if seconds > MAX_SYNC_SECONDS:
         remedy = "Give the data directory a faster disk, or one that nothing else writes to."
         yield CheckResult(WARNING, "disk syncs", found, remedy)
     else:
-        yield CheckResult(OK, "disk syncs", found)
+        yield CheckResult(OK, "disk syncs", found if seconds else f"none was measured {span}")
 
 
-def _slowest(times: Iterable[tuple[str, Sequence[float] | None]]) -> tuple[str, float] | None:
-    """Returns the name with the highest 99th percentile, and that time. None if nothing was measured."""
-    known = [(name, quantile(each)) for name, each in times if each]
-    found = [(name, seconds) for name, seconds in known if seconds is not None]
-    return max(found, key=lambda one: one[1], default=None)
+def _timing(name: str, times: Sequence[float], recent_milliseconds: float | None) -> tuple[float, str, str]:
+    """Returns a 99th percentile in seconds or 0, the name, and the span of time that it covers."""
+    if recent_milliseconds is None:  # a node before release 0.6
+        return quantile(times) or 0.0, name, "since the start"
+    return recent_milliseconds / 1000, name, "in the last 2 min"
 
 
 def _milliseconds(seconds: float) -> str:

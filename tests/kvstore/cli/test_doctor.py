@@ -456,3 +456,18 @@ def test_a_refused_node_is_not_said_to_be_rebuilt() -> None:
 def test_several_rebuilds_in_a_day_are_a_warning() -> None:
     assert troubles(seen(1, rebuilt_at={"n2": 5}), seen(2), seen(3)) == []
     assert troubles(seen(1, rebuilt_at={"n2": 5, "n3": 9}), seen(2), seen(3)) == [(WARNING, "rebuilds")]
+
+
+@pytest.mark.parametrize(
+    ("bucket", "milliseconds", "result"), [(2, 400.0, WARNING), (12, 1.0, OK), (12, 0.0, OK)]
+)
+def test_disks_and_round_trips_are_judged_by_the_last_minutes(bucket, milliseconds, result) -> None:
+    metrics = {
+        "wal_sync_seconds": histogram(bucket),
+        "wal_sync_recent_milliseconds": milliseconds,
+        "peer_round_trip_seconds": {"n2": histogram(bucket)},
+        "peer_round_trip_recent_milliseconds": {"n2": milliseconds},
+    }
+    for name in ("disk syncs", "round trips"):
+        found = only(name, *(seen(number, metrics) for number in (1, 2, 3)))
+        assert found.result == result and "last 2 min" in found.found

@@ -135,8 +135,16 @@ def test_a_cause_is_an_alarm_once_it_has_lasted_and_until_it_is_gone_for_a_while
 def test_what_comes_and_goes_is_no_alarm() -> None:
     alarms = Alarms(lambda: 0.0)
     for second in range(600):
-        alarms.judge(SILENT if second % 50 else [], second)
+        alarms.judge([AlarmCause("quorum_at_risk", "", "a rolling restart")] if second % 50 else [], second)
         assert alarms.listed() == []
+
+
+@pytest.mark.parametrize(("up_seconds", "is_told"), [(3, True), (20, True), (40, False)])
+def test_a_node_that_keeps_crashing_is_told_of(up_seconds: int, is_told: bool) -> None:
+    alarms = Alarms(lambda: 0.0)
+    for second, causes in enumerate(([[]] * up_seconds + [SILENT] * 35) * 4):
+        alarms.judge(causes, second)
+    assert bool(alarms.listed()) == is_told
 
 
 def test_the_time_in_which_the_node_did_not_run_does_not_count() -> None:

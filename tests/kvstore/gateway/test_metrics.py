@@ -223,6 +223,7 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
 }
 # These are there from the start, whatever happens.
 OF_PROCESS = {"build_info", *(series.name for series in SERIES if series.name.startswith("process_"))}
+RECENT = {"wal_sync_recent_milliseconds", "peer_round_trip_recent_milliseconds"}
 OF_MACHINE = {"tcp_sent_segments_total", "tcp_resent_segments_total"}
 
 
@@ -248,8 +249,18 @@ def test_a_series_changes_when_that_happens_which_it_counts(
         assert change <= least if least < 0 else change >= least, name
 
 
+@pytest.mark.full
+def test_the_recent_series_follow_a_write_and_forget_it() -> None:
+    cluster = MemoryCluster(seed=5)
+    leader = cluster.leader()
+    put(cluster, leader)
+    assert all(amount(metrics_of(cluster, leader)[name]) > 0 for name in RECENT)
+    cluster.run(125.0)
+    assert all(amount(metrics_of(cluster, leader)[name]) == 0 for name in RECENT)
+
+
 def test_every_series_has_a_cause() -> None:
-    assert {name for changes in CAUSES.values() for name in changes} | OF_PROCESS | OF_MACHINE == {
+    assert {name for changes in CAUSES.values() for name in changes} | OF_PROCESS | OF_MACHINE | RECENT == {
         series.name for series in SERIES
     }
 
