@@ -1,7 +1,7 @@
 """The clock by which clients judge leases and locks. It also counts while the machine is suspended.
 
-On Linux, CLOCK_MONOTONIC stands still meanwhile, and so do all timers and timeouts of Python. A lease that
-ended during the sleep would seem to last. Elsewhere this is Python's monotonic clock.
+On Linux and macOS, Python's monotonic clock stands still meanwhile, and so do all its timers and timeouts. A
+lease that ended during the sleep would seem to last. No clock here sees a pause that a hypervisor hides.
 
 A timer that was set before a suspension ends too late by the length of the sleep. So whatever waits for the
 end of a lease waits for LOOK_SECONDS at most, and then looks at this clock again.
@@ -20,6 +20,8 @@ def lease_now() -> float:
     """Returns seconds since some fixed moment, which is the same for all processes of the machine."""
     if sys.platform == "linux":
         return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if sys.platform == "darwin":
+        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
     return time.monotonic()
 
 

@@ -445,14 +445,18 @@ def _find(
 
 def _read_file(config: Path, problems: list[Problem]) -> dict[str, object] | None:
     """Returns the settings in the file, or None if it cannot be read."""
-    source = f"{config}"
+    source, text = f"{config}", ""
     try:
-        table = tomllib.loads(config.read_text(encoding="utf-8-sig"))  # some editors write a byte order mark
+        text = config.read_text(encoding="utf-8-sig")  # some editors write a byte order mark
+        table = tomllib.loads(text)
     except OSError as error:
         problems.append(Problem("config", error.strerror or str(error), "a file that can be read", source))
         return None
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        problems.append(Problem("config", f"not TOML: {error}", "", source))
+        from kvstore.plain_text import hint, why_no_settings  # a node with valid settings never loads it
+
+        why = why_no_settings(text) or f"{error}{hint(text, error)}"
+        problems.append(Problem("config", f"not TOML: {why}", "", source))
         return None
     written: dict[str, object] = {}
     for key, value in table.items():

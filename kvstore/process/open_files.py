@@ -38,10 +38,11 @@ def connections_of_proxy(most: int) -> int:
 
 
 def warn_of_few(connections: int) -> None:
-    if connections < FEW_CONNECTIONS:
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if connections < FEW_CONNECTIONS and hard != resource.RLIM_INFINITY:  # nobody can raise that
         log.warning(
             "event=few_open_files limit=%d client_connections=%d remedy=%r",
-            _most(resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
+            hard,
             connections,
             "raise the hard limit of open files, with `ulimit -n` or LimitNOFILE= of a systemd service",
         )

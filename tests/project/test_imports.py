@@ -307,6 +307,7 @@ TABLE = {
             "kvstore.http.optional_packages",
             "kvstore.key_files",
             "kvstore.node",
+            "kvstore.plain_text",
             "kvstore.process",
             "kvstore.seeds",
             "kvstore.version",
@@ -319,7 +320,7 @@ TABLE = {
     },
     "kvstore/cli/data/descendants.py": Room(("kvstore.client_lease_clock",), ANYTHING | {"psutil"}),
     "kvstore/cli/formats": Room(
-        ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats"),
+        ("kvstore.errors", "kvstore.protocol", "kvstore.client", "kvstore.cli.formats", "kvstore.plain_text"),
         ANYTHING | {"yaml", "dotenv", "javaproperties", "json5"},
     ),
     "kvstore/testing": Room(
@@ -354,6 +355,7 @@ TABLE = {
     "kvstore/client_lease_clock.py": Room((), PURE | {"sys", "time"}),
     "kvstore/remedies.py": Room(("kvstore.protocol_codes",)),
     "kvstore/durable_files.py": Room((), PURE | {"errno", "fcntl", "os", "sys"}),
+    "kvstore/plain_text.py": Room(("kvstore.errors",), PURE | {"codecs"}),
     "kvstore/durations.py": Room((), PURE | {"datetime"}),
     "kvstore/default_endpoints.py": Room((), PURE | {"os"}),
     "kvstore/key_files.py": Room(

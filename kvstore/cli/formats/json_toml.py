@@ -15,7 +15,7 @@ from decimal import Decimal, InvalidOperation
 from math import isfinite
 from typing import Any
 
-from kvstore.cli.formats import text as lookalike_characters
+import kvstore.plain_text as lookalike_characters
 from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed
 from kvstore.errors import TreeError
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from types import ModuleType
 
-from kvstore.cli.formats.text import _why_no_settings
 from kvstore.cli.formats.tree import Tree
+from kvstore.plain_text import why_no_settings
 
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
@@ -28,7 +28,7 @@ def parse(text: str, format_name: str, **options: object) -> Tree:
 def dump(tree: Tree, format_name: str) -> bytes:
     """The tree as a file. Raises TreeError for what the format cannot express."""
     data: bytes = _module_of(format_name).dump(tree, format_name)
-    if _why_no_settings(data.decode()):
+    if why_no_settings(data.decode()):
         return b"# settings\n" + data  # the first name looks like something else
     return data
 

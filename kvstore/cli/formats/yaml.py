@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from kvstore.cli.formats import text as lookalike_characters
+import kvstore.plain_text as lookalike_characters
 from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed
 from kvstore.errors import TreeError
 

@@ -17,12 +17,12 @@ from kvstore.cli import output
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import items_of_dump
 from kvstore.cli.formats.own import own_dump
-from kvstore.cli.formats.text import decode
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, normal_prefix
 from kvstore.cli.formats.types import notes_on_types
 from kvstore.cli.options import read_standard_input
 from kvstore.cli.progress import Progress
 from kvstore.errors import TreeError
+from kvstore.plain_text import decode
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
 
 

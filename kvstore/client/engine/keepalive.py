@@ -233,7 +233,10 @@ class BaseLease(OfOneProcess, ABC):
         self._held = held
 
     def remaining(self) -> float:
-        """Returns the seconds the lease is certain to last, unless it is revoked; 0 once it has ended."""
+        """Returns the seconds the lease is certain to last, unless it is revoked; 0 once it has ended.
+
+        After a pause that its hypervisor hides, a virtual machine may trust a lease for up to one more TTL.
+        """
         return 0.0 if self._held is None or self._is_of_parent else self._held.remaining_seconds(lease_now())
 
     def release(self) -> None:

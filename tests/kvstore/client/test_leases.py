@@ -22,6 +22,7 @@ from kvstore.client.results import (
     decode_lease_revoked,
     decode_leases_renewed,
 )
+from kvstore.client_lease_clock import lease_now
 from kvstore.protocol import MalformedFrame, leases
 from tests.harness.client_clock import ClientClock
 from tests.harness.waiting import wait_for
@@ -400,3 +401,10 @@ def test_the_bodies_of_leases_are_what_the_protocol_says() -> None:
     assert msgpack.unpackb(leases.keepalive_body([7, 8])) == [0, 0, 0, 9, 7, 8]
     assert msgpack.unpackb(leases.time_to_live_body(7, 1)) == [19, 7, 1]
     assert msgpack.unpackb(leases.list_body()) == [20]
+
+
+def test_on_macos_leases_are_judged_by_the_clock_that_counts_sleep(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.platform", "darwin")
+        patch.setattr(time, "clock_gettime", {time.CLOCK_MONOTONIC_RAW: 7.0}.get)
+        assert lease_now() == 7.0

@@ -562,3 +562,18 @@ def test_a_log_limit_that_was_given_holds_and_a_small_node_has_short_queues() ->
         16 << 20,
         128 << 20,
     )
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('name =\xa0"n1"\n', "U+00A0"),
+        ("name = “n1”\n", "U+201C"),
+        ('```toml\nname = "n1"\n```\n', "code fence"),
+    ],
+)
+def test_a_file_that_was_pasted_from_a_page_is_refused_with_the_cause(
+    tmp_path: Path, text: str, cause: str
+) -> None:
+    (config := tmp_path / "node.toml").write_text(text, encoding="utf-8")
+    assert cause in refused(ENOUGH, {}, config)

@@ -57,7 +57,7 @@ def test_clients_get_what_the_limit_leaves(
     assert limits.client_connections == connections
     is_crowded = connections < TransportLimits().client_connections
     assert (limits.client_handshake_seconds < TransportLimits().client_handshake_seconds) == is_crowded
-    assert len(caplog.records) == (connections < 4096)
+    assert len(caplog.records) == (connections < 4096 and system.limits[1] != NO_HARD_LIMIT)
     assert all("LimitNOFILE=" in record.getMessage() for record in caplog.records)
     if soft > 2 * NODE_DESCRIPTORS:
         assert 2 * (connections + limits.refused_connections) <= soft - NODE_DESCRIPTORS

@@ -83,11 +83,11 @@ def decode(data: bytes, file: str) -> str:
         raise TreeError(
             file, f"line {line} begins with a byte order mark, as after joining two files: remove it"
         )
-    if problem := _why_no_settings(text):
+    if problem := why_no_settings(text):
         raise TreeError(file, problem)
     return text
 
 
-def _why_no_settings(text: str) -> str:
+def why_no_settings(text: str) -> str:
     """Returns why a text is not a settings file, judging by its beginning. Empty if it may be one."""
     return next((problem for beginning, problem in _NO_SETTINGS if beginning.match(text)), "")
