@@ -1,0 +1,239 @@
+"""Replicas on directories: who founds a cluster, who counts in it, and what two clusters do when they meet."""
+
+from __future__ import annotations
+
+import shutil
+from random import Random
+
+import pytest
+
+from examples.counter import Counter
+from raft.changes import Verb
+from raft.core.ready import Right
+from raft.disk.data_directory import DataDirectory
+from raft.rehearsal import Rehearsal
+from raft.replica import Replica
+
+
+class World(Rehearsal):
+    def __init__(self, home, running="n1 n2 n3", listed="n1 n2 n3"):
+        super().__init__(Counter, seed=1, size=0)
+        self.home, self.listed = home, listed
+        for name in running.split():
+            self.start(name)
+
+    def directory(self, name):
+        return DataDirectory(self.home / name, "0" * 16, name, storage_id=f"{self.rng.getrandbits(63):016x}")
+
+    def start(self, name, *, listed="", joins=False, storage=None):
+        self.machines[name] = Counter()
+        self.replicas[name] = Replica(
+            name,
+            self.machines[name],
+            members={each: f"memory://{each}" for each in (listed or self.listed).split()},
+            joins=joins,
+            storage=storage or self.directory(name),
+            transport=self.network.transport(),
+            clock=self.clock,
+            rng=Random(self.rng.getrandbits(64)),
+        )
+        return self.replicas[name]
+
+    def stop(self, *names):
+        for name in names:
+            self.replicas.pop(name).stop()
+
+    def wipe(self, *names):
+        self.stop(*(self.replicas.keys() & names))
+        for name in names:
+            shutil.rmtree(self.home / name)
+
+    def leaders(self):
+        return [name for name, replica in self.replicas.items() if replica.is_leader]
+
+    def leader(self):
+        assert self.run_until(self.leaders)
+        return self.replicas[self.leaders()[0]]
+
+    def add(self, *numbers):
+        for number in numbers:
+            self.finish(self.leader().propose(b"%d" % number))
+        self.run(0.2)
+
+    def totals(self):
+        return {name: self.machines[name].total for name in self.replicas}
+
+
+@pytest.fixture
+def make(tmp_path):
+    made = []
+    yield lambda *arguments: made.append(World(tmp_path, *arguments)) or made[0]
+    made[0].stop(*made[0].replicas)
+
+
+def test_the_first_entry_has_all_ids_and_the_addresses_stay_as_given(make):
+    world = make()
+    now = world.leader().members
+    assert now.founding and now.storage_ids.keys() == now.voters and not now.removed
+    assert now.addresses == {name: f"memory://{name}" for name in now.voters}
+    world.add(5)  # it is held until the founding is committed
+    assert {*world.totals().values()} == {5}
+
+
+def test_an_absent_founder_counts_once_a_leader_has_recorded_it(make):
+    world = make("n1 n2")
+    world.add(5)
+    world.stop("n1")
+    world.run(1)
+    world.start("n3")
+    assert not world.run_until(world.leaders, seconds=3)
+    world.start("n1")
+    world.add(1)
+    world.stop(world.leader().node_id)
+    world.add(1)
+    assert {*world.totals().values()} == {7}
+
+
+def test_a_wiped_replica_elects_nobody_and_is_renewed_under_its_name(make):
+    world = make()
+    world.add(1)
+    world.stop("n1")
+    world.add(5)
+    world.wipe("n2")
+    world.stop("n3")
+    world.start("n1"), world.start("n2")
+    assert not world.run_until(world.leaders, seconds=3)
+    world.start("n3")
+    world.add(0)
+    assert "n2" in world.finish(world.leader().change(Verb.RENEW, "n2")).voters
+    world.stop(world.leader().node_id)
+    world.add(1)
+    assert {*world.totals().values()} == {7}
+
+
+def test_replicas_that_have_heard_of_a_cluster_found_none_even_after_a_restart(make):
+    world = make("n1", "n1")
+    world.add(5)
+    world.stop("n1")
+    world.listed = "n1 n2 n3"
+    for name in world.listed.split():
+        world.start(name)
+    world.run(2)
+    assert world.leaders() == ["n1"]
+    world.stop("n1", "n2", "n3")
+    world.start("n2"), world.start("n3")
+    assert not world.run_until(world.leaders, seconds=3)
+
+
+def test_a_twin_and_the_survivor_ignore_each_other(make, caplog):
+    world = make()
+    world.add(5, 0)
+    world.stop("n3")
+    world.wipe("n1", "n2")
+    world.start("n1"), world.start("n2")
+    world.add(*[100] * 5)
+    term = world.leader().term
+    survivor = world.start("n3")
+    world.run(3)
+    assert world.totals() == {"n1": 500, "n2": 500, "n3": 5}
+    assert (world.leader().term, survivor.leader_id, survivor.fenced) == (term, None, None)
+    assert "event=other_cluster node='n3'" in caplog.text
+
+
+def test_a_founding_that_was_never_committed_is_given_up(make):
+    world = make()
+    deliver = world.network.route
+    cores = {name: each._system._by_name["replication"].actor._core for name, each in world.replicas.items()}
+    world.network.route = lambda frame: cores[frame.source].last_index or deliver(frame)
+    first = world.leader()
+    first.propose(b"100")
+    world.run(0.1)
+    mark = first.members.founding
+    world.stop(first.node_id)
+    world.network.route = deliver
+    world.add(5)
+    world.start(first.node_id)
+    world.run(2)
+    assert world.leader().members.founding != mark and {*world.totals().values()} == {5}
+
+
+def test_a_sole_founder_stops_for_good_when_it_hears_the_cluster_that_it_had(make):
+    world = make("n1", "n1")
+    world.add(5)
+    for name in ("n2", "n3"):
+        world.start(name, listed="n1 n2 n3", joins=True)
+        world.finish(world.leader().change(Verb.ADD_VOTER, name, addresses={name: f"memory://{name}"}))
+    world.wipe("n1")
+    world.cut_off = {"n1"}
+    twin = world.start("n1")
+    assert world.run_until(lambda: len(world.leaders()) == 2)
+    world.cut_off = set()
+    assert world.run_until(lambda: twin.fenced)
+    world.stop("n1", "n2", "n3")
+    twin = world.start("n1")
+    assert not world.run_until(world.leaders, seconds=3)
+    assert twin.fenced.is_displaced
+
+
+def test_a_single_replica_goes_on_when_another_cluster_only_lists_its_name(make):
+    world = make("n2 n3")
+    world.cut_off = {"n1"}
+    single = world.start("n1", listed="n1")
+    assert world.run_until(lambda: len(world.leaders()) == 2)
+    world.cut_off = set()
+    world.run(2)
+    assert world.finish(single.propose(b"1")) == b"1"
+
+
+def left_without_ids(world):
+    """Leaves three directories as an earlier release does, of which n1 lacks the last command."""
+    directories = {name: world.directory(name) for name in world.listed.split()}
+    for name, directory in directories.items():
+        directory.keep_right(Right.BY_NAME)
+        world.start(name, storage=directory.open_log())
+    world.add(1)
+    world.stop("n1")
+    world.add(5)
+    world.stop("n2", "n3")
+    for directory in directories.values():
+        directory.close()
+
+
+def test_directories_of_an_earlier_release_count_by_name_and_an_empty_one_begins_as_a_learner(make):
+    world = make("")
+    left_without_ids(world)
+    world.wipe("n2")
+    world.start("n1"), world.start("n2")
+    assert not world.run_until(world.leaders, seconds=3)
+    leader = world.start("n3")
+    assert world.run_until(lambda: "n2" in leader.members.storage_ids)
+    assert "n2" in leader.members.learners
+    assert world.run_until(lambda: len(leader.members.voters) == len(leader.members.storage_ids) == 3)
+    assert {*world.totals().values()} == {6}
+
+
+@pytest.mark.parametrize("later_writes", [0, 20])
+@pytest.mark.parametrize("lagging_one_led", [False, True])  # if so, one term gets two leaders
+def test_a_replica_whose_leader_lacks_committed_entries_is_fenced_and_keeps_them(
+    make, later_writes, lagging_one_led
+):
+    world = make()
+    world.add(1)
+    first = world.leader().node_id
+    copied, other = sorted(world.replicas.keys() - {first})
+    lagging, witness = (first, other) if lagging_one_led else (other, first)
+    shutil.copytree(world.home / copied, world.home / "copy")
+    world.stop(lagging)
+    world.add(5, 5, 0)
+    world.stop(witness)
+    world.wipe(copied)
+    (world.home / "copy").rename(world.home / copied)
+    world.start(lagging), world.start(copied)
+    world.leader()
+    world.add(*[100] * later_writes)
+    for _ in range(2):
+        replica = world.start(witness)
+        world.run(1)
+        assert replica.fenced.is_disputed and not replica.fenced.is_displaced
+        assert world.finish(replica.status())["last_index"] == 5 + lagging_one_led
+        world.stop(witness)
