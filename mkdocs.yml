@@ -149,3 +149,4 @@ nav:
           - docs/decisions/0027-no-compiled-build.md
           - docs/decisions/0028-the-version-of-etcd.md
           - docs/decisions/0029-subscriptions-in-a-thread.md
+          - docs/decisions/0030-marks-and-labels.md

@@ -209,6 +209,8 @@ class NodeStatus(NamedTuple):
     relayed: int = 0  # channels of its clients to other nodes
     incoming: tuple[str, ...] = ()  # learners that an operator's change makes voters once they have caught up
     outgoing: tuple[str, ...] = ()  # the configuration's `retiring`
+    unrecorded: tuple[str, ...] = ()  # voters whose storage ids the configuration lacks
+    founding: str | None = None  # tells apart clusters with one id. None: it has no data, or does not say
 
     def way_to(self, name: str, endpoint: str) -> str:
         """Returns what to give a client as `endpoint`, to ask a member: its name, if this node can relay."""
@@ -440,8 +442,9 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))
     known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
-    for name in ("space_low", "rebuilding", "retired", "aside", "incoming", "outgoing"):
+    for name in ("space_low", "rebuilding", "retired", "aside", "incoming", "outgoing", "unrecorded"):
         known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
+    known["founding"] = fields["founding"] if isinstance(fields.get("founding"), str) else None
     known["fenced"] = fields["fenced"] if isinstance(fields.get("fenced"), dict) else None
     differing = _map(fields.get("divergence")).items()
     known["divergence"] = {str(name): told for name, told in differing if isinstance(told, dict)}

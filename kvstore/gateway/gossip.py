@@ -196,9 +196,12 @@ class Gossip:
     def status(self) -> dict[str, object]:
         if self._host.now() - self._looked_at >= FRESH_SECONDS:
             self._look_for_alarms(self._host.now())
-        notes = {name: note_of(address) for name, address in self._membership.configuration.addresses.items()}
+        now = self._membership.configuration
+        notes = {name: note_of(address) for name, address in now.addresses.items()}
         return {
             "alarms": self._alarms.listed(),
+            "founding": self._peers.founding,
+            "unrecorded": in_order(now.electorate - now.storage_ids.keys()),
             "has_seeds": self._seeding is not None,
             "voters_wanted": self._membership.wanted_voters,
             "retired": in_order(self._membership.retired),

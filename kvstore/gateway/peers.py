@@ -82,7 +82,7 @@ class Peers:
         self._retired: frozenset[str] = frozenset()
         self._is_mute = False
         self._index = 0  # of the configuration in force
-        self._founding: str | None = None  # its mark; None: the log has no founding yet
+        self.founding: str | None = None  # its mark; None: the log has no founding yet
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
         self._addresses: Mapping[str, str] = {}  # of the configuration in force
@@ -94,7 +94,7 @@ class Peers:
     def follow(self, configuration: Configuration, index: int, now: float) -> None:
         """Connects to the members of a new configuration."""
         self._index = index
-        self._founding = configuration.founding if index and configuration.founding != PENDING else None
+        self.founding = configuration.founding if index and configuration.founding != PENDING else None
         if not self._is_own(self._news[1]):
             self._news = 0, Configuration()
         self._frequent_until = now + FREQUENT_FOR_SECONDS
@@ -145,7 +145,7 @@ class Peers:
                     self._connect_members({})
 
     def _is_own(self, configuration: Configuration) -> bool:
-        return self._founding in (None, configuration.founding)
+        return self.founding in (None, configuration.founding)
 
     def find(self, endpoints: Mapping[str, str]) -> None:
         """Connects to members where they have answered a call, which needs no leader."""

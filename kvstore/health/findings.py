@@ -7,10 +7,12 @@ been silent, and decides how soon a finding is worth showing. Pure: knows the cl
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
+
+DISPUTES: Final = ("contradicted", "displaced")  # fences that only a person ends
 
 Hearing: TypeAlias = Mapping[str, Mapping[str, int]]
 """For each node whose view counts, its series `peer_reachable`: 0 for a member that it does not hear."""
@@ -42,7 +44,9 @@ def _data(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
         node = status.node
         if status.fenced is not None:
             reason = str(status.fenced.get("reason"))
-            yield Finding("fenced", node, reason, f"{node} is fenced: {reason}, {_values(status.fenced)}")
+            name = next((alarm.name for alarm in status.alarms if alarm.name in DISPUTES), "fenced")
+            values = "" if name in DISPUTES else f", {_values(status.fenced)}"
+            yield Finding(name, node, reason, f"{node} is fenced: {reason}{values}")
         if status.refused_by:
             sentence = (
                 f"the cluster knows {node} with another data directory. Start it on that one; if that is "

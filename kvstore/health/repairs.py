@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from kvstore.client import NodeStatus
 from kvstore.health.findings import newest_of
+from kvstore.remedies import REMEDIES
 
 _KEEP_ASIDE: Final = (
     "Keep that folder: it may be the only copy of some writes. Find out why the data was moved, and check "
@@ -33,6 +34,14 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
         new, old = " and ".join(newest.incoming), " and ".join(newest.outgoing)
         found = f"{new} is to replace {old}. Until it has caught up, no other member is changed or rebuilt"
         yield Remark(found, f"If {new} does not run, start it, or call this off with `assent member remove`.")
+    if newest.leader and newest.unrecorded:
+        names = " and ".join(newest.unrecorded)
+        found = f"the cluster does not know the data directory of {names}, so one lost disk could lose writes"
+        yield Remark(found, f"Start {names}, or remove what will never run: `assent member remove`.")
+    foundings = {status.node: status.founding for status in statuses if status.founding is not None}
+    if others := sorted(name for name, its in foundings.items() if its != foundings.get(newest.node, its)):
+        found = f"the data of {' and '.join(others)} is of another founding than that of {newest.node}"
+        yield Remark(found, REMEDIES["other_cluster"].advice)
     voters = sum(role == "voter" for role in newest.members.values())
     if voters < newest.voters_wanted and not newest.rebuilding:
         remedy = f"Start more nodes, or want fewer voters: `assent cluster voters {voters}`"

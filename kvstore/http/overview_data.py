@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from kvstore.health.findings import DISPUTES
 from kvstore.http.observation_types import Happening, Second, SeenNode
 from kvstore.http.problems import CUT, Problem, is_heard, leader_of, problems
 from kvstore.protocol.channels import NODE_SCHEME
@@ -41,7 +42,7 @@ _SHOWN: Final = (
 )
 _MEASURED: Final = ("sync_seconds", "lost_share")  # fields of SeenNode, in the same way
 _NAMING: Final = ("limit_near", "quota_near")  # their texts name users, clients and paths
-_ABSENT: Final = (*CUT, "fenced", "refused", "waiting")  # findings: the node answers, but takes no part
+_ABSENT: Final = (*CUT, *DISPUTES, "fenced", "refused", "waiting")  # the node answers, but takes no part
 
 
 def overview(

@@ -107,7 +107,7 @@ class StoreReplication(ReplicationActor):
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
         """Refuses a blank node that has a member's name and another data directory."""
         for sender, message in batch:
-            if message == QUESTION:
+            if message == QUESTION and not self.meetings.lets_in(sender):
                 known = f"{self.storage_of(sender.node):016x}"
                 self.send(Address(sender.node, self.name), StorageRefused(known))
         super().receive_refused(batch)

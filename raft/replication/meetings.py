@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from actors import Actor
+from actors import Actor, Address
 from actors.address import Sender
 from raft.core import Core
 from raft.core.blank import QUESTION, note_refused
@@ -85,6 +85,16 @@ class Meetings:
     def is_settled(self) -> bool:
         """True if only an event can change the label."""
         return self._told is None or self._told[0].is_bound
+
+    def lets_in(self, sender: Address) -> bool:
+        """May the core hear a node that has another directory than its last namesake? It knows who counts.
+
+        The disk may have been replaced while this node was away, or before any id was recorded.
+        """
+        label = decode_label(getattr(sender, "label", ""))
+        return label is not None and (
+            label.is_bound or sender.node not in self._core.configuration.storage_ids
+        )
 
     # -- nodes of other clusters -----------------------------------------------------------------------
 

@@ -174,10 +174,7 @@ class ReplicationActor(Actor):
             self._tell_contact()  # after the answer to the leader has left
 
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
-        """Hears members of this cluster whose disks were replaced while this node was away. The core knows
-        what they count for."""
-        label = decode_label(getattr(batch[0][0], "label", "")) if batch else None
-        if label is not None and label.is_bound:
+        if batch and self.meetings.lets_in(batch[0][0]):
             self.receive(batch)
             self.on_turn_end()
 
@@ -191,18 +188,16 @@ class ReplicationActor(Actor):
         core, label = self._core, decode_label(getattr(sender, "label", ""))
         if label is not None and core.storages.is_denied_by(label):
             self.meetings.note_denial(sender.node, message, label)
-        commit_index = core.commit_index
-        core.step(sender.node, message, getattr(sender, "storage_id", None), label)
-        if type(message) is AppendEntries and message.prev_index < commit_index:
-            is_own_leader = (sender.node, message.term) == (core.leader_id, core.term)
-            if is_own_leader and not core.founding.is_foreign(label):
-                self._compare(message.batch, commit_index)
-
-    def _compare(self, batch: EntryBatch, commit_index: int) -> None:
-        """A voter that has forgotten its vote gives a term two leaders, whose entries differ only in their
-        bodies. The core may not have those."""
-        if index := self._bodies.first_difference(batch, commit_index):
-            contradict(self._core, index)
+        storage_id = getattr(sender, "storage_id", None)
+        # A voter that has forgotten its vote gives a term two leaders, whose entries differ only in their
+        # bodies. The core may not have those.
+        if type(message) is AppendEntries and (index := self._bodies.first_difference(message.batch)):
+            ignored = core.ignored_messages
+            core.step(sender.node, Heartbeat(message.term, 0, 0), storage_id, label)  # is it the leader?
+            if core.ignored_messages == ignored and core.term == message.term:
+                contradict(core, index)
+        else:
+            core.step(sender.node, message, storage_id, label)
 
     def _must_wait(self, message: object) -> bool:
         if type(message) is Propose:

@@ -55,13 +55,13 @@ class StoredBodies:
         assert [each[0] for each in read] == [each[0] for each in known[:count]], f"{batch} has changed"
         return EntryBatch(batch.first_index, read + known[count:])
 
-    def first_difference(self, batch: EntryBatch, last_index: Index) -> Index:
-        """The first index up to `last_index` at which this log has another entry; 0 if none is known."""
-        own_log = self._core.log
-        first_index, last_index = (
-            max(batch.first_index, own_log.first_index),
-            min(batch.last_index, last_index),
-        )
+    def first_difference(self, batch: EntryBatch) -> Index:
+        """The first index at which another entry is committed here; 0 if none is known."""
+        own_log, commit_index = self._core.log, self._core.commit_index
+        if batch.first_index > commit_index:
+            return 0
+        first_index = max(batch.first_index, own_log.first_index)
+        last_index = min(batch.last_index, commit_index)
         if first_index > last_index:
             return 0
         own = self.whole_if_intact(EntryBatch(first_index, own_log.slice(first_index, last_index)))

@@ -32,7 +32,7 @@ def test_it_is_warned_of_then_stops_for_good_and_gets_its_place_back_by_command(
         first, *others = cluster.endpoints
         with Client(first, timeout_seconds=60) as client:
             for name in ("n2", "n3"):
-                client.cluster.add(name, cluster.peer_endpoints[name])
+                client.cluster.add_member(name, cluster.peer_endpoints[name])
             client.put("/old", "x")
         cluster.await_alarm("n1", "founders_few")
         for name in cluster.names:
@@ -49,7 +49,7 @@ def test_it_is_warned_of_then_stops_for_good_and_gets_its_place_back_by_command(
         cluster.restart("n1")
         cluster.await_alarm("n1", "displaced")
         with Client(others, timeout_seconds=60) as client:
-            client.cluster.replace("n1")
+            client.cluster.replace_member("n1")
         with Client(first, timeout_seconds=60, reads="near") as client:
             assert [item.key for item in client.prefix("/").items] == [b"/old"]
         assert (cluster.data_directory("n1") / "aside/first/identity").exists()

@@ -1,4 +1,4 @@
-"""Replicas on directories: who founds a cluster, who counts in it, and what two clusters do when they meet."""
+"""Replicas on directories: who founds a cluster, who counts in it, and how two clusters meet."""
 
 from __future__ import annotations
 
@@ -59,6 +59,9 @@ class World(Rehearsal):
         for number in numbers:
             self.finish(self.leader().propose(b"%d" % number))
         self.run(0.2)
+
+    def core(self, name):
+        return self.replicas[name]._system._by_name["replication"].actor._core
 
     def totals(self):
         return {name: self.machines[name].total for name in self.replicas}
@@ -143,8 +146,7 @@ def test_a_twin_and_the_survivor_ignore_each_other(make, caplog):
 def test_a_founding_that_was_never_committed_is_given_up(make):
     world = make()
     deliver = world.network.route
-    cores = {name: each._system._by_name["replication"].actor._core for name, each in world.replicas.items()}
-    world.network.route = lambda frame: cores[frame.source].last_index or deliver(frame)
+    world.network.route = lambda frame: world.core(frame.source).last_index or deliver(frame)
     first = world.leader()
     first.propose(b"100")
     world.run(0.1)
@@ -177,6 +179,7 @@ def test_a_sole_founder_stops_for_good_when_it_hears_the_cluster_that_it_had(mak
 
 def test_a_single_replica_goes_on_when_another_cluster_only_lists_its_name(make):
     world = make("n2 n3")
+    world.add(5)
     world.cut_off = {"n1"}
     single = world.start("n1", listed="n1")
     assert world.run_until(lambda: len(world.leaders()) == 2)
@@ -235,5 +238,5 @@ def test_a_replica_whose_leader_lacks_committed_entries_is_fenced_and_keeps_them
         replica = world.start(witness)
         world.run(1)
         assert replica.fenced.is_disputed and not replica.fenced.is_displaced
-        assert world.finish(replica.status())["last_index"] == 5 + lagging_one_led
+        assert world.core(witness).last_index == 5 + lagging_one_led
         world.stop(witness)

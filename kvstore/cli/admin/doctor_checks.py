@@ -185,6 +185,8 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
         case "fenced" | "refused" | "waiting" if status.has_seeds:
             why = status.waits_for or ("it is fenced" if status.fenced else "it lacks the data of a member")
             return Absence(why, _who_rebuilds(status, cluster))
+        case "contradicted" | "displaced":
+            return Absence("it is fenced, and keeps its data", f"See the alarm {finding.name} below.")
         case "fenced":
             return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
         case "refused":
