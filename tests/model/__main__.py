@@ -28,6 +28,7 @@ class Search(NamedTuple):
 
 
 SMALL = "ENTRIES=4 TERMS=2 IDS=2 SHAKY=4"
+FEW = "ENTRIES=4 TERMS=2 MOUNTS=1"
 SEARCHES = {
     "rule-of-0.4": Search("membership", SMALL, "COUNT_BY_NAME", 1),
     "foreign-id": Search("membership", SMALL, "COUNT_BY_NAME", 2),
@@ -38,6 +39,27 @@ SEARCHES = {
     "late-volume": Search("founding", "PLANS=2 MOUNTS=4", "LOOK_ONCE", 4),
     "replaced-serves": Search("founding", "PLANS=2 MOUNTS=5", "IGNORE_LINE", 5),
     "any-archive": Search("founding", "PLANS=2 MOUNTS=5", "ARCHIVE_ANY", 5),
+    "late-founder": Search("starts", f"START=LIST {FEW}", "COUNT_BY_NAME", 1),
+    "empty-by-name": Search("starts", f"START=UPGRADED {FEW}", "COUNT_BY_NAME", 1),
+    "adopted-voter": Search("starts", f"START=UPGRADED {FEW}", "ADOPT_VOTER", 1),
+    "old-snapshot": Search("starts", "START=RECOVERED ENTRIES=5 TERMS=3 MOUNTS=1", "FORGET_JOINING", 3),
+    "one-cluster": Search("starts", f"START=LIST {FEW}", "ONE_CLUSTER", 1),
+    "equal-terms": Search("starts", f"START=LIST {FEW}", "KEEP_FOUNDING", 1),
+    "bound-late": Search("starts", f"START=LIST {FEW}", "BIND_LATE", 4),
+    "stray-founder": Search("starts", f"START=LIST {FEW}", "HEAR_FOUNDERS", 9),
+    "stray-leader": Search("starts", f"START=LIST {FEW}", "STOP_ANY", 9),
+    "twin-restarts": Search("starts", "START=GROWN ENTRIES=5 TERMS=2 MOUNTS=1", "FORGET_FENCE", 7),
+    "keeps-quiet": Search("starts", f"START=COPIED {FEW}", "KEEP_QUIET", 8),
+    "lost-no-op": Search("starts", "START=LIST ENTRIES=4 TERMS=3 MOUNTS=1", "MIND_NO_OPS", 1),
+    "own-clock": Search("clocks", "VOTERS=3 RESTORES=2", "OWN_CLOCK", 5),
+    "latest-clock": Search("clocks", "VOTERS=3 RESTORES=2", "LATEST_CLOCK", 5),
+    "clocks": Search("clocks", "VOTERS=5 RESTORES=3"),
+    "list": Search("starts", "START=LIST ENTRIES=4 TERMS=3 MOUNTS=1"),
+    "list-twice": Search("starts", "START=LIST ENTRIES=3 TERMS=2 MOUNTS=2"),
+    "grown": Search("starts", "START=GROWN ENTRIES=5 TERMS=3 MOUNTS=2"),
+    "recovered": Search("starts", "START=RECOVERED ENTRIES=5 TERMS=3 MOUNTS=2"),
+    "upgraded": Search("starts", "START=UPGRADED ENTRIES=4 TERMS=3 MOUNTS=2"),
+    "copied": Search("starts", "START=COPIED ENTRIES=4 TERMS=3 MOUNTS=2"),
     "founding": Search("founding", "PLANS=3 MOUNTS=5"),
     "long-logs": Search("membership", "ENTRIES=5 TERMS=2 IDS=3 SHAKY=4"),
     "three-terms": Search("membership", "ENTRIES=4 TERMS=3 IDS=3 SHAKY=4"),
@@ -57,11 +79,11 @@ def explore(search: Search, directory: Path) -> tuple[str, list[str]]:
     model = Path(shutil.copy(Path(__file__).with_name(f"{search.model}.pml"), directory))
     bugs = {*re.findall(r"BUG_(\w+)", model.read_text())}
     settings = [f"BUG_{bug}={int(bug == search.bug)}" for bug in sorted(bugs)]
-    settings += [*search.bounds.split(), f"SKIP={search.breaks and 255 - (1 << search.breaks)}"]
+    settings += [*search.bounds.split(), f"SKIP={search.breaks and 1023 - (1 << search.breaks)}"]
     spin = ["spin", *(f"-D{setting}" for setting in settings)]
     run(directory, *spin, "-a", model.name)
-    # To find the shortest counterexample takes long, so only the faults of membership get that.
-    is_shortest = bool(search.bug) and search.model == "membership"
+    # To find the shortest counterexample takes long, so the largest searches do without.
+    is_shortest = bool(search.bug) and search.model != "founding" and search.bug != "MIND_NO_OPS"
     options = ["-O0", "-DREACH"] if is_shortest else ["-O1"]
     run(directory, "cc", "-w", *options, "-DSAFETY", "-DNOREDUCE", f"-DMEMLIM={MEMORY_MIB}", "-opan", "pan.c")
     report = run(directory, "./pan", "-n", "-w24", *(["-i", "-m60"] if is_shortest else ["-m1000000"]))
