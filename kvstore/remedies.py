@@ -70,6 +70,14 @@ REMEDIES: Final = {
         "assent member replace {subject}",
         alarm_after_seconds=0.0,
     ),
+    "restore_waits": Remedy(
+        "bad",
+        "The restored cluster waits for the right time",
+        "Its revisions and lock tokens go on from the time. Start the voters that are missing, or set the "
+        "clock that is wrong. The cluster then serves by itself.",
+        to_doctor="This shows the differences:",
+        alarm_after_seconds=3.0,  # the clocks are compared each second
+    ),
     "divergence": Remedy(
         "bad",
         "{subject} has another state than the others",

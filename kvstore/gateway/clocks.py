@@ -46,6 +46,7 @@ class Clocks:
     def __init__(self, unix_time: Callable[[], float], now: Callable[[], float]) -> None:
         self._unix_time, self._now = unix_time, now
         self._others: Set[str] = frozenset()  # the other voters
+        self._knows_voters = False  # until then, this node would pass for the only one
         self._readings: dict[str, _Reading] = {}
         self._base_seconds: float | None = None  # of the cluster's clock, when it was read last
         self._last_step: _Step | None = None
@@ -54,7 +55,7 @@ class Clocks:
     # -- comparing -------------------------------------------------------------------------------------
 
     def follow(self, members: Set[str], other_voters: Set[str]) -> None:
-        self._others = other_voters
+        self._others, self._knows_voters = other_voters, bool(members)
         self._readings = {node: each for node, each in self._readings.items() if node in members}
 
     def question(self) -> ClockReading:
@@ -81,10 +82,12 @@ class Clocks:
             if self._now() - before < 1.0:
                 return date - before
 
+    def _other_bases(self) -> list[float]:
+        now, readings = self._now(), (self._readings.get(node) for node in self._others)
+        return [each.base_seconds for each in readings if each and now - each.read_at <= USABLE_SECONDS]
+
     def _agreed_base(self) -> float:
-        own, now = self._own_base(), self._now()
-        readings = (self._readings.get(node) for node in self._others)
-        bases = [each.base_seconds for each in readings if each and now - each.read_at <= USABLE_SECONDS]
+        own, bases = self._own_base(), self._other_bases()
         differing = sum(abs(base - own) > SKEW_SECONDS for base in bases)
         return sorted([own, *bases])[len(bases) // 2] if 2 * differing > len(self._others) + 1 else own
 
@@ -104,6 +107,18 @@ class Clocks:
                 step_body(before_ms, _milliseconds(base + now), since_ms),
             ]
         return base + now
+
+    def time_of_majority(self) -> float | None:
+        """Returns the time on which a majority of the voters agrees, or None. This node must be a voter.
+
+        Two majorities share a voter. So if most clocks are right, the result is within SKEW_SECONDS of them.
+        """
+        bases, size = sorted([self._own_base(), *self._other_bases()]), (len(self._others) + 1) // 2 + 1
+        if not self._knows_voters or len(bases) < size:
+            return None
+        majorities = (bases[first : first + size] for first in range(len(bases) - size + 1))
+        closest = min(majorities, key=lambda each: each[-1] - each[0])
+        return closest[size // 2] + self._now() if closest[-1] - closest[0] <= SKEW_SECONDS else None
 
     def time_ms(self) -> int:
         return _milliseconds(self.time())

@@ -312,11 +312,12 @@ def build_system(
     fence = fence if fence is not None else MemoryFence()
     clocks = None if unix_time is None else Clocks(unix_time, clock.now)
     replication = _make_replication(settings, origin, storage, recovered, rng, fence, clocks)
-    applier = _make_applier(
+    applier, raising = _make_applier(
         settings, storage, recovered, rng, fence, transport, guard, clocks, system.incarnation
     )
     sources = _make_sources(applier, transport, gauge)
     sources.causes.append(replication.causes)
+    sources.causes.append(raising.causes)
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
     election = _make_election(settings, rng)
@@ -523,7 +524,7 @@ def _make_applier(
     guard: NodeGuard | None,
     clocks: Clocks | None,
     watch_id: int,
-) -> StoreApplier:
+) -> tuple[StoreApplier, RaiseAfterRestore]:
     hub = WatchHub(
         rng.randint(1, MAX_INCARNATION),
         max_streams=with_reserve(MAX_STREAMS),
@@ -538,7 +539,7 @@ def _make_applier(
     applied_index = _restore(settings, machine, storage, recovered, fence)
     compactor = Compactor(settings.history_policy, machine.kept_history)
     bump = noted_bump(recovered.snapshot, settings.name) or settings.bump_revision
-    raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time, bump)
+    raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time_of_majority, bump)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
     household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
     applier = StoreApplier(
@@ -559,7 +560,7 @@ def _make_applier(
     )
     hub.connections = lambda: transport.connections(WATCH_PORT) + len(applier.channels)
     compactor.is_memory_low = applier.is_memory_low
-    return applier
+    return applier, raising
 
 
 def _restore(

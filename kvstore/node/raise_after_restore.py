@@ -6,10 +6,11 @@ Knows the state machine and the time of day. `kvstore/state_machine/numbering.py
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from kvstore.protocol.leases import raise_restored_body
 from kvstore.protocol.member_notes import note_of
+from kvstore.remedies import AlarmCause
 from kvstore.state_machine.numbering import ETCD_BUMP, estimated_revision, revision_by_clock
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
@@ -28,18 +29,25 @@ def noted_bump(snapshot: SnapshotMeta | None, name: str) -> int:
 class RaiseAfterRestore:
     """Implements raft's Housekeeper; owned by one applier. With a `bump`, it asks no clock."""
 
-    def __init__(self, machine: StoreMachine, unix_time: Callable[[], float], bump: int = 0) -> None:
+    def __init__(self, machine: StoreMachine, unix_time: Callable[[], float | None], bump: int = 0) -> None:
+        """`unix_time` returns None while no majority of the voters agrees on the time."""
         self._machine = machine
         self._unix_time = unix_time
         self._bump = bump
+        self._has_waited = False  # as a leader
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
         """Returns the raise until one is applied. Only the first in the log has an effect."""
         machine = self._machine
         if not machine.numbering.awaits_raise:
             return []
-        microseconds, highest = int(self._unix_time() * 1e6), machine.highest_number
         bump = self._bump or (ETCD_BUMP if machine.history.descent.follows_etcd else 0)
+        seconds = 0.0 if bump else self._unix_time()
+        if seconds is None:
+            # A slow clock would lower the tokens now, and a fast one would at the next restore.
+            self._has_waited = True
+            return []
+        microseconds, highest = int(seconds * 1e6), machine.highest_number
         revision = highest + bump if bump else revision_by_clock(microseconds, highest)
         if revision is not None:
             log.info("event=raising_revision of_backup=%d to=%d", machine.revision, revision)
@@ -53,3 +61,8 @@ class RaiseAfterRestore:
                 "set the clocks. If the lost cluster got beyond this revision, restore the backup again",
             )
         return [raise_restored_body(revision)]
+
+    def causes(self, _: Configuration) -> Iterator[AlarmCause]:
+        if self._has_waited and self._machine.numbering.awaits_raise and self._unix_time() is None:
+            text = "the restored cluster serves nothing until the clocks of most voters agree within 5 s"
+            yield AlarmCause("restore_waits", "", text)

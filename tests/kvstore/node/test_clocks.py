@@ -167,17 +167,71 @@ def test_the_time_is_set_back_and_no_stamp_changes():
     assert cluster.at(doubtful[1]) == range(sound[0] + 1, doubtful[0] + 1)
 
 
-def test_the_raise_after_a_restore_takes_the_time_of_the_majority(monkeypatch):
-    await_raise = []
+@pytest.fixture
+def restored(monkeypatch):
+    """Lets all nodes start with a restored store. Returns their state machines."""
+    machines = []
 
-    def restored(settings, machine, *_):
+    def restore(settings, machine, *_):
         machine.await_raise()
-        await_raise.append(machine)
+        machines.append(machine)
         return 0
 
-    monkeypatch.setattr("kvstore.node.node._restore", restored)
+    monkeypatch.setattr("kvstore.node.node._restore", restore)
+    return machines
+
+
+def raised_to_ms(machine):
+    return (EPOCH_MICROSECONDS + 10 * machine.revision) / 1000
+
+
+def test_the_raise_after_a_restore_takes_the_time_of_the_majority(restored):
     cluster = Dated(3)
     cluster.dates[Dated(3).leader()] = DATE - YEAR
     cluster.leader()
     cluster.run(0.5)
-    assert abs((EPOCH_MICROSECONDS + 10 * await_raise[0].revision) / 1000 - cluster.true_ms()) < 1000
+    assert abs(raised_to_ms(restored[0]) - cluster.true_ms()) < 1000
+
+
+@pytest.mark.parametrize(("wrong", "seconds"), [("n1", -HOUR), ("n2", HOUR)])
+@pytest.mark.parametrize("remedy", ["start the third", "set the clock"])
+def test_the_raise_waits_with_an_alarm_at_one_clock_against_one(restored, wrong, seconds, remedy):
+    cluster = Dated(3)
+    cluster.crash("n3")
+    cluster.dates[wrong] = DATE + seconds
+    leader = cluster.leader()
+    cluster.run(5)
+    assert restored[0].numbering.awaits_raise and ("restore_waits", "") in cluster.alarms(leader)
+    if remedy == "start the third":
+        cluster.start("n3")
+    else:
+        cluster.dates.clear()
+    mended_ms = cluster.true_ms()
+    cluster.run(9)
+    assert mended_ms - 100 < raised_to_ms(restored[0]) < cluster.true_ms()
+    assert ("restore_waits", "") not in cluster.alarms(leader)
+
+
+@pytest.mark.parametrize(
+    ("others", "agreed"),
+    [
+        ([], 0),
+        ([None], None),
+        ([6], None),
+        ([4, None], 4),
+        ([4, 0], 0),
+        ([-HOUR, HOUR], None),
+        ([0, HOUR, HOUR], None),
+        ([0, None, None, HOUR], None),
+        ([4, 6, 6, None], 6),
+    ],
+)
+def test_the_time_of_a_majority_needs_most_voters_and_no_learner(others, agreed):
+    clocks = Clocks(lambda: DATE, lambda: 0.0)
+    assert clocks.time_of_majority() is None
+    voters = {f"n{number}": seconds for number, seconds in enumerate(others, 2)}
+    clocks.follow({"n1", "learner", *voters}, voters.keys())
+    for name, seconds in {**voters, "learner": 0}.items():
+        if seconds is not None:
+            clocks.hear(name, ClockReading(0, int((DATE + seconds) * 1000)))
+    assert clocks.time_of_majority() == (None if agreed is None else DATE + agreed)

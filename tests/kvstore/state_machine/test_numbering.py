@@ -203,3 +203,10 @@ def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_tol
     assert revisions and min(revisions) > 10**12
     cluster.run(0.5)
     assert len({cluster.status(name)["revision"] for name in cluster.names}) == 1
+
+
+def test_a_bump_waits_for_no_clock():
+    machine = Log().machine
+    machine.await_raise()
+    assert not RaiseAfterRestore(machine, lambda: None).due_commands(0.0)
+    assert RaiseAfterRestore(machine, lambda: None, 10**6).due_commands(0.0)
