@@ -236,6 +236,8 @@ class NodeStatus(NamedTuple):
     rebuilt_at: Mapping[str, int] = MappingProxyType({})
     # The id of each archive's encryption key, or nothing for a plain one, by the digest of its name.
     archive_keys: Mapping[str, str] = MappingProxyType({})
+    # Its configuration is committed, and has this very data directory as a voter. Reported since 0.6.
+    is_counted: bool = False
 
 
 class State(Enum):
@@ -433,10 +435,8 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known |= _clocks_and_archives(fields)
     known["member"] = str(fields.get("member", "voter"))
     known["etcd"] = str(fields.get("etcd", ""))
-    known["quota_exceeded"] = bool(fields.get("quota_exceeded", False))
-    known["is_joint"] = bool(fields.get("is_joint", False))
-    known["lists_clients"] = bool(fields.get("lists_clients", False))
-    known["watch_trees"] = bool(fields.get("watch_trees", False))
+    for name in ("quota_exceeded", "is_joint", "lists_clients", "watch_trees", "is_counted"):
+        known[name] = bool(fields.get(name, False))
     for name in ("members", "refused_by", "waiting", "peer_endpoints"):
         known[name] = _strings(fields.get(name))
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None

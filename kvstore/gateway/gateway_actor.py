@@ -514,6 +514,7 @@ class GatewayActor(Actor):
             "peer_endpoints": membership.peer_endpoints(),
             "is_joint": membership.is_joint,
             "storages_known": membership.knows_storages(),
+            "is_counted": membership.counts(self._storage_id),
             "archive_keys": self._snapshot_requests.archive_keys,
             **peers.status(),
             **self._space_alarm.status(),

@@ -500,6 +500,11 @@ class MembershipRequests:
 
     # -- storage ids ---------------------------------------------------------------------------------------
 
+    def counts(self, storage_id: int) -> bool:
+        """True if the configuration is committed, and has this node as a voter with this storage id."""
+        now, node = self.configuration, self._node
+        return self.is_committed and node in now.voters and now.storage_ids.get(node, 0) == storage_id
+
     def knows_storages(self) -> bool:
         """True if the configuration has the storage id of each member's data directory."""
         now = self.configuration

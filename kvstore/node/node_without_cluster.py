@@ -125,6 +125,7 @@ class WaitingActor(Actor):
             "members": {},
             "is_joint": False,
             "storages_known": False,
+            "is_counted": False,
             "refused_by": {},
             "fenced": None,
             "divergence": {},

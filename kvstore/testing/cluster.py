@@ -116,7 +116,7 @@ class ClusterForTests:
         self.end()
 
     def begin(self) -> None:
-        """Starts all nodes, and returns when they serve. Raises ClusterFailed if they do not."""
+        """Starts all nodes, and returns when all count as voters. Raises ClusterFailed otherwise."""
         for attempt in range(1, _ATTEMPTS + 1):
             self._choose_ports()
             try:
@@ -241,7 +241,7 @@ class ClusterForTests:
         for name in self.names:
             self._start(name)
         self._client = Client(self.endpoints)
-        self._wait("all nodes to follow one leader", self._is_whole)
+        self._wait("all nodes to count as voters", lambda: self._is_whole() and self._do_all_count())
 
     def _start(self, name: str) -> None:
         self._nodes[name] = _Node(self._settings[name], self._log_file(name))
@@ -294,6 +294,11 @@ class ClusterForTests:
         if any(status.members and status.members.keys() != set(self.names) for status in statuses):
             raise ClusterFailed("the cluster has other members than at the beginning")
         return len(statuses) == len(self.names) and len({status.leader for status in statuses} - {None}) == 1
+
+    def _do_all_count(self) -> bool:
+        """Until then, the others may be unable to elect a leader when a test stops one node."""
+        counted = [each for each in self._statuses(self.names) if each.is_counted and not each.unrecorded]
+        return len(counted) == len(self.names)
 
     def _empty(self) -> None:
         assert self._client is not None, "the cluster does not run"

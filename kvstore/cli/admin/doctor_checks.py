@@ -66,6 +66,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _quorum(cluster, absent)
     if all(status.role == "waiting" for status in cluster.statuses):
         return  # such nodes have no log or store to check
+    yield from _priorities(cluster)
     yield from _lag(cluster)
     yield from _round_trips(cluster)
     yield from _syncs(cluster)
@@ -245,6 +246,19 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         yield CheckResult(WARNING, "quorum", f"{found}: if one more fails, the cluster stops", remedy)
     else:
         yield CheckResult(OK, "quorum", found)
+
+
+def _priorities(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """A voter that never leads still refuses its vote to a candidate with a shorter log (Raft §5.4.1)."""
+    voters = {name for name, role in cluster.newest.members.items() if role == "voter"}
+    names = _listed(voters & {status.node for status in cluster.statuses if status.priority == 0})
+    if names and len(voters) > 2:  # of two voters, none may fail anyway
+        found = (
+            f"priority 0 on {names}: if the leader fails and only such a voter has the last entries, "
+            "a majority can stay without a leader"
+        )
+        remedy = f"Restart {names} with --priority 1, and the voters that should lead with --priority 2."
+        yield CheckResult(WARNING, "priorities", found, remedy)
 
 
 # ---------------------------------------------------------------- how well it works

@@ -12,6 +12,7 @@ import time
 from collections.abc import Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -25,6 +26,9 @@ from kvstore.cli.serve.local_cluster import (
 )
 from kvstore.durable_files import make_durable_directory
 from kvstore.errors import AssentError
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
 
 SERVE_SECONDS = 30.0
 STOP_SECONDS = 5.0
@@ -251,7 +255,7 @@ class _Nodes:
             )
 
     def await_service(self) -> None:
-        """Waits until the cluster answers. Raises an error if no majority is left, or after a while."""
+        """Waits until the cluster answers and its nodes count. Raises an error if no majority serves."""
         from kvstore.client import Client, logger
 
         logger.losses_need_handler = True
@@ -261,11 +265,30 @@ class _Nodes:
             while True:
                 try:
                     client.get("/", timeout_seconds=0.5)
-                    return
+                    break
                 except AssentError:
                     ended = [name for name, process in self._processes.items() if process.poll() is not None]
                     if 2 * len(ended) >= self._cluster.size or time.monotonic() > until:
                         raise click.ClickException(self._why(ended)) from None
+            while (late := self._late(client)) and time.monotonic() < until:
+                time.sleep(_LOOK_SECONDS)
+        for name in late:
+            click.echo(f"{name} does not count as a voter yet. {self._end_of_log(name)}", err=True)
+
+    def _late(self, client: Client) -> list[str]:
+        """Returns the running nodes that have yet to count, except those that need an operator for it."""
+        running = [name for name, process in self._processes.items() if process.poll() is None]
+        statuses = [each for each in client.status_all(timeout_seconds=0.5).values() if each is not None]
+        left_out = {
+            each.node
+            for each in statuses
+            if each.fenced or each.refused_by or each.member not in ("voter", "waiting")
+        }
+        is_one_missing = bool(left_out) or len(running) < self._cluster.size  # its id may never be known
+        counted = {
+            each.node for each in statuses if each.is_counted and (not each.unrecorded or is_one_missing)
+        }
+        return [name for name in running if name not in counted | left_out]
 
     def _why(self, ended: list[str]) -> str:
         if not ended:

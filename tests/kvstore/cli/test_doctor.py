@@ -79,6 +79,7 @@ def test_a_cluster_that_is_well_passes_every_check() -> None:
     ("changes", "expected"),
     [
         ({"version": "0.0.9"}, (WARNING, "versions")),
+        ({"priority": 0}, (WARNING, "priorities")),
         ({"applied_index": 9}, (WARNING, "lag")),
         ({"election_timeout_ms": 900}, (WARNING, "round trips")),
         ({"space_free_bytes": 1 << 27}, (WARNING, "disk space")),
@@ -471,3 +472,12 @@ def test_disks_and_round_trips_are_judged_by_the_last_minutes(bucket, millisecon
     for name in ("disk syncs", "round trips"):
         found = only(name, *(seen(number, metrics) for number in (1, 2, 3)))
         assert found.result == result and "last 2 min" in found.found
+
+
+def test_priority_0_is_named_during_the_stall_and_is_harmless_on_a_learner() -> None:
+    stalled = seen(2, leader=None), seen(3, leader=None, priority=0)
+    assert (WARNING, "priorities") in troubles(*stalled, read_error=errors.AssentError("no leader"))
+    members = {**MEMBERS, "n3": "learner", "n4": "voter"}
+    assert (WARNING, "priorities") not in troubles(
+        seen(1, members=members), seen(3, members=members, priority=0)
+    )

@@ -23,6 +23,7 @@ from kvstore.client import Client, KeyRefused
 from kvstore.node.settings import derive_cluster_id
 from kvstore.testing.ports import free_ports
 from raft.disk.data_directory import DataDirectory
+from tests.harness.waiting import wait_for
 from tests.kvstore.cli.up_ports import free_port_for
 from tests.nobody import nobody
 
@@ -123,6 +124,24 @@ def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal)
     with Client(endpoints, timeout_seconds=WAIT_SECONDS) as client:
         found = client.get("/greeting")
     assert found is not None and found.value == b"hello again"
+
+
+@pytest.mark.full
+def test_a_cluster_is_announced_only_when_its_slowest_node_counts(terminal: Terminal) -> None:
+    port = free_port_for(3)
+    process = terminal.start("up", "--port", str(port))
+    children = psutil.Process(process.pid).children
+    [slow] = wait_for(lambda: [child for child in children() if "--name=n3" in child.cmdline()])
+    with Client(
+        [f"tcp://127.0.0.1:{port + number}" for number in range(3)], timeout_seconds=WAIT_SECONDS
+    ) as client:
+        slow.suspend()
+        try:
+            client.put("/by/two", "")
+        finally:
+            slow.resume()
+        line_that_begins(process, "Serving at ")
+        assert [each and each.is_counted for each in client.status_all().values()] == [True] * 3
 
 
 def refusal(terminal: Terminal, *arguments: str) -> str:
