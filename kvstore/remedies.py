@@ -130,6 +130,14 @@ REMEDIES: Final = {
         "assent member replace {subject}",
         alarm_after_seconds=60.0,  # a process or a machine restarts in less time
     ),
+    "member_behind": Remedy(
+        "warning",
+        "{subject} does not keep up with the leader",
+        "Wait if it is catching up. Otherwise look at its disk, and at the network from the leader to it: a "
+        "firewall, a slow link, or an MTU that drops large packets. This shows whether its APPLIED rises:",
+        "assent status",
+        alarm_after_seconds=60.0,  # a node that was down catches up in less time
+    ),
     "node_waits": Remedy(
         "warning",
         "{subject} waits for a place in the cluster",
@@ -168,7 +176,7 @@ REMEDIES: Final = {
     "quorum_at_risk": Remedy(
         "warning",
         "One more failure stops the cluster",
-        "Bring the silent nodes back first, before you restart another one.",
+        "Bring back the nodes that are silent or behind, before you restart another one.",
         alarm_after_seconds=60.0,
     ),
     "limit_near": Remedy(

@@ -238,6 +238,7 @@ class NodeStatus(NamedTuple):
     archive_keys: Mapping[str, str] = MappingProxyType({})
     # Its configuration is committed, and has this very data directory as a voter. Reported since 0.6.
     is_counted: bool = False
+    behind: tuple[str, ...] = ()  # members that run, and have not stored what the leader sent 10 s ago
 
 
 class State(Enum):
@@ -442,7 +443,16 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))
     known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
-    for name in ("space_low", "rebuilding", "retired", "aside", "incoming", "outgoing", "unrecorded"):
+    for name in (
+        "space_low",
+        "rebuilding",
+        "retired",
+        "aside",
+        "incoming",
+        "outgoing",
+        "unrecorded",
+        "behind",
+    ):
         known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
     known["founding"] = fields["founding"] if isinstance(fields.get("founding"), str) else None
     known["fenced"] = fields["fenced"] if isinstance(fields.get("fenced"), dict) else None

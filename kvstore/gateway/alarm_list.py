@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from kvstore.protocol.history import wrong_clocks
-from kvstore.protocol_codes import NO_TLS_TEXT
+from kvstore.protocol_codes import BEHIND_TEXT, NO_TLS_TEXT
 from kvstore.remedies import REMEDIES, AlarmCause
 from raft import Configuration
 
@@ -57,12 +57,18 @@ class View(NamedTuple):
     strangers: Mapping[str, int] = {}  # nodes among the seeds that have data of another cluster, with its id
     is_disputed: bool = False  # these two are those of its fence mark
     is_displaced: bool = False
+    behind: Collection[str] = ()  # members that run, and do not store what the leader sends
 
 
 def member_causes(view: View) -> Iterator[AlarmCause]:
     """Yields what is wrong with this node, and between the members."""
     node, now = view.node, view.configuration
-    missed = view.silent.keys() - _left_to_spares(view)
+    # What keeps the log from a node also keeps announcements from it, so such a node blames nobody else.
+    silent = set() if node in view.behind else set(view.silent)
+    missed = silent - _left_to_spares(view)
+    for each in view.behind:
+        if each not in view.differing and not (each == node and view.fenced):  # these alarms say more
+            yield AlarmCause("member_behind", each, f"{each} {BEHIND_TEXT}")
     for each in missed:
         yield AlarmCause("member_silent", each, f"nothing is heard from {each}")
     for each in view.differing:
@@ -73,7 +79,7 @@ def member_causes(view: View) -> Iterator[AlarmCause]:
         yield AlarmCause("other_cluster", each, f"{each} has data of another cluster, {cluster_id:016x}")
     if view.leader_id is None and now.members:
         yield AlarmCause("no_leader", node, f"{node} knows no leader, so it can serve no writes")
-    if missed and (lone := _cannot_be_missed(now, view.silent)):
+    if (missed or view.behind) and (lone := _cannot_be_missed(now, {*silent, *view.behind})):
         yield AlarmCause(
             "quorum_at_risk", "", f"the cluster stops if one more voter fails: {', '.join(lone)}"
         )

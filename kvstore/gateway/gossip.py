@@ -16,6 +16,7 @@ from kvstore.gateway.alarm_list import Alarms, View, member_causes
 from kvstore.gateway.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion
 from kvstore.gateway.founder_checks import Founders, founder_causes, founders_at
+from kvstore.gateway.members_behind import BehindNotice, MembersBehind
 from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.overview import Overview
@@ -95,6 +96,7 @@ class Gossip:
         self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
         self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
         self._alarms = Alarms(settings.unix_time)
+        self._members_behind = MembersBehind()
         self._looked_at = 0.0  # for alarms
         self._differing: list[str] = []  # members whose state differs from this node's
         self._member_news: MemberNews | None = None  # for the other members; None: none is committed
@@ -117,11 +119,22 @@ class Gossip:
             self._send(peer, self._peers.own)
         self._announce_space()
         self._judge_memory(repeats=True)
+        if (stored := self._overview.sources.stored()) is not None:
+            self._tell(
+                self._peers.audience(), self._members_behind.judge(stored, self._peers.silent(now), now)
+            )
         self._call_seeds(now)
         self._look_for_alarms(now)
         self.version.tend(frozenset(self._peers.audience()))
         self._compare_clocks(sorted(self.other_members()))
         self._raise_version()
+
+    def _behind(self) -> list[str]:
+        members = self._membership.configuration.members
+        return sorted(members.intersection(self._members_behind.names(self._host.now())))
+
+    def is_behind(self) -> bool:
+        return self._node in self._members_behind.names(self._host.now())
 
     def _on_space_changed(self, message: SpaceChanged) -> None:
         self._space_alarm.note(self._node, SpaceNotice(message.is_low, message.free_bytes), self._host.now())
@@ -174,6 +187,7 @@ class Gossip:
             silent={name: seconds for name, seconds in self._peers.silent(now).items() if name not in extra},
             spares=[name for name, role in self._membership.members().items() if role == "spare"]
             + [name for name in extra if name not in self._peers.silent(now)],
+            behind=[name for name in self._behind() if name not in extra],
             waiting=self.member.waiting(),
             strangers=self.member.strangers(),
             spare_after_seconds=self._settings.spare_after_seconds,
@@ -202,6 +216,7 @@ class Gossip:
             "alarms": self._alarms.listed(),
             "founding": self._peers.founding,
             "unrecorded": in_order(now.electorate - now.storage_ids.keys()),
+            "behind": self._behind(),
             "has_seeds": self._seeding is not None,
             "voters_wanted": self._membership.wanted_voters,
             "retired": in_order(self._membership.retired),
@@ -321,6 +336,9 @@ class Gossip:
         elif type(message) is MemoryNotice:
             if node in self._membership.configuration.members:
                 self._space_alarm.note_memory(node, message, self._host.now())
+        elif type(message) is BehindNotice:
+            if node == self._standing().leader_id:
+                self._members_behind.note(message, self._host.now())
         elif type(message) is ClockReading:
             if self._clocks is not None and node in self._peers.audience():
                 self._tell([node], self._clocks.hear(node, message))

@@ -15,6 +15,7 @@ import msgpack
 
 from kvstore.gateway.callers import PERIODS, Caller, Callers, Tenant, add_counts
 from kvstore.gateway.hot_paths import HotPaths
+from kvstore.gateway.members_behind import Stored
 from kvstore.gateway.pending_requests import PendingFrames
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.gateway.watchers import Watcher
@@ -46,7 +47,7 @@ _FIGURES: Final = 8  # of a row: connections, five counts, waiting requests and 
 
 @dataclass(slots=True)
 class Sources:
-    """What the gateway may ask the transport and the applier, which run in its thread. Nothing is changed."""
+    """What the gateway may ask the transport and the other actors of its thread. Nothing is changed."""
 
     address_of: Callable[[bytes], str] = lambda connection: ""
     is_open: Callable[[bytes], bool] = lambda connection: True
@@ -58,6 +59,7 @@ class Sources:
     # Each owner outside the gateway yields the causes of its alarms. It is given the members.
     causes: list[Callable[[Configuration], Iterable[AlarmCause]]] = field(default_factory=list)
     memory: Callable[[], tuple[int, int, int, int]] | None = None  # the arguments of MemoryJudge.judge()
+    stored: Callable[[], Stored | None] = lambda: None  # None unless this node leads
     has_memory_for: Callable[[int], bool] = lambda size_bytes: True  # a large answer
 
 

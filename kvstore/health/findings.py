@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from kvstore.protocol_codes import BEHIND_TEXT
+
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
 
@@ -30,7 +32,13 @@ class Finding(NamedTuple):
 
 def findings(statuses: Collection[NodeStatus], hearing: Hearing) -> list[Finding]:
     """Returns what the answers of these nodes show, causes before their effects."""
-    return [*_differences(statuses), *_data(statuses), *_shortages(statuses), *_links(statuses, hearing)]
+    return [
+        *_differences(statuses),
+        *_data(statuses),
+        *_shortages(statuses),
+        *_links(statuses, hearing),
+        *_behind(statuses),
+    ]
 
 
 def newest_of(statuses: Collection[NodeStatus]) -> NodeStatus:
@@ -110,3 +118,11 @@ def _links(statuses: Collection[NodeStatus], hearing: Hearing) -> Iterator[Findi
         elif deaf:
             name = "cut_link" if len(deaf) < len(hearing.keys() - {node}) else "cut_off"
             yield Finding(name, node, f"{', '.join(deaf)} cannot hear {node}", by=deaf)
+
+
+def _behind(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
+    """Passes the leader's judgement on, unless a node's data directory explains it."""
+    explained = {finding.subject for finding in _data(statuses)}
+    for node in newest_of(statuses).behind if statuses else ():
+        if node not in explained:
+            yield Finding("member_behind", node, f"it {BEHIND_TEXT}", f"{node} {BEHIND_TEXT}")

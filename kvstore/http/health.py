@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvstore.protocol_codes import BEHIND_TEXT
+
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
     from kvstore.http.observer import Observer
@@ -42,7 +44,9 @@ def readiness(status: NodeStatus | None, committed_index: int | None) -> list[Ch
         return [Check("loop", "the node does not answer")]
     member = {"waiting": "it waits to be added to a cluster", "removed": "it was removed from its cluster"}
     fence = "" if status.fenced is None else str(status.fenced.get("reason") or "its state is wrong")
-    if committed_index is None:
+    if status.node in status.behind:  # the other nodes' statuses may not get here either
+        lag = f"it {BEHIND_TEXT}"
+    elif committed_index is None:
         lag = "nobody knows yet what it lacks"
     else:
         behind = committed_index - status.applied_index

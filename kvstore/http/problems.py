@@ -48,6 +48,8 @@ def problems(nodes: Sequence[SeenNode], now: float, happenings: Sequence[Happeni
     for name, subject, text, since in (*_seen(nodes, now, led_until, returned), *_alarms(nodes, now)):
         if name == "cut_off" and ("cut_link", subject) in causes:
             name = "cut_link"  # the alarm does not know how the other nodes see it
+        if name == "member_behind" and ("cut_off", subject) in causes:
+            continue  # that is the reason
         if name in CUT and subject in returned:
             continue
         known_text, known_since = causes.get((name, subject), ("", 0.0))

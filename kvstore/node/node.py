@@ -41,6 +41,7 @@ from kvstore.gateway.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.connections import CLIENT_PORT, Forwarded, OpenChannels, Returned
 from kvstore.gateway.gateway_actor import GatewayActor, Spent
 from kvstore.gateway.gossip import GossipSettings
+from kvstore.gateway.members_behind import BehindNotice
 from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.metrics import series_of_loop
@@ -318,8 +319,10 @@ def build_system(
     sources = _make_sources(applier, transport, gauge)
     sources.causes.append(replication.causes)
     sources.causes.append(raising.causes)
+    sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
+    applier.send_watchers_away_while(lambda: gateway.gossip.is_behind())
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -410,6 +413,7 @@ def _make_codec() -> Codec:
     codec.register(FIRST_FREE_TAG + 8, Hello, remote=True)
     codec.register(FIRST_FREE_TAG + 9, MemoryNotice, remote=True)
     codec.register(FIRST_FREE_TAG + 10, Introduction, remote=True)
+    codec.register(FIRST_FREE_TAG + 11, BehindNotice, remote=True, is_express=True)
     codec.register(_FIRST_LOCAL_TAG, KnownKeys)
     codec.register(_FIRST_LOCAL_TAG + 1, Spent)
     codec.register(_FIRST_LOCAL_TAG + 2, VersionApplied)

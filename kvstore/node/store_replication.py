@@ -17,6 +17,7 @@ from actors import Address, EndpointUnusable
 from actors.address import Sender
 from kvstore.gateway.clocks import Clocks
 from kvstore.gateway.lease_renewals import is_renewal
+from kvstore.gateway.members_behind import Stored
 from kvstore.gateway.membership_requests import ChangeVoters
 from kvstore.gateway.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
@@ -39,6 +40,7 @@ from raft.core.blank import QUESTION
 from raft.core.errors import ConfigurationRefused
 from raft.replication.meetings import Home
 from raft.replication.replication_actor import ReplicationActor
+from raft.replication.silent_members import SILENT_TIMEOUTS
 from raft.storage import Storage
 
 log = logging.getLogger("assent.replication")
@@ -172,6 +174,16 @@ class StoreReplication(ReplicationActor):
     def _fresh_news(self) -> Heard | None:
         heard, at = self._news
         return heard if self.now() - at <= HEARD_SECONDS else None
+
+    def stored(self) -> Stored | None:
+        """Returns what the other members have stored, if this node leads."""
+        core = self._core
+        if core.role is not Role.LEADER:
+            return None
+        retired = retired_among(core.configuration.addresses)
+        matches = {node: peer.match_index for node, peer in core.progress.items() if node not in retired}
+        silent = [node for node, count in self._health.silent_timeouts.items() if count >= SILENT_TIMEOUTS]
+        return Stored(core.term, core.commit_index, matches, silent)
 
     def _check_health(self) -> None:
         super()._check_health()

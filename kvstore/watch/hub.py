@@ -106,6 +106,7 @@ class WatchHub:
         self._queued: list[Frame] = []
         self._queued_bytes = 0
         self.clock: Callable[[], float] | None = None  # None: nobody calls due_at(), so nothing is held back
+        self.is_behind: Callable[[], bool] = lambda: False  # this node, as its leader says
         self.connections: Callable[[], int] | None = None  # returns their number; None: not known
         self._holding: dict[Stream, None] = {}  # an ordered set: the streams that hold events back
         self._held_bytes = 0  # by all streams
@@ -413,7 +414,7 @@ class WatchHub:
         return beats
 
     def _is_left_alone(self, now_seconds: float) -> bool:
-        """Returns whether this node has had no leader for LEADERLESS_SECONDS.
+        """Returns whether this node has had no leader for LEADERLESS_SECONDS, or is behind its leader.
 
         Other nodes may apply commands meanwhile, if the network is cut or this node was removed. Heartbeats
         would say forever that nothing happens. Silence sends the watchers to other nodes.
@@ -423,7 +424,7 @@ class WatchHub:
         elif self._leaderless_since is None:
             self._leaderless_since = now_seconds
         since = self._leaderless_since
-        return since is not None and now_seconds - since >= LEADERLESS_SECONDS
+        return (since is not None and now_seconds - since >= LEADERLESS_SECONDS) or self.is_behind()
 
     def _take_unbeaten(self) -> list[Stream]:
         """Returns up to MAX_BEATS streams whose heartbeat is due, and publishes their held events first.

@@ -199,6 +199,8 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
                 f"its old data directory. If that is lost: `assent member replace {node}`"
             )
             return Absence("it does not know that it is a member", remedy)
+        case "member_behind":
+            return Absence(finding.cause, _advice("member_behind", node))
         case "other_leader":
             return Absence(finding.cause, look_again)
         case "cut_off" if finding.by:
@@ -271,7 +273,12 @@ def _with_data(cluster: SeenCluster) -> list[NodeStatus]:
 def _lag(cluster: SeenCluster) -> Iterator[CheckResult]:
     newest = max(status.commit_index for status in cluster.statuses)
     behind = {status.node: newest - status.applied_index for status in _with_data(cluster)}
-    late = {name: entries for name, entries in behind.items() if entries > MAX_LAG_ENTRIES}
+    overdue = cluster.newest.behind
+    late = {
+        name: entries
+        for name, entries in behind.items()
+        if entries > (0 if name in overdue else MAX_LAG_ENTRIES)
+    }
     for name, entries in sorted(late.items()):
         remedy = "Wait while it catches up. If it does not, look at its disk, its processor and its network."
         yield CheckResult(WARNING, "lag", f"{name} is {entries} log entries behind", remedy)

@@ -248,3 +248,9 @@ def test_the_alarm_of_a_restore_names_its_moment() -> None:
     machine.history.descent.has_unconfirmed_users = True
     [cause] = store_causes(machine, now)
     assert "its state of 1970-01-02 00:01:01 UTC" in cause.text
+
+
+def test_a_member_that_is_behind_counts_as_missing_and_blames_no_other() -> None:
+    assert names(behind=["n2"]) == [("member_behind", "n2")]
+    assert ("quorum_at_risk", "") in names(behind=["n2"], silent=["n3"])
+    assert names(behind=["n1"], silent=["n2"], leader_id="n2") == [("member_behind", "n1")]

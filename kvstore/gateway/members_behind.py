@@ -1,0 +1,77 @@
+"""Finds the members that run, and do not store what the leader sends. They take no part in the cluster.
+
+Pure: the time comes in as an argument. Only the leader judges, and it tells all members. So alarms, status,
+readiness and watches have the same judgement on each node. Raft itself does not use it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from kvstore.protocol_codes import BEHIND_SECONDS
+
+NOTICE_SECONDS: Final = 3.0  # a notice counts for this long, and the leader repeats it each second
+
+
+@dataclass(slots=True)
+class BehindNotice:
+    """From the leader's gateway to all others. It is express, since the way of the log may be blocked."""
+
+    names: list[str]
+
+
+class Stored(NamedTuple):
+    """What a leader knows of the other members' logs."""
+
+    term: int
+    commit_index: int
+    match_indexes: Mapping[str, int]
+    unanswering: Container[str]  # those that do not even answer its heartbeats
+
+
+class MembersBehind:
+    """Owned by the gateway."""
+
+    def __init__(self) -> None:
+        self._term = 0  # of the leadership that the next three are about
+        self._commits: deque[tuple[float, int]] = deque()  # times and indexes; only the first may be overdue
+        self._running_since: dict[str, float] = {}
+        self._answered_at: dict[str, float] = {}
+        self._names: list[str] = []
+        self._noted_at = 0.0
+
+    def judge(self, stored: Stored, silent: Container[str], now: float) -> BehindNotice | None:
+        """To be called each second on the leader. Returns what to tell the others, if anything.
+
+        A `silent` member has an alarm of its own. When it is back, it gets the whole time to catch up.
+        """
+        if stored.term != self._term:
+            self._term, self._commits, self._running_since, self._answered_at = stored.term, deque(), {}, {}
+        commits, long_ago = self._commits, now - BEHIND_SECONDS
+        commits.append((now, stored.commit_index))
+        while len(commits) > 1 and commits[1][0] <= long_ago:
+            commits.popleft()
+        running = sorted(name for name in stored.match_indexes if name not in silent)
+        self._running_since = {name: self._running_since.get(name, now) for name in running}
+        self._answered_at = {
+            name: self._answered_at.get(name, now) if name in stored.unanswering else now for name in running
+        }
+        names = [
+            name
+            for name in running
+            if self._running_since[name] <= long_ago
+            and (stored.match_indexes[name] < commits[0][1] or self._answered_at[name] <= long_ago)
+        ]
+        if not names and not self._names:
+            return None
+        self.note(notice := BehindNotice(names), now)
+        return notice
+
+    def note(self, notice: BehindNotice, now: float) -> None:
+        self._names, self._noted_at = notice.names, now
+
+    def names(self, now: float) -> list[str]:
+        return self._names if now - self._noted_at <= NOTICE_SECONDS else []

@@ -1,0 +1,97 @@
+"""A member that runs takes part only if it stores what the leader sends."""
+
+import pytest
+
+from kvstore import protocol
+from kvstore.cli.admin.alarms import trouble_lines
+from kvstore.cli.admin.doctor_checks import check
+from kvstore.cli.admin.doctor_results import OK, AskedNode, SeenCluster
+from kvstore.client.results import decode_status
+from kvstore.gateway.members_behind import MembersBehind, Stored
+from kvstore.http.health import readiness
+from kvstore.http.observation_types import SeenNode
+from kvstore.http.problems import problems
+from kvstore.protocol.watch import stream_topic
+from tests.harness import memory_cluster
+from tests.harness.memory_cluster import MemoryCluster
+
+
+def seconds_behind(match, *, term=lambda now: 1, silent=range(0), unanswering=range(0)):
+    """The seconds of 40 in which n2 is named, while the commit index is the time."""
+    behind, found = MembersBehind(), []
+    for now in range(40):
+        stored = Stored(term(now), now, {"n2": match(now), "n3": now}, ["n2"] * (now in unanswering))
+        notice = behind.judge(stored, ["n2"] * (now in silent), now)
+        found += [now] * (behind.names(now) == ["n2"])
+        assert (notice is not None) == (now in found or now - 1 in found), "a healthy cluster sends nothing"
+    assert behind.names(50) == []
+    return found
+
+
+def test_lag_is_measured_in_time():
+    assert seconds_behind(lambda now: now - 9) == []
+    assert seconds_behind(lambda now: now - 11) == [*range(10, 40)]
+    assert seconds_behind(lambda now: 5 if 5 < now < 30 else now) == [*range(16, 30)]
+
+
+def test_a_member_gets_time_after_its_return_and_from_a_new_leader():
+    assert seconds_behind(lambda now: 0, silent=range(25)) == [*range(35, 40)]
+    assert seconds_behind(lambda now: 0, term=lambda now: 1 + now // 9) == []
+
+
+def test_a_member_that_answers_no_heartbeats_is_named_though_it_lacks_nothing():
+    assert seconds_behind(lambda now: now, unanswering=range(5, 20)) == [*range(14, 20)]
+
+
+def statuses_of(cluster):
+    return [decode_status([0, cluster.status(name)]) for name in cluster.names]
+
+
+def unready(statuses):
+    return [each.node for each in statuses if any(found.problem for found in readiness(each, 0))]
+
+
+def hears_heartbeats(cluster, subscriber):
+    subscriber.receive()
+    cluster.run(2.0)
+    return bool(subscriber.receive())
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("most_bytes", [1400, 0], ids=["wrong MTU", "closed port"])
+def test_all_name_the_follower_that_gets_no_log_and_none_after_the_healing(monkeypatch, most_bytes):
+    monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)
+    cluster = MemoryCluster(seed=3)
+    leader, network = cluster.leader(), cluster.network
+    cluster.run(3.0)
+    sick = next(name for name in cluster.names if name != leader)
+    subscriber = network.connect_subscriber(f"ipc:///memory/{sick}/watch")
+    subscriber.subscribe(stream_topic(b"/a", b""))
+
+    def route(frame):
+        if (frame.plane, frame.destination) != ("peer", sick) or len(frame.parts[1]) <= most_bytes:
+            network.deliver(frame)
+
+    network.route = route
+    if most_bytes:
+        cluster.client(leader).call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"/a", bytes(3000))])
+    cluster.run(15.0)
+    statuses = statuses_of(cluster)
+    assert unready(statuses) == [sick] and not hears_heartbeats(cluster, subscriber)
+    asked = [AskedNode("", each.node, each, {}) for each in statuses]
+    said = {each.check: each for each in check(SeenCluster(asked, None, has_keys=False))}
+    assert f"{sick} takes no part" in said["members"].found and "2 of 3" in said["quorum"].found
+    assert (said["lag"].result != OK) == bool(most_bytes)
+    assert any(sick in line for line in trouble_lines(statuses))
+    shown = problems([SeenNode(each.node, "", each, {}, 1.0, 0.0) for each in statuses], 1.0)
+    assert [each.subject for each in shown] == [sick]
+
+    cluster.run(60.0)
+    for each in statuses_of(cluster):
+        if most_bytes or each.node != sick:
+            assert [alarm[:2] for alarm in each.alarms] == [("member_behind", sick), ("quorum_at_risk", "")]
+
+    network.route = network.deliver
+    cluster.run(15.0)
+    statuses = statuses_of(cluster)
+    assert not unready(statuses) and not trouble_lines(statuses) and hears_heartbeats(cluster, subscriber)
