@@ -209,8 +209,6 @@ class NodeStatus(NamedTuple):
     relayed: int = 0  # channels of its clients to other nodes
     incoming: tuple[str, ...] = ()  # learners that an operator's change makes voters once they have caught up
     outgoing: tuple[str, ...] = ()  # the configuration's `retiring`
-    unrecorded: tuple[str, ...] = ()  # voters whose storage ids the configuration lacks
-    founding: str | None = None  # tells apart clusters with one id. None: it has no data, or does not say
 
     def way_to(self, name: str, endpoint: str) -> str:
         """Returns what to give a client as `endpoint`, to ask a member: its name, if this node can relay."""
@@ -238,6 +236,8 @@ class NodeStatus(NamedTuple):
     archive_keys: Mapping[str, str] = MappingProxyType({})
     # Its configuration is committed, and has this very data directory as a voter. Reported since 0.6.
     is_counted: bool = False
+    unrecorded: tuple[str, ...] = ()  # voters whose storage ids the configuration lacks
+    founding: str | None = None  # tells apart clusters with one id. None: it has no data, or does not say
     behind: tuple[str, ...] = ()  # members that run, and have not stored what the leader sent 10 s ago
 
 
