@@ -443,16 +443,8 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["watched_members"] = _strings(fields["watched_members"]) if "watched_members" in fields else None
     known["space"] = str(fields.get("space", "ok"))
     known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
-    for name in (
-        "space_low",
-        "rebuilding",
-        "retired",
-        "aside",
-        "incoming",
-        "outgoing",
-        "unrecorded",
-        "behind",
-    ):
+    of_members = "space_low", "rebuilding", "retired", "incoming", "outgoing", "unrecorded", "behind"
+    for name in (*of_members, "aside"):
         known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
     known["founding"] = fields["founding"] if isinstance(fields.get("founding"), str) else None
     known["fenced"] = fields["fenced"] if isinstance(fields.get("fenced"), dict) else None

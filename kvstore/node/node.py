@@ -317,8 +317,7 @@ def build_system(
         settings, storage, recovered, rng, fence, transport, guard, clocks, system.incarnation
     )
     sources = _make_sources(applier, transport, gauge)
-    sources.causes.append(replication.causes)
-    sources.causes.append(raising.causes)
+    sources.causes += [replication.causes, raising.causes]
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
