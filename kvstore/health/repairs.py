@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 
 from kvstore.client import NodeStatus
 from kvstore.health.findings import newest_of
-from kvstore.remedies import REMEDIES
 
 _KEEP_ASIDE: Final = (
     "Keep that folder: it may be the only copy of some writes. Find out why the data was moved, and check "
@@ -41,7 +40,7 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
     foundings = {status.node: status.founding for status in statuses if status.founding is not None}
     if others := sorted(name for name, its in foundings.items() if its != foundings.get(newest.node, its)):
         found = f"the data of {' and '.join(others)} is of another founding than that of {newest.node}"
-        yield Remark(found, REMEDIES["other_cluster"].advice)
+        yield Remark(found, 'See "other_cluster" in docs/operations.md.')
     voters = sum(role == "voter" for role in newest.members.values())
     if voters < newest.voters_wanted and not newest.rebuilding:
         remedy = f"Start more nodes, or want fewer voters: `assent cluster voters {voters}`"
