@@ -97,6 +97,7 @@ class Reconfiguration:
             self._refuse_unless_safe_for_service(target)
         elif self._core.storages.own_id or (now.storage_ids and self._core.storages.records):
             self._refuse_voters_without_log(target)
+        self._refuse_uncounted_majority(step)
         for node_id in {*renewed, *replaced}:
             self._catching_up.pop(node_id, None)
             self._leader.progress.pop(node_id, None)  # _append() has the leader make a new one
@@ -123,6 +124,16 @@ class Reconfiguration:
         if core.configuration.is_joint:
             raise ConfigurationRefused(
                 ConfigurationReason.IN_FLIGHT, "the old voters and the new ones still decide together"
+            )
+
+    def _refuse_uncounted_majority(self, step: Configuration) -> None:
+        """A missing id could be recorded only after this change, which would wait for that member's vote."""
+        core, storages = self._core, self._core.storages
+        counted = {core.node_id, *step.storage_ids, *storages.met}
+        if storages.records and step.storage_ids and not step.has_quorum(counted):
+            raise ConfigurationRefused(
+                ConfigurationReason.LOSES_QUORUM,
+                f"{sorted(step.electorate - counted)} would be needed, and must first run and be heard",
             )
 
     def _refuse_voters_without_log(self, target: Configuration) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from examples.counter import Counter
 from raft.changes import Verb
+from raft.core.errors import ConfigurationRefused
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
 from raft.rehearsal import Rehearsal
@@ -95,6 +96,13 @@ def test_an_absent_founder_counts_once_a_leader_has_recorded_it(make):
     world.stop(world.leader().node_id)
     world.add(1)
     assert {*world.totals().values()} == {7}
+
+
+def test_not_even_force_makes_a_majority_depend_on_an_absent_founder(make):
+    world = make("n1 n2")
+    world.add(5)
+    with pytest.raises(ConfigurationRefused, match=r"n3.*must first run"):
+        world.finish(world.leader().change(Verb.DEMOTE, "n2", force=True))
 
 
 def test_a_wiped_replica_elects_nobody_and_is_renewed_under_its_name(make):

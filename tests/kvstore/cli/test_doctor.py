@@ -481,3 +481,19 @@ def test_priority_0_is_named_during_the_stall_and_is_harmless_on_a_learner() -> 
     assert (WARNING, "priorities") not in troubles(
         seen(1, members=members), seen(3, members=members, priority=0)
     )
+
+
+def test_a_voter_whose_directory_is_not_recorded_is_a_warning() -> None:
+    assert troubles(seen(1, unrecorded=("n3",)), seen(2), seen(3)) == [(WARNING, "members")]
+
+
+def test_a_node_of_another_founding_is_a_warning_and_one_that_does_not_say_is_none() -> None:
+    assert troubles(seen(1, founding="a"), seen(2), seen(3, founding="")) == [(WARNING, "members")]
+    assert not troubles(seen(1, founding="a"), seen(2), seen(3, founding="a"))
+
+
+def test_a_contradicted_node_is_an_error_and_no_rebuild_is_promised() -> None:
+    alarms = (Alarm("contradicted", "n3", "n3 serves nothing any more", 0),)
+    found = findings(seen(1), seen(2), seen(3, has_seeds=True, fenced={"reason": "why"}, alarms=alarms))
+    assert ["salvage" in each.remedy for each in found if each.result == ERROR] == [True]
+    assert not any("rebuilds" in each.remedy for each in found)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvstore import protocol
 from kvstore.protocol.admin import AddMember
 from raft.core.entries import HardState
-from raft.core.membership import Configuration
+from raft.core.membership import PENDING, Configuration
 from raft.storage import MemoryStorage
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 from tests.kvstore.node.snapshot_requests import open_at, put, read_all
@@ -20,7 +20,7 @@ def test_one_node_begins_with_the_snapshot_of_three_and_others_join_it() -> None
 
     disk = MemoryStorage()
     disk.append(HardState(opened.term, None, opened.log_index), None)
-    alone = Configuration({"n1"}, addresses={"n1": peer_of("n1")})
+    alone = Configuration({"n1"}, addresses={"n1": peer_of("n1")}).founded(PENDING)
     disk.begin_snapshot(opened.log_index, opened.term, alone.encode())
     disk.append_snapshot(content)
     disk.commit_snapshot(replaces_log=True)
