@@ -163,10 +163,10 @@ campaign-model: $(VENV)/.test
 campaign-faults: $(VENV)/.test
 	$(BIN)/python -m tests.faults --picks $(PICKS) --jobs $(WORKERS)
 
-## [MINUTES=5] [SEED=N] Real nodes with seeds lose disks, volumes and links at random;
-## needs namespaces
+## [MINUTES=5] [SEED=N] [CLUSTER=1] Real nodes lose disks, volumes and links at random, with seeds
+## or with --cluster; needs namespaces
 campaign-chaos: $(VENV)/.test
-	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
+	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLUSTER),--cluster)
 
 ## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
 ## then with real nodes and names; 25 minutes; needs namespaces

@@ -1,4 +1,4 @@
-"""`python -m tests.chaos`: five real nodes with seeds meet faults in any order and overlap.
+"""`python -m tests.chaos`: five real nodes meet faults in any order and overlap.
 
 At most one node lacks its data at a time, unless all are restored, and no volume is ever copied.
 """
@@ -18,6 +18,7 @@ from pathlib import Path
 from random import Random, randrange
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
+from kvstore.remedies import REMEDIES
 from tests.chaos.world import NODES, JudgedWorld
 from tests.forming.real import ASSENT
 from tests.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS
@@ -31,13 +32,21 @@ EVENTS = {
     "data_moved_aside",
     "promised",
     "restored",
+    "disk_lost",
+    "refused_by",
 }
 DISK_FAULTS = ("wipe", "damage", "vanish", "return", "vanish while running", "appear while running")
 FAULTS = (*DISK_FAULTS, "kill", "kill", "cut", "cut", "silence", "address", "voters", "command")
 ROUND_SECONDS = 60
+EXITS_OF_BAD_DATA, EXIT_OF_FAILED_DISK = (11, 12), 13  # docs/reference/exit-codes.md
 
 
 class Campaign(JudgedWorld):
+    """The nodes have seeds."""
+
+    faults = FAULTS
+    restore_chance = 0.25  # in each round
+
     def __init__(self, seed: int, directory: Path) -> None:
         super().__init__(seed, directory)
         self.counts: Counter[str] = Counter()
@@ -82,18 +91,22 @@ class Campaign(JudgedWorld):
                 action()
         self.judge()
         self._hurt = {name for name in self._hurt if not self.is_whole(name)}
-        if len(self._hurt) == 1 and self.asks_for_operator() and began > self._ask_again_at:
+        if began > self._ask_again_at and (words := self.answer_alarm()):
             self._ask_again_at = began + 10
-            self.tell("answer to an alarm", f"member replace {min(self._hurt)}")
-            self.operate("member", "replace", *self._hurt)
+            self.tell("answer to an alarm", " ".join(words))
+            self.operate(*words)
         time.sleep(max(0.0, began + 0.2 - time.monotonic()))
         return time.monotonic() - began
+
+    def answer_alarm(self) -> list[str]:
+        """Returns the words of the command that the operator is asked for, if any."""
+        return ["member", "replace", *self._hurt] if len(self._hurt) == 1 and self.asks_for_operator() else []
 
     def _judge(self) -> dict:
         return {}  # each step has done that
 
     def fault(self) -> None:
-        fault, name, seconds = self.rng.choice(FAULTS), self.rng.choice(NODES), self.rng.uniform(0, 8)
+        fault, name, seconds = self.rng.choice(self.faults), self.rng.choice(NODES), self.rng.uniform(0, 8)
         others = self.rng.sample(NODES, self.rng.randint(1, 2))
         if fault in DISK_FAULTS:
             if fault in ("return", "appear while running") and self._away:
@@ -163,7 +176,7 @@ class Campaign(JudgedWorld):
         self.start_in_any_order(NODES)
         self.heal()
         while time.monotonic() < end:
-            if self.rng.random() < 0.25:
+            if self.rng.random() < self.restore_chance:
                 self.restore()
             self._strikes, round_end = True, min(end, time.monotonic() + ROUND_SECONDS)
             while time.monotonic() < round_end:
@@ -172,14 +185,50 @@ class Campaign(JudgedWorld):
             self.heal()
 
 
-def run(seed: int, seconds: float, directory: Path) -> None:
+class ListedCampaign(Campaign):
+    """The nodes have --cluster. The operator does what their alarms and exit codes ask for, and no more."""
+
+    faults = tuple(fault for fault in FAULTS if fault not in ("address", "voters"))
+    restore_chance = 0.0
+
+    def start(self, name: str, /, **settings: object) -> None:
+        members = ",".join(f"{each}=tcp://{each}.internal:7101" for each in NODES)
+        ports = {"client": f"tcp://{name}.internal:7001", "watch": f"tcp://{name}.internal:7201"}
+        super().start(name, seeds="", founders="", cluster=members, **ports, **settings)
+
+    def is_whole(self, name: str) -> bool:
+        return super().is_whole(name) and self.statuses[name]["is_counted"]
+
+    def is_excused(self, name: str, code: int) -> bool:
+        return name in self._hurt and code in (*EXITS_OF_BAD_DATA, EXIT_OF_FAILED_DISK)
+
+    def ended(self) -> list[str]:
+        names = super().ended()
+        for name in names:
+            if (code := self._running[name].returncode) in EXITS_OF_BAD_DATA:
+                self.tell("answer to an exit", f"an empty directory for {name}, after code {code}")
+                self.swap_volume(name)
+        return names
+
+    def answer_alarm(self) -> list[str]:
+        """Only a node whose disk was struck may need an operator."""
+        for name in self._hurt & self.statuses.keys():
+            for alarm, subject, *_ in self.statuses[name]["alarms"]:
+                if subject == name and alarm in ("fenced", "refused"):
+                    if alarm == "fenced":
+                        self.disk_fault("wipe", name, 0)
+                    return REMEDIES[alarm].command.format(subject=name).split()[1:]
+        return []
+
+
+def run(kind: type[Campaign], seed: int, seconds: float, directory: Path) -> None:
     is_over = threading.Event()
 
     def read_logs() -> None:
         while not is_over.wait(0.02):
             campaign.read_logs(campaign.strike)
 
-    with Campaign(seed, directory) as campaign:
+    with kind(seed, directory) as campaign:
         (reader := threading.Thread(target=read_logs)).start()
         try:
             campaign.play(seconds)
@@ -193,11 +242,17 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.chaos", description=__doc__)
     parser.add_argument("--minutes", type=float, default=5, help="how long faults come (default 5)")
     parser.add_argument("--seed", type=int, default=randrange(10**6), help="default: a new one")
+    parser.add_argument("--cluster", action="store_true", help="start the nodes with a list, and no seeds")
     arguments = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="assent-chaos-"))
     print(f"seed {arguments.seed}; after a failure, logs and volumes stay in {directory}", flush=True)
     try:
-        run(arguments.seed, 60 * arguments.minutes, directory)
+        run(
+            ListedCampaign if arguments.cluster else Campaign,
+            arguments.seed,
+            60 * arguments.minutes,
+            directory,
+        )
     except Violation:
         traceback.print_exc(-1)
         return 1

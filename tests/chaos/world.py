@@ -1,4 +1,4 @@
-"""Real nodes with seeds whose volumes come and go, and the judge of what they do.
+"""Real nodes whose volumes come and go, and the judge of what they do.
 
 A node's data directory is a symbolic link to a volume. So its path leads elsewhere in one step, as at a
 mount.
@@ -76,11 +76,15 @@ class JudgedWorld(RealWorld):
                 for event in re.findall(r"event=(\w+)", text):
                     at_event(name, event)
 
+    def is_excused(self, name: str, code: int) -> bool:
+        """A node with seeds may never end by itself."""
+        return False
+
     def ended(self) -> list[str]:
-        """The nodes that a blow has killed. No node may end by itself."""
+        """The nodes that a blow has killed, or that had a reason to end."""
         codes = {name: process.poll() for name, process in self._running.items()}
         for name, code in codes.items():
-            if code not in (None, -SIGKILL):
+            if code not in (None, -SIGKILL) and not self.is_excused(name, code):
                 raise Violation(f"{name} has ended with code {code}")
         return [name for name, code in codes.items() if code]
 
@@ -95,8 +99,10 @@ class JudgedWorld(RealWorld):
         found = zip(self._running, self._ask("statuses", self._endpoints()))
         self.statuses = {name: status for name, status in found if status}
         for name, status in self.statuses.items():
-            if status["role"] == "leader" and status["cluster_id"] not in self.clusters:
-                self.clusters.append(status["cluster_id"])
+            cluster = status["cluster_id"], status["founding"] or ""
+            is_founded = status["has_seeds"] or status["is_counted"]  # a list's first leader may still fail
+            if status["role"] == "leader" and is_founded and cluster not in self.clusters:
+                self.clusters.append(cluster)
             if self.is_whole(name):
                 data = name, status["storage_id"], self._rebuilds[name]
                 self._data.setdefault(self.volume_of(name), data)
