@@ -16,9 +16,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulator", description=__doc__)
     parser.add_argument("--seed", type=int, help="run this one seed")
     parser.add_argument("--trace", action="store_true", help="with --seed: print every event")
-    parser.add_argument(
-        "--shape", choices=SHAPES, help="runs of this kind; by default, the nodes of even seeds have --seeds"
-    )
+    parser.add_argument("--shape", choices=SHAPES, help="runs of this kind; by default, the seed decides")
     parser.add_argument("--seeds", type=int, default=100, help="how many seeds (default 100)")
     parser.add_argument("--first", type=int, default=1, help="the first of them (default 1)")
     parser.add_argument("--seconds", type=float, default=DEFAULT_SECONDS, help="of trouble, for each seed")

@@ -12,8 +12,9 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
 
+from tests.simulator.beginnings.run import OF_THE_LIBRARY, OF_THE_SERVICE
 from tests.simulator.run import Outcome, run_seed
-from tests.simulator.shapes import DRAWN, SEEDED
+from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED
 
 # What must have happened at least once in a campaign of a few hundred seeds.
 EXPECTED = (
@@ -160,6 +161,22 @@ EXPECTED_WITH_SEEDS = (
     "volume vanishes under a running node",
     "volume wiped",
 )
+EXPECTED_OF_BEGINNINGS = (
+    *(f"service from {how}" for how in OF_THE_SERVICE),
+    *(f"library from {how}" for how in OF_THE_LIBRARY),
+    "another cluster founded",
+    "deaf to one kind",
+    "disk lost",
+    "disk returns",
+    "founding given up",
+    "most disks lost",
+    "revision raised",
+    "sole founder rejoins",
+    "sole founder stopped",
+    "stall",
+    "strike at first entries",
+    "strike at founding committed",
+)
 # More than one run in a hundred that the second check could not decide is a failure to look.
 MAX_UNDECIDED = 0.01
 
@@ -178,6 +195,8 @@ def missing_coverage(counts: Counter[str], expected: tuple[str, ...] = EXPECTED)
 def usual_shape(seed: int) -> str:
     if seed % 50 == 25:  # only one drawn swarm in 32 has all together, so a short campaign may miss it
         return "together"
+    if seed % 10 in (1, 4, 7):
+        return BEGINNINGS
     if seed % 10 == 3:  # with the drawn timeouts, an idle leader never slows its heartbeats
         return "default-timeouts"
     return DRAWN if seed % 2 else SEEDED
@@ -212,7 +231,8 @@ class Campaign:
 
     def missing(self) -> list[str]:
         """What never happened, or too seldom. In runs of one kind much cannot: of them nothing is missed."""
-        return missing_coverage(self.counts, EXPECTED + EXPECTED_WITH_SEEDS) if self._shape is None else []
+        expected = EXPECTED + EXPECTED_WITH_SEEDS + EXPECTED_OF_BEGINNINGS
+        return missing_coverage(self.counts, expected) if self._shape is None else []
 
     def _note(self, outcome: Outcome) -> None:
         self.counts.update(outcome.counts)

@@ -25,6 +25,9 @@ class Schedule:
     def after(self, seconds: float, action: Callable[[], None]) -> None:
         self.at(self.now + seconds, action)
 
+    def clear(self) -> None:
+        self._heap.clear()
+
     def run_until(self, time: float, is_done: Callable[[], bool] | None = None) -> bool:
         """Let everything happen up to `time`, or until `is_done`, which is asked after each event."""
         heap = self._heap

@@ -18,7 +18,7 @@ from actors import System
 from actors.memory_transport import MemoryFrame, MemoryTransport
 from actors.transport import PEER_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
-from kvstore.node.find_own_cluster import Origin
+from kvstore.node.find_own_cluster import Origin, origin_of
 from kvstore.node.node import LIMITS, build_system
 from kvstore.node.settings import NodeSettings
 from kvstore.node.store_applier import StoreApplier
@@ -87,10 +87,6 @@ class SimulatedNode:
     def lose_disk(self) -> None:
         self.disk = HostileDisk(Random(self.rng.getrandbits(64)))
         self.storage_id = self.rng.getrandbits(63)
-        self.is_founder = True  # its settings still say so
-
-    def forget_founders(self) -> None:
-        self.is_founder = False
 
     @property
     def alive(self) -> bool:
@@ -207,10 +203,16 @@ class Cluster:
         self._take_turn_at(node, self.schedule.now + node.clock.busy_seconds)
 
     def _build(self, node: SimulatedNode) -> None:
-        directory = DataDirectory(directory_of(node.name), f"{CLUSTER_ID:016x}", node.name, files=node.disk)
-        founders = self._founders if node.is_founder else {}
-        origin = Origin(CLUSTER_ID, node.storage_id, founders, node.forget_founders)
-        self._serve(node, settings_of(node.name, self._founders, self.swarm), directory, origin)
+        directory = DataDirectory(
+            directory_of(node.name),
+            f"{CLUSTER_ID:016x}",
+            node.name,
+            files=node.disk,
+            storage_id=f"{node.storage_id:016x}",
+            members=self._founders if node.is_founder else {},
+        )
+        settings = settings_of(node.name, self._founders, self.swarm)
+        self._serve(node, settings, directory, origin_of(directory, settings))
 
     def _transport(self) -> MemoryTransport:
         limits = replace(LIMITS, peer_frames=8, drain_frames=4) if self.swarm.tiny_queues else LIMITS
@@ -429,8 +431,11 @@ class Cluster:
             if self.trace.keep and type(message).__name__ not in ("Announce", "Hello"):
                 self.trace.line(node.name, f"to {frame.destination}", summary(message))
             if node.serves:
-                node.watcher.sent(node, frame.destination, message)
-                node.witness.sent(frame.destination, message)
+                self._leaves(node, frame, message)
+
+    def _leaves(self, node: SimulatedNode, frame: MemoryFrame, message: object) -> None:
+        node.watcher.sent(node, frame.destination, message)
+        node.witness.sent(frame.destination, message)
 
     def _was_sent(self, source: str, turn: float, departs: float) -> bool:
         node = self.nodes.get(source)

@@ -52,6 +52,7 @@ class FaultyNetwork:
         self._overtakes = swarm.overtakes
         self.cut: set[Link] = set()  # links between nodes that carry nothing
         self.link_of: Callable[[MemoryFrame], Link] = lambda frame: (frame.source, frame.destination)
+        self.doomed: MemoryFrame | None = None  # whoever sees a frame depart may have it lost
         self.gagged: set[str] = set()  # nodes whose answers and events reach no client
         # Clients whose frames meet a luck of their own, so that they change nothing about that of others.
         self.apart: set[str] = set()
@@ -82,6 +83,10 @@ class FaultyNetwork:
         for frame, turn, departs in self._clogged.pop(link, []):
             self._send(frame, turn, departs, self._schedule.now + BASE_DELAY_SECONDS)
 
+    def echo(self, frame: MemoryFrame) -> None:
+        """A frame that was sent long ago arrives now."""
+        self._arrive(frame, 0.0, 0.0)
+
     def _route(self, frame: MemoryFrame) -> None:
         turn = self._schedule.now
         departs = self._departure(frame)
@@ -89,7 +94,7 @@ class FaultyNetwork:
             self._send(frame, turn, departs, departs + BASE_DELAY_SECONDS)  # TCP would repeat it: never lost
             return
         link = self.link_of(frame)
-        if link in self.cut:
+        if link in self.cut or frame is self.doomed:
             self._trace.counts["frame cut off"] += 1
             return
         is_express = frame.plane == "peer" and _is_express(frame.parts[0])

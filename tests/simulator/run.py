@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from tests.simulator.beginnings.run import Beginnings
 from tests.simulator.seeded.run import SeededSimulation
-from tests.simulator.shapes import DRAWN, SEEDED
+from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED
 from tests.simulator.simulation import DEFAULT_SECONDS, Simulation, replay_command
 from tests.simulator.tracing import Violation
 
@@ -57,7 +58,7 @@ def run_seed(
     draws."""
     with _quiet():
         try:
-            kind = SeededSimulation if shape == SEEDED else Simulation
+            kind = {SEEDED: SeededSimulation, BEGINNINGS: Beginnings}.get(shape, Simulation)
             simulation = kind(seed, seconds, keep_trace=keep_trace, shape=shape)
         except Exception as error:  # as below: a campaign goes on, and names the seed
             lines = traceback.format_exc().splitlines()

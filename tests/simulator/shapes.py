@@ -241,12 +241,34 @@ def seeded(swarm: Swarm) -> Swarm:
     )
 
 
+def begun(swarm: Swarm) -> Swarm:
+    """For short lives of clusters, in which much has to happen: the network and the disks are never so bad
+    that nothing gets done. Frames have the headers that they were given."""
+    return replace(
+        plain(swarm),
+        size={1: 3, 2: 3, 7: 5}.get(swarm.size, swarm.size),
+        heartbeat_ms=100,
+        election_ms=300,
+        loss=swarm.loss / 3,
+        delay_seconds=swarm.delay_seconds / 3,
+        slow_sync=swarm.slow_sync / 10,
+        restamp=False,
+        disk_errors=False,
+        jumps=False,
+        drift=0.0,
+        date_jumps=False,
+        overtakes=swarm.overtakes,
+    )
+
+
 DRAWN = "drawn"  # as the seed has it
 SEEDED = "seeded"
+BEGINNINGS = "beginnings"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
     "attentive": attentive,
+    BEGINNINGS: begun,
     "bent": bent,
     "bereaved": bereaved,
     "busy": busy,

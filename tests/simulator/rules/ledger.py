@@ -1,7 +1,7 @@
 """What is true in a run, and no node knows: who has what on a disk, who has led, and what is committed.
 
 A cluster is known here by its founding, and not by any id that nodes give it. Shares no code with the core
-but the decoding of configurations: majorities and storage ids are worked out anew.
+but the decoding of configurations: who counts, and what a majority is, are worked out anew.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from itertools import count
 from typing import NamedTuple
 
-from raft.core.entries import EntryBatch, HardState, Index, Recovered, Term
+from raft.core.entries import Entry, EntryBatch, HardState, Index, Recovered, Term
 from raft.core.membership import Configuration
 
 
@@ -30,6 +30,7 @@ class Founding:
         self.committed: list[Term] = [root.term] * root.index  # by index - 1
         self.committed_in: dict[Term, Index] = {}  # how far the leader of each term has committed
         self.reigns: dict[Term, Reign] = {}
+        self.first_entry: Entry | None = None
         self.configurations: list[tuple[Index, Term, Configuration]] = []  # in the order of their making
 
     @property
@@ -38,6 +39,10 @@ class Founding:
 
     def term_at(self, index: Index) -> Term | None:
         return self.committed[index - 1] if 0 < index <= len(self.committed) else None
+
+    def is_in(self, recovered: Recovered) -> bool:
+        at = self.root.index + 1 - recovered.first_index
+        return at < 0 or recovered.entries[at : at + 1] == [self.first_entry]
 
     def configuration_of(self, term_at: Callable[[Index], Term | None], end: Index) -> Configuration | None:
         """The configuration that is in force for a log with these terms, up to `end`."""
@@ -60,6 +65,8 @@ class Directory:
 
     def __init__(self, name: str, storage_id: int) -> None:
         self.name, self.storage_id = name, storage_id
+        self.is_of_earlier_release = False  # and was a voter then
+        self.was_sent_a_root = False  # so it is none of the founders that were restored
         self.root = Root()
         self.founding: Founding | None = None  # of the entries in its log
         self.former: list[Founding] = []  # all that it has had: a crash may bring an overwritten entry back
@@ -75,6 +82,10 @@ class Directory:
     def holds(self, index: Index, term: Term | None) -> bool:
         return index <= self._snapshot_index or self._terms[index - 1 : index] == [term]
 
+    def begin_again(self) -> None:
+        """Its data was moved aside, and it keeps its id."""
+        self.founding, self.former, self.votes, self.is_of_earlier_release = None, [], {}, False
+
     def join(self, founding: Founding) -> None:
         self.founding, self.root = founding, founding.root
         self.former.append(founding)
@@ -84,10 +95,14 @@ class Directory:
         self._snapshot_index = 0 if snapshot is None else snapshot.index
         self._terms = [0] * (recovered.first_index - 1) + [term for term, _, _ in recovered.entries]
         self.state, self._unsynced = recovered.hard_state, []
-        if snapshot is not None and not self.former:
+        if snapshot is None:
+            self.root = Root()
+        elif not self.former:
             self.root = Root(snapshot.index, snapshot.term, Configuration.decode(snapshot.configuration))
-        held = [each for each in self.former if self.holds(each.root.index + 1, each.first.term)]
+        held = [each for each in self.former if each.is_in(recovered)]
         self.founding = held[-1] if held else None
+        if self.founding is not None:
+            self.root = self.founding.root
 
     def appended(self, state: HardState | None, batch: EntryBatch | None) -> None:
         self._unsynced.append((state, batch))
@@ -113,13 +128,18 @@ class Asked(NamedTuple):
     committed_index: Index
 
 
+class Campaign(NamedTuple):
+    """What a candidate had when it asked for votes."""
+
+    founding: Founding | None
+    configuration: Configuration
+
+
 class Reign:
     """One leader in one term, and what has really reached it."""
 
-    def __init__(
-        self, leader: Directory, term: Term, inherited: list[Term], electors: set[Directory]
-    ) -> None:
-        self.leader, self.term, self.electors = leader, term, electors
+    def __init__(self, leader: Directory, term: Term, inherited: list[Term]) -> None:
+        self.leader, self.term = leader, term
         self.founding: Founding
         self.inherited = inherited  # the terms of its log at the election, by index - 1
         self.last_index = len(inherited)
@@ -142,6 +162,7 @@ class Ledger:
         self.foundings: list[Founding] = []
         self.reigns: dict[tuple[Directory, Term], Reign] = {}
         self.requests: dict[tuple[str, int], Asked] = {}  # for read indexes, by follower and number
+        self.campaigns: dict[tuple[Directory, Term], Campaign] = {}
         self.moments = count(1)  # orders events, also within a turn
         self._directories: dict[tuple[str, int], Directory] = {}
 
@@ -152,18 +173,17 @@ class Ledger:
         return found
 
 
-def id_in(configuration: Configuration, name: str) -> int:
-    """The storage id that a configuration has for a member, or 0."""
-    _, mark, digits = configuration.addresses.get(name, "").rpartition("#")
-    return int(digits, 16) if mark and len(digits) == 16 else 0
-
-
 def counts(configuration: Configuration, directory: Directory) -> bool:
-    """Is this directory the member of its name?"""
-    return id_in(configuration, directory.name) in (0, directory.storage_id)
+    """Is this directory the member of its name? Only one of an earlier release can be so without its id."""
+    known = configuration.storage_ids.get(directory.name)
+    return directory.is_of_earlier_release if known is None else known == directory.storage_id
 
 
-def are_majority(configuration: Configuration, directories: Iterable[Directory]) -> bool:
-    names = {each.name for each in directories if counts(configuration, each)}
+def are_majority(
+    configuration: Configuration, directories: Iterable[Directory], *, found: bool = False
+) -> bool:
+    """Directories that `found` a cluster count by name, unless they have agreed on their ids beforehand."""
+    is_by_name = found and not configuration.storage_ids
+    names = {each.name for each in directories if is_by_name or counts(configuration, each)}
     sets = (configuration.voters, configuration.outgoing or configuration.voters)
     return all(2 * len(names & voters) > len(voters) for voters in sets)

@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from raft.core import messages as m
-from raft.core.entries import Term
-from raft.core.membership import Configuration
-from tests.simulator.rules.ledger import Directory, are_majority, counts
+from raft.core.entries import Index, Term
+from tests.simulator.rules.ledger import Campaign, Directory, are_majority, counts
 
 if TYPE_CHECKING:
     from tests.simulator.rules.witness import Witness
@@ -28,20 +27,35 @@ class Votes:
         witness, kind = self._witness, type(message)
         log, asked = witness.core.log, witness.message
         if kind is m.RequestVote:
-            self._check_right("campaigns", witness.configuration())
+            own = Campaign(witness.directory.founding, witness.configuration())
+            witness.ledger.campaigns[witness.directory, message.term] = own
+            self._check_right("campaigns", own)
             if (message.last_term, message.last_index) != (log.last_term, log.last_index):
                 raise witness.broken(f"campaigns with {message}, and its log ends otherwise")
         elif kind is m.VoteResponse and message.granted:
             if type(asked) is not m.RequestVote or asked.term != message.term:
                 raise witness.broken(f"votes for {to}, which has not asked in this term")
-            self._check_right(f"votes for {to}", witness.configuration())
+            self._check_right(f"votes for {to}", witness.ledger.campaigns[witness.sender, asked.term])
             self._check_logs(f"votes for {to}", asked)
+            witness.trace.say(witness.directory.name, "voted", f"for {to}")
         elif kind is m.PreVoteResponse and message.granted and message.term:
             self._check_logs(f"would vote for {to}", asked)
 
-    def _check_right(self, what: str, configuration: Configuration) -> None:
-        if not counts(configuration, self._witness.directory):
-            raise self._witness.broken(f"{what} without its storage id in {configuration.encode()}")
+    def _check_right(self, what: str, campaign: Campaign, end: Index | None = None) -> None:
+        """A directory has a vote under a configuration with its storage id, and in a founding."""
+        witness, directory = self._witness, self._witness.directory
+        own = witness.configuration(end)
+        if directory.founding is None:
+            # No leader has given it a configuration, so it may go by the candidate's.
+            founds = campaign.founding is None and directory.name in own.voters - own.storage_ids.keys()
+            if counts(campaign.configuration, directory) or (founds and not directory.was_sent_a_root):
+                return
+        elif witness.is_bound and campaign.founding is not directory.founding:
+            raise witness.broken(f"{what}, of another founding")
+        if directory.name in own.removed:  # it may be needed until that is committed (dissertation 4.2.2)
+            own = witness.configuration(witness.core.configurations.last_index - 1)
+        if not counts(own, directory):
+            raise witness.broken(f"{what} without its storage id in {own.encode()}")
 
     def _check_logs(self, what: str, asked: m.RequestVote | m.RequestPreVote) -> None:
         """Raft §5.4.1."""
@@ -60,12 +74,12 @@ class Votes:
         if directory.votes.setdefault(message.term, to) != to:
             raise self._witness.broken(f"votes for {to} after {directory.votes[message.term]}")
 
-    def check_won(self, configuration: Configuration) -> set[Directory]:
-        """Returns those that have elected this node."""
+    def check_won(self, end: Index) -> None:
+        """This node has begun to lead, with a log that ended at `end`."""
         witness = self._witness
-        self._check_right("leads", configuration)
+        founding, configuration = witness.directory.founding, witness.configuration(end)
+        self._check_right("leads", Campaign(founding, configuration), end)
         electors = {witness.directory, *self._received.get(witness.core.term, ())}
-        if not are_majority(configuration, electors):
+        if not are_majority(configuration, electors, found=founding is None):
             named = sorted(map(repr, electors))
             raise witness.broken(f"is elected by {named}, which are no majority of {configuration.encode()}")
-        return electors

@@ -14,7 +14,7 @@ from raft.core import Core, Role
 from raft.core import messages as m
 from raft.core.entries import EntryKind, Index, Term
 from raft.core.membership import Configuration
-from tests.simulator.rules.ledger import Directory, Founding, Ledger, Reign, are_majority, id_in
+from tests.simulator.rules.ledger import Directory, Founding, Ledger, Reign, are_majority, counts
 from tests.simulator.rules.reads import Reads
 from tests.simulator.rules.votes import Votes
 from tests.simulator.tracing import Trace, Violation
@@ -37,11 +37,13 @@ class Witness:
         self._term, self._commit_index = core.term, core.commit_index
         self._end = core.log.last_index, core.log.last_term
         self._votes, self._reads = Votes(self), Reads(self)
+        self._is_bound = self._was_bound = False  # the second: before the present message
         self._check_committed(core.commit_index)
         self._step, core.step = core.step, self._take_in
         core.send = _after(core.send, self._said)
         core.send_after_sync = _after(core.send_after_sync, self._said)
         core.commit_to = _after(core.commit_to, lambda _: self.look())
+        core.truncate_from = _after(core.truncate_from, self._truncated)
         core.ready = _after(core.ready, self._check_configuration)
         core.read_index = _after(core.read_index, self._reads.asked)
         core.grant_reads = _after(core.grant_reads, self._reads.granted)
@@ -67,6 +69,17 @@ class Witness:
             return directory.root.configuration if end else None
         return directory.founding.configuration_of(self.term_at, end)
 
+    @property
+    def is_bound(self) -> bool:
+        """Can it know that its founding is committed? Until then, it may give that up for another one."""
+        founding, log = self.directory.founding, self.core.log
+        if not self._is_bound and founding is not None and founding.is_committed:
+            first = founding.root.index + 1
+            self._is_bound = self._commit_index >= first or any(
+                kind != EntryKind.NOOP for _, kind, _ in log.slice(first + 1, log.last_index)
+            )
+        return self._is_bound
+
     def _check_configuration(self) -> None:
         self.look()
         logged, used = self._logged(self.core.log.last_index), self.core.configuration
@@ -89,6 +102,7 @@ class Witness:
     def _take_in(self, name: str, message: Any, storage_id: int | None = None, *more: Any) -> None:
         self.look()
         sender = self.sender = self.ledger.directory(name, storage_id or 0)
+        self._was_bound = self.is_bound
         self.message, kind, reign = message, type(message), self.reign
         if kind in _OF_LEADERS:
             self._note_leader(self.ledger.reigns.get((sender, message.term)), message)
@@ -107,7 +121,7 @@ class Witness:
             raise Violation(f"{self.sender} speaks as the leader of term {message.term}, and was not elected")
         if message.term < self.core.term:
             return
-        if self.directory.founding in (None, reign.founding):
+        if self.directory.founding is reign.founding or not self.is_bound:
             self.followed = reign
         shown = message.index if type(message) is m.InstallSnapshot else 0
         if type(message) is m.AppendEntries and (
@@ -142,16 +156,13 @@ class Witness:
 
     def _acknowledged_by(self, name: str) -> Index:
         now, told = self.configuration(), self.reign.acknowledged
-        known = id_in(now, name)
-        if known:
-            return told.get(self.ledger.directory(name, known), 0)
-        return max((index for each, index in told.items() if each.name == name), default=0)
+        return max((at for each, at in told.items() if each.name == name and counts(now, each)), default=0)
 
     def _check_match(self, name: str) -> None:
         progress = self.core.progress.get(name)
         if progress is not None and progress.match_index > self._acknowledged_by(name):
             raise self.broken(
-                f"counts {progress.match_index} for {name}, whose directory has not acknowledged it"
+                f"counts {progress.match_index} for {name}, and no directory that counts has acknowledged it"
             )
 
     # -- what has changed since the last look ----------------------------------------------------------
@@ -177,8 +188,8 @@ class Witness:
     def _begin_reign(self) -> None:
         """Election Safety and Leader Completeness (Raft figure 3)."""
         directory, term, end = self.directory, self.core.term, self._end[0]
-        electors = self._votes.check_won(self.configuration(end))
-        reign = Reign(directory, term, [self.term_at(index) for index in range(1, end + 1)], electors)
+        self._votes.check_won(end)
+        reign = Reign(directory, term, [self.term_at(index) for index in range(1, end + 1)])
         if directory.founding is None:
             self.ledger.foundings.append(Founding(len(self.ledger.foundings) + 1, directory.root, reign))
             directory.join(self.ledger.foundings[-1])
@@ -201,6 +212,8 @@ class Witness:
             raise self.broken(f"leads, and removes its entry {reign.last_index}")
         first = reign.last_index + 1
         for index, (_, kind, body) in enumerate(log.slice(first, log.last_index), first):
+            if index == reign.founding.root.index + 1:
+                reign.founding.first_entry = reign.term, kind, body
             if kind == EntryKind.CONFIGURATION:
                 self._check_change(reign, index, new := Configuration.decode(body))
                 reign.founding.configurations.append((index, reign.term, new))
@@ -211,12 +224,20 @@ class Witness:
         """One change at a time, and none before a commit in the term (dissertation 4.1 and its erratum)."""
         old = self.configuration(index - 1)
         for name in sorted(new.voters | new.outgoing):
-            if id_in(old, name) not in (0, id_in(new, name)):
+            if old.storage_ids.get(name) not in (None, new.storage_ids.get(name)):
                 raise self.broken(f"lets {name} vote with another directory from {index} on")
         if (old.voters, old.outgoing) == (new.voters, new.outgoing):
             return
         if self._commit_index <= len(reign.inherited) or self.configuration(self._commit_index) is not old:
             raise self.broken(f"changes the voters at {index}, and has committed only {self._commit_index}")
+
+    def _truncated(self, index: Index) -> None:
+        log, directory = self.core.log, self.directory
+        if index == directory.root.index + 1:
+            if self._was_bound:
+                raise self.broken(f"gives up its founding for that of {self.sender}")
+            self.trace.say(directory.name, "founding given up")
+            directory.founding, self._end, self.reign = None, (log.last_index, log.last_term), None
 
     def _check_taken(self) -> None:
         """A follower's log changes only into that of its leader, and never into that of another cluster."""
@@ -226,11 +247,13 @@ class Witness:
         if reign is None or reign.term_at(log.last_index) != log.last_term:
             raise self.broken(f"ends its log with {log.last_index} of term {log.last_term}, from no leader")
         if directory.founding is not reign.founding:
-            if directory.founding is not None and self._commit_index > directory.root.index:
+            if self._was_bound:
                 raise self.broken(f"takes entries or a snapshot from {self.sender}, of another founding")
             self.followed, directory.root = reign, reign.founding.root
             if log.last_index > directory.root.index:
                 directory.join(reign.founding)
+            else:
+                directory.founding, directory.was_sent_a_root = None, True
             self.trace.say(directory.name, "first entries", f"founding={reign.founding.number}")
         elif log.last_index < self._end[0] and reign.term_at(self._end[0]) == self._end[1]:
             raise self.broken(f"removes entry {self._end[0]}, which its leader has")

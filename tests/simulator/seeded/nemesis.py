@@ -7,15 +7,14 @@ and then one does not, or all volumes go at once.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from random import Random
 
 from kvstore.protocol import admin
 from tests.simulator.cluster import SimulatedNode
-from tests.simulator.nemesis import Nemesis
 from tests.simulator.seeded.cluster import FOUNDERS, SPARE_AFTER_SECONDS, SeededCluster, SeededNode
 from tests.simulator.seeded.operator import Operator, can_decide
 from tests.simulator.seeded.volumes import Volume
+from tests.simulator.strikes import StrikingNemesis
 
 # The events at which troubles strike, and how often at most. That is also how often a strike ends silences.
 EVENTS = {
@@ -34,16 +33,14 @@ RECKLESS = 0.03  # so often a loss may take the majority
 DAY_SECONDS = 86_400
 
 
-class SeededNemesis(Nemesis):
+class SeededNemesis(StrikingNemesis):
     """Owned by one simulation. Its own times are in seconds, as those of seeds are."""
 
     _cluster: SeededCluster
 
     def __init__(self, cluster: SeededCluster, rng: Random, operator: Operator) -> None:
-        super().__init__(cluster, rng)
+        super().__init__(cluster, rng, EVENTS, SPARE_AFTER_SECONDS)
         self._operator = operator
-        self._away: dict[str, Callable[[], None]] = {}  # silent nodes, and what brings each back
-        self._heard_at: dict[str, float] = {}  # by event, which may come on several nodes at once
         # Each kind with the share of the runs that have it, and the mean of the seconds between two.
         kinds = [
             (0.7, 12.0, self._wipe),
@@ -70,56 +67,12 @@ class SeededNemesis(Nemesis):
             if rng.random() < max(most, 0.8 * density)
         }
 
-    def start(self) -> None:
-        super().start()
-        self._trace.heard = self._hear
-
     def end(self, spared: list[SimulatedNode]) -> None:
-        self._away.clear()
         self._cluster.hidden.clear()
         for node in self._cluster.nodes.values():
             for volume in (node.mounted, *node.shelf):
                 volume.clear_ambush()
         super().end(spared)
-
-    def _may_start(self, node: SimulatedNode) -> bool:
-        return node.name not in self._away and super()._may_start(node)
-
-    # -- at events -------------------------------------------------------------------------------------
-
-    def _hear(self, name: str, event: str) -> None:
-        """It is told in the middle of a turn, so the blow follows that."""
-        schedule, node = self._cluster.schedule, self._cluster.nodes.get(name.partition("/")[0])
-        if event not in self._events or node is None or schedule.now < self._heard_at.get(event, -1) + 1:
-            return
-        self._heard_at[event] = schedule.now
-        if self._rng.random() < self._events[event]:
-            schedule.after(self._rng.choice([0.0, 0.0, 0.002, 0.02]), lambda: self._strike(node, event))
-
-    def _strike(self, node: SeededNode, event: str) -> None:
-        """Several things at once: those who know most go, and those who know least come back."""
-        if self._is_over:
-            return
-        rng, leader = self._rng, self._cluster.leader()
-        self._trace.say(node.name, f"strike at {event}")
-        returns = dict(self._away) if rng.random() < EVENTS[event] else {}
-        if leader is not None and rng.random() < 0.7:
-            self._take_away(leader, rng.uniform(0.5, SPARE_AFTER_SECONDS))
-        if rng.random() < 0.2:
-            self._crash(node, power=rng.random() < 0.5)
-        if rng.random() < 0.2:
-            self._partition()
-        if self._own and rng.random() < 0.3:
-            rng.choice(self._own)[1]()
-        for bring_back in returns.values():
-            bring_back()
-        if returns and rng.random() < 0.5:
-            self._later(rng.uniform(0, 2), lambda: self._take_all_away(but={node.name, *returns}))
-
-    def _take_all_away(self, but: set[str]) -> None:
-        for name, node in self._cluster.nodes.items():
-            if name not in but:
-                self._take_away(node, self._rng.uniform(1, SPARE_AFTER_SECONDS))
 
     # -- silence and addresses -------------------------------------------------------------------------
 
@@ -132,31 +85,6 @@ class SeededNemesis(Nemesis):
             # What it misses makes it dangerous, so something happens while it is away.
             missed = rng.choice([self._wipe, self._wipe, self._unmount, self._move, self._command])
             self._later(seconds * rng.uniform(0.3, 0.7), missed)
-
-    def _later(self, seconds: float, begin: Callable[[], None]) -> None:
-        self._cluster.schedule.after(seconds, lambda: self._is_over or begin())
-
-    def _take_away(self, node: SeededNode, seconds: float) -> None:
-        cluster, name = self._cluster, node.name
-        if name in self._away:
-            return
-        links = set()
-        if self._rng.random() < 0.4:
-            links = self._links("isolate", list(cluster.nodes), name) - cluster.network.cut
-            cluster.network.cut |= links
-        elif node.alive:
-            cluster.kill(node, power=self._rng.random() < 0.5)
-
-        def bring_back() -> None:
-            if self._away.get(name) is bring_back:
-                del self._away[name]
-                self._trace.say(name, "silence over")
-                cluster.network.cut -= links
-                self._restart(node)
-
-        self._trace.say(name, "silence", f"{'cut off' if links else 'down'} for {seconds:.1f} s")
-        self._away[name] = bring_back
-        cluster.schedule.after(seconds, bring_back)
 
     def _move(self) -> None:
         """One node, two that swap their addresses, or all."""

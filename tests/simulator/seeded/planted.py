@@ -28,7 +28,7 @@ def votes_count_by_name(patch: pytest.MonkeyPatch) -> None:
     """So a node that is being rebuilt can elect a stale voter."""
 
     def is_own(storages: Storages, configuration) -> bool:
-        return configuration.storage_ids.get(storages._node_id) in (None, storages.own_id)
+        return configuration.storage_ids.get(storages._core.node_id) in (None, storages.own_id)
 
     patch.setattr(Storages, "counts", lambda *_: True)
     patch.setattr(Storages, "is_own", is_own)
@@ -66,7 +66,7 @@ def _by_path(path, files) -> Held:
 PLANTS: dict[Plant, str] = {
     files_are_reached_by_path: "no committed configuration has replaced|takes intact data for damage",
     waiting_nodes_never_look_again: "no committed configuration has replaced",
-    votes_count_by_name: "without committed entry| lead term ",
+    votes_count_by_name: "without its storage id|no majority of|no directory that counts",
 }
 
 

@@ -1,0 +1,164 @@
+"""Faults that seldom do harm, to be planted for a moment. Random runs must find each without a story.
+
+`python -m tests.simulator.planted [WORD]` plants those with WORD in their names, one at a time, and tries the
+seeds of `make sim` in order.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from kvstore.state_machine.lease_expiry import LeaseExpiry
+from raft.core import Core, vote_granting
+from raft.core import messages as m
+from raft.core.follower import Follower
+from raft.core.founding import Founding
+from raft.core.read_index import ReadRounds
+from raft.core.storages import Storages
+from tests.simulator.campaign import usual_shape
+from tests.simulator.run import run_seed
+from tests.simulator.watched import WatchedStorage
+
+Plant = Callable[[pytest.MonkeyPatch], None]
+SEEDS = 100
+
+
+def a_lease_ends_up_to_20_ms_early(patch: pytest.MonkeyPatch) -> None:
+    note = LeaseExpiry._note_arrival
+
+    def count_from_the_first(expiry, last_index, since) -> None:
+        note(expiry, last_index, since)
+        last = expiry._arrivals[-1]
+        expiry._arrivals[-1] = last._replace(since=last.began)
+
+    patch.setattr(LeaseExpiry, "_note_arrival", count_from_the_first)
+
+
+def a_read_index_commits_what_was_not_compared(patch: pytest.MonkeyPatch) -> None:
+    def commit(follower, sender, message) -> None:
+        core = follower._core
+        if sender == core.leader_id and message.context in follower._asked_reads:
+            core.commit_to(min(message.read_index, core.last_index))
+        follower.on_read_index_response(sender, message)
+
+    patch.setitem(Follower.handlers, m.ReadIndexResponse, commit)
+
+
+def _answer_at_once(patch: pytest.MonkeyPatch, when: Callable[[ReadRounds, Core, str], bool]) -> None:
+    on_request = ReadRounds.on_request
+
+    def answer(rounds, sender, message) -> None:
+        if when(rounds, core := rounds._core, sender):
+            core.send(sender, m.ReadIndexResponse(core.term, message.context, core.commit_index))
+        else:
+            on_request(rounds, sender, message)
+
+    patch.setattr(ReadRounds, "on_request", answer)
+
+
+def a_learners_read_needs_no_round(patch: pytest.MonkeyPatch) -> None:
+    _answer_at_once(
+        patch, lambda rounds, core, to: rounds._knows_commit() and to in core.configuration.learners
+    )
+
+
+def a_new_leader_answers_a_read_too_soon(patch: pytest.MonkeyPatch) -> None:
+    _answer_at_once(patch, lambda _, core, to: core.configuration.has_quorum({core.node_id, to}))
+
+
+def a_snapshot_has_the_newest_configuration(patch: pytest.MonkeyPatch) -> None:
+    begin = WatchedStorage.begin_snapshot
+
+    def with_newest(storage, index, term, configuration) -> None:
+        node = storage._node
+        is_own = index <= node.applier.applied_index
+        begin(storage, index, term, node.core.configuration.encode() if is_own else configuration)
+
+    patch.setattr(WatchedStorage, "begin_snapshot", with_newest)
+
+
+def a_vote_in_a_transfer_ignores_the_log(patch: pytest.MonkeyPatch) -> None:
+    def vote(core, sender, message, label) -> None:
+        told = replace(message, last_term=message.term) if message.transfer else message
+        vote_granting.on_request_vote(core, sender, told, label)
+
+    patch.setitem(vote_granting.HANDLERS, m.RequestVote, vote)
+
+
+def acknowledgements_count_by_name(patch: pytest.MonkeyPatch) -> None:
+    admits = Core._admits
+
+    def by_name(core, sender, message, storage_id, label) -> bool:
+        is_of_member = sender in core.configuration.members and not core.founding.is_foreign(label)
+        return admits(core, sender, message, storage_id, label) or (
+            type(message) is m.AppendResponse and is_of_member
+        )
+
+    patch.setattr(Core, "_admits", by_name)
+
+
+def a_replacement_votes_by_name(patch: pytest.MonkeyPatch) -> None:
+    is_own = Storages.is_own
+
+    def by_name(storages, now) -> bool:
+        return is_own(storages, now) or storages._core.node_id in now.members - now.storage_ids.keys()
+
+    patch.setattr(Storages, "is_own", by_name)
+
+
+def empty_founders_ask_nobody(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("raft.core.core.blank_of", lambda _: None)
+
+
+def a_sole_founder_serves_on(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Founding, "_displace", lambda *_: None)
+
+
+def no_founding_is_foreign(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Founding, "is_foreign", lambda *_: False)
+
+
+# With the words of the rule that is broken. A run that fails for another reason has found nothing.
+PLANTS: dict[Plant, str] = {
+    a_lease_ends_up_to_20_ms_early: "ms early",
+    a_read_index_commits_what_was_not_compared: "has not compared|for committed, and it is not",
+    a_learners_read_needs_no_round: "gives the read index",
+    a_new_leader_answers_a_read_too_soon: "gives the read index",
+    a_snapshot_has_the_newest_configuration: r"has a snapshot at \d+ with",
+    a_vote_in_a_transfer_ignores_the_log: "whose log is behind",
+    acknowledgements_count_by_name: "no directory that counts|which are no majority",
+    a_replacement_votes_by_name: "without its storage id",
+    empty_founders_ask_nobody: "founds a cluster while",
+    a_sole_founder_serves_on: "the twin .* serves",
+    no_founding_is_foreign: "another founding|is fenced, and right",
+}
+
+
+def search(plant: Plant) -> str:
+    """Says which seed is the first to find the fault, or nothing."""
+    with pytest.MonkeyPatch.context() as patch:
+        plant(patch)
+        for seed in range(1, SEEDS + 1):
+            failure = run_seed(seed, shape=usual_shape(seed)).failure
+            if failure and re.search(PLANTS[plant], failure):
+                return f"found by seed {seed}: {failure}"
+    return ""
+
+
+def main(word: str = "") -> int:
+    missed = 0
+    for plant in PLANTS:
+        if word in plant.__name__:
+            found = search(plant)
+            print(f"{plant.__name__}: {found or 'not found'}", flush=True)
+            missed += not found
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
