@@ -155,7 +155,7 @@ campaign-%:
 	@$(LIST_CAMPAIGNS)
 	@echo "There is no campaign $*. Choose one of those above." >&2; exit 2
 
-## Search all states of the models of membership and founding; some minutes; needs spin and gcc
+## Search all states of the models of voting, founding and clocks; some minutes; needs spin and gcc
 campaign-model: $(VENV)/.test
 	$(BIN)/python -m tests.model
 
