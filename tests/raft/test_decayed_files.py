@@ -61,7 +61,7 @@ def test_no_bit_of_an_identity_flips_unnoticed(home: Path) -> None:
     """Whoever looks at it refuses, and nothing in the directory changes."""
     path = home / "identity"
     whole = path.read_bytes()
-    assert whole == (GOLDEN / "identity-2").read_bytes()
+    assert whole == (GOLDEN / "identity-3").read_bytes()
     for data in decayed(whole):
         path.write_bytes(data)
         for look in (open_directory, read_founding, lambda home: read_identity(home, OsFiles())):

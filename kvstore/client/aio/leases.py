@@ -15,7 +15,15 @@ from typing import TYPE_CHECKING, Any, Self
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import start_callback
-from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
+from kvstore.client.engine.keepalive import (
+    BaseLease,
+    Held,
+    Keeper,
+    LeaseRenewal,
+    last_calls,
+    renew_if_late,
+    report_lost,
+)
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import keep_alive_call, revoke_call
@@ -54,7 +62,8 @@ class AsyncLease(BaseLease):
         async with self._granting:
             if self._held is None:
                 asked_at = lease_now()
-                self._hold(await self._granted(), asked_at)
+                granted = await self._granted()
+                self._hold(granted, await self._client.lowlevel.run(renew_if_late(granted, asked_at)))
         return self
 
     async def _granted(self) -> LeaseGranted:

@@ -22,6 +22,7 @@ from kvstore.client.blocking.requester import Requester, StateListener
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch, StampedWatch
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy
+from kvstore.client.engine.keepalive import renew_if_late
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
@@ -305,7 +306,7 @@ class Client(Requester, SharedMethods):
             keeper = self._lease_keeper = self._lease_keeper or LeaseKeeper(self)
         asked_at = lease_now()
         granted: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
-        return Lease(self, keeper, granted, asked_at, on_lost)
+        return Lease(self, keeper, granted, self.lowlevel.run(renew_if_late(granted, asked_at)), on_lost)
 
     def lock(
         self,

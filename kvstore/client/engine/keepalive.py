@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Final, Protocol
 
 from kvstore import protocol
@@ -19,11 +20,11 @@ from kvstore.client.arguments import check_function
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import Call
-from kvstore.client.ops.leases import revoke_call
+from kvstore.client.ops.leases import keep_alive_call, revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
-from kvstore.client.steps import Steps
+from kvstore.client.steps import Ask, Steps
 from kvstore.client_lease_clock import lease_now
-from kvstore.errors import ClientClosed, SessionExpired
+from kvstore.errors import AssentError, ClientClosed, SessionExpired
 
 RENEWALS_PER_TTL: Final = 3
 RETRIES_PER_TTL: Final = 20  # a renewal without an answer is tried again after this part of the TTL
@@ -163,6 +164,17 @@ class LeaseRenewal:
             held.is_lost, held.why_lost = True, why
             del self._held[held.id]
         return lost
+
+
+def renew_if_late(granted: LeaseGranted, asked_at: float) -> Steps[float]:
+    """Returns the time from which a new lease counts. After a long wait for a leader, little or nothing of
+    it would be left, so it is renewed first."""
+    now = lease_now()
+    if asked_at + granted.ttl_seconds - now < granted.ttl_seconds / RENEWALS_PER_TTL:
+        with suppress(AssentError):  # the keeper then tries again, or reports the loss
+            renewed: LeasesRenewed = yield Ask(keep_alive_call([granted.id]), SHORTEST_TTL_SECONDS)
+            return now if any(renewed.ttls) else asked_at
+    return asked_at
 
 
 def report_lost(lost: Iterable[Held]) -> None:
