@@ -54,7 +54,8 @@ _REMEDIES: Final[dict[str, Any]] = {
     "directory; otherwise check that the others reach this node's --peer, and that all began with the same "
     "--cluster; if this node did not, empty its directory",
     "if_founded": "start the voters that have had data. If a majority of them has lost it for good, run "
-    "`assent cluster recover` on the directory of one that still has its own",
+    "`assent cluster recover` on the directory of one that still has its own. If this node was just "
+    "restored, stop the nodes of the earlier restore, and restore it again",
 }
 # Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
 PAUSE_SECONDS: Final = 0.01
@@ -147,6 +148,9 @@ class StoreReplication(ReplicationActor):
             if message.verb == Verb.RENEW:
                 log_asked_rebuild(before, self._core.configuration, name)
 
+    def _admit_newcomers(self) -> None:
+        """Here that is for an operator or the autopilot to decide."""
+
     def _name_applicant(self, message: ChangeConfiguration, name: str) -> None:
         """A node with seeds sends no frames as a member before it has its place. It offers a storage id."""
         heard, now, peer = self._fresh_news(), self._core.configuration, self._core.progress.get(name)
@@ -201,8 +205,9 @@ class StoreReplication(ReplicationActor):
             take_step(self._core, view)
 
     def receive(self, batch: list[tuple[Address, object]]) -> None:
-        if self._core.blank is not None:
-            for sender, message in batch:
-                if isinstance(message, StorageRefused):
-                    self.meetings.note_refusal(sender.node, message.known_storage_id)
+        for sender, message in batch:
+            if type(message) is StorageRefused:
+                self.meetings.note_refusal(sender.node, message.known_storage_id)
+                # A node that is alone has asked only a leader of release 0.5, which sends no labels.
+                self._core.founding.meet_leader(sender.node, split_storage(f"#{message.known_storage_id}")[1])
         super().receive(batch)

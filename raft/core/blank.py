@@ -63,6 +63,7 @@ class Blank:
 
     __slots__ = (
         "_core",
+        "_doubted",
         "_heard",
         "_is_campaign_due",
         "_kept",
@@ -78,6 +79,7 @@ class Blank:
         # The members that have answered this node, and those that have not.
         self._heard = {core.node_id}
         self.unheard = set(core.configuration.members - self._heard)
+        self._doubted: set[NodeId] = set()  # of an earlier release, which cannot say that it has a cluster
         self._may_vote = False  # true only within release(), which knows who is in reach
         # Messages of elections that came while the node may not vote: the last of each kind and sender.
         self._kept: dict[tuple[NodeId, type], _Step] = {}
@@ -105,6 +107,11 @@ class Blank:
             self.unheard.discard(sender)
         else:
             self.unheard.add(sender)  # it may have joined after this disk was lost
+        if label is None and self._core.storages.records:
+            if isinstance(message, RequestPreVote | RequestVote) and not message.last_index:
+                self._doubted.discard(sender)
+            elif isinstance(message, PreVoteResponse) and not message.granted and message.term > self._term:
+                self._doubted.add(sender)  # until it campaigns with an empty log
         if message == QUESTION:
             if self.waits and self._core.storages.right is not Right.JOINED:
                 # It may be a first member that was not told so. The others would wait for it for ever.
@@ -129,7 +136,7 @@ class Blank:
         if self._unanswered is not None and self._unanswered[0] in self._heard:
             core.step(*self._unanswered)
             self._unanswered = None
-        if not any(map(is_in_reach, self.unheard)):
+        if not any(map(is_in_reach, self.unheard | self._doubted)):
             self._may_vote = True
             for step in self._kept.values():
                 core.step(*step)
@@ -137,5 +144,5 @@ class Blank:
                 core.campaign()
             self._kept.clear()
             self._may_vote = False
-        if core.term > self._term or core.last_index or not (self.unheard or self.waits):
+        if core.term > self._term or core.last_index or not (self.unheard or self._doubted or self.waits):
             core.blank = None  # it has taken part and remembers that, or all have let it in

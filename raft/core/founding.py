@@ -14,6 +14,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from raft.core.blank import QUESTION
 from raft.core.entries import EntryKind, Index, NodeId
 from raft.core.label import Label
 from raft.core.membership import PENDING, Configuration
@@ -44,10 +45,12 @@ class Founding:
     def is_bound(self) -> bool:
         """A restart may forget a commit. But only no-ops follow a founding before it is committed."""
         if not self._is_bound and not self.is_open:
-            log, index = self._core.log, self._index()
-            self._is_bound = index <= self._core.commit_index or any(
-                kind != EntryKind.NOOP for _, kind, _ in log.slice(index + 1, log.last_index)
-            )
+            core, index = self._core, self._index()
+            self._is_bound = index <= core.commit_index
+            # Founders without any ids do not hold their commands back, so theirs prove nothing.
+            if not self._is_bound and (core.configuration.founding or core.storages.own_id):
+                later = core.log.slice(index + 1, core.last_index)
+                self._is_bound = any(kind != EntryKind.NOOP for _, kind, _ in later)
         return self._is_bound
 
     @property
@@ -113,8 +116,9 @@ class Founding:
         if label is None:
             # An earlier release cannot tell its founding. But no other node leads a cluster of one.
             if is_from_leader and core.configuration.founding and self._is_alone():
-                self._displace(sender, 0)
-            return not self.is_displaced
+                core.send(sender, QUESTION)  # its refusal would tell under which id it knows this node
+                return False
+            return True
         if self.is_foreign(label):
             self.meet_stranger(sender, message, label)
             return False
@@ -144,7 +148,7 @@ class Founding:
         """The leader of another cluster has this node's name under `known_id`. That stops nobody but a member
         that has lost its disk, and has then founded a cluster alone."""
         core = self._core
-        if leader_id != core.node_id and known_id not in (0, core.storages.own_id) and self._is_alone():
+        if leader_id != core.node_id and known_id and self._is_alone():
             self._displace(leader_id, known_id)
 
     def _is_alone(self) -> bool:

@@ -3,7 +3,7 @@
 Knows sets of names and their majorities; nothing of logs, terms or messages. All code that counts votes or
 acknowledgements asks a Configuration. Each set in `quorums` must agree by itself. There is usually one such
 set, and a joint configuration has two: the old voters and the new (Raft §6, dissertation 4.3). Configurations
-travel in the log. Equal ones have equal bytes on all nodes."""
+travel in the log. Each has the same bytes on all nodes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raft.core.majority import VoteResult, has_majority, majority_value, vote_re
 LONGEST_NAME_BYTES = 255  # of a node's name; messages have no room for longer ones
 _STORAGE_ID = re.compile(r"#(?!0{16})([0-9a-f]{16})\Z")
 # Marks are encoded among the removed names. Releases before 0.6 refuse unknown fields, but pass these on.
-_MARK = re.compile(r"#founding:(pending|[0-9a-f]{16})|#storage:[0-9a-f]{16}:[0-9a-f]{16}")
+_MARK = re.compile(r"#founding:(pending|[0-9a-f]{16})|#storage:[0-9a-f]{16}:(?!0{16})[0-9a-f]{16}")
 _FOUNDING = "#founding"
 PENDING = "pending"  # the founding of a restored snapshot, whose members have had no leader yet
 
@@ -43,7 +43,7 @@ def is_name(name: str) -> bool:
 
 
 class Configuration:
-    """Never changes: a change of membership makes a new one. Two are equal if all their fields are.
+    """Never changes: a change of membership makes a new one. Two are equal if members and addresses are.
 
     A node that waits to be added to a cluster has an empty one.
     """
@@ -90,9 +90,7 @@ class Configuration:
         # A storage id (see storages.py) stands in a mark, or after a "#" at the end of the member's address.
         ids = {node: marked.get(_storage_key(node)) for node in sorted(self.members) if marked}
         ids |= {node: found[1] for node, at in self.addresses.items() if (found := _STORAGE_ID.search(at))}
-        self.storage_ids: Mapping[NodeId, int] = {
-            node: int(its, 16) for node, its in ids.items() if its and int(its, 16)
-        }
+        self.storage_ids: Mapping[NodeId, int] = {node: int(its, 16) for node, its in ids.items() if its}
         # Names of former members, which are never used again: a node that lost its disk must not vote under
         # the name with which it voted before.
         self.removed: frozenset[NodeId] = frozenset(removed)
@@ -186,11 +184,11 @@ class Configuration:
         return self._with(self.addresses, marks)
 
     def with_storage_ids(self, ids: Mapping[NodeId, int], *, in_addresses: bool = False) -> Configuration:
-        """The same, with these ids; 0 takes one out. The service of release 0.5 looks for them in the
+        """The same, with these ids. The service of release 0.5 looks for them in the
         addresses, where the library of that release would take them for a part of the endpoint."""
         if in_addresses:
             places = {node: _STORAGE_ID.sub("", self.addresses.get(node, "")) for node in ids}
-            addresses = {node: places[node] + (f"#{its:016x}" if its else "") for node, its in ids.items()}
+            addresses = {node: f"{places[node]}#{its:016x}" for node, its in ids.items()}
             return self._with({**self.addresses, **addresses}, self.marks)
         marks = {f"{_storage_key(node)}:{its:016x}" for node, its in ids.items()}
         return self._with(self.addresses, _without(self.marks, {*map(_storage_key, ids)}) | marks)
@@ -224,7 +222,7 @@ class Configuration:
     # -- bytes -----------------------------------------------------------------------------------------
 
     def encode(self) -> bytes:
-        """Equal configurations give the same bytes on any node. Empty fields are left out."""
+        """A configuration gives the same bytes on any node. Empty fields are left out."""
         fields: dict[str, object] = {name: sorted(getattr(self, name)) for name in _SETS}
         fields["addresses"] = self.addresses
         fields["removed"] = sorted(self.removed | self.marks)
@@ -261,7 +259,7 @@ class Configuration:
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Configuration):
             return NotImplemented
-        return all(getattr(self, name) == getattr(other, name) for name in (*_SETS, "addresses", "marks"))
+        return all(getattr(self, name) == getattr(other, name) for name in (*_SETS, "addresses"))
 
     def __hash__(self) -> int:
         return hash((self.voters, self.learners, self.outgoing))

@@ -85,7 +85,7 @@ class Reconfiguration:
             )
         step = now.toward(target)
         _refuse_unless_readable(step)
-        if step == now:
+        if step == now and step.marks == now.marks:
             raise ConfigurationRefused(ConfigurationReason.UNCHANGED, "it is so already")
         replaced = self._core.storages.changed(now, step)
         if voting := replaced & step.electorate:
@@ -239,6 +239,9 @@ class Reconfiguration:
         uncounted = {node_id for node_id in ids if not storages.counts(node_id, *storages.heard[node_id])}
         # Another directory may have counted under such a name. Then this one begins as a learner.
         lost = {node_id for node_id in uncounted & now.voters if not now.founding}
+        for node_id in sorted(lost)[1:]:  # a joint configuration would count them among its old voters
+            lost.remove(node_id)
+            del ids[node_id]
         if storages.own_id and core.node_id in now.members - now.storage_ids.keys():
             ids[core.node_id] = storages.own_id
         if not ids:

@@ -1,7 +1,8 @@
 """Who counts for a majority: a voter is a name and a storage id, which stands for one data directory.
 
 A node that returns with another directory has forgotten its votes and its entries. So a directory votes,
-campaigns and is counted only under a configuration that has its storage id. There are two exceptions:
+campaigns and is counted only under a configuration that has its storage id. For a vote, the candidate's
+configuration will do. There are two exceptions:
 
 - Founders elect their first leader by name, and its first entry has their ids (founding.py).
 - A directory of an earlier release counts by name, until a leader has recorded its id (reconfiguration.py).
@@ -91,6 +92,9 @@ class Storages:
         if self.own_id is None:
             return set()
         old, new = before.storage_ids, after.storage_ids
+        if self.records and not before.founding:  # any directory may have counted under a name without an id
+            by_name = {**self.met, self._core.node_id: self.own_id}
+            old = {**{node_id: by_name.get(node_id, 0) for node_id in new.keys() & before.electorate}, **old}
         return {node_id for node_id in old.keys() & after.members if old[node_id] != new.get(node_id)}
 
     def recorded(self, configuration: Configuration, ids: Mapping[NodeId, int]) -> Configuration:

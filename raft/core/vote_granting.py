@@ -67,9 +67,9 @@ def on_vote_response(core: Core, sender: NodeId, message: VoteResponse, label: L
 def may_vote(core: Core, request: RequestPreVote | RequestVote, label: Label | None) -> bool:
     """Has this directory a vote in the sender's election? storages.py has the rule."""
     storages = core.storages
+    if storages.is_named_by(label):
+        return True  # the log here may not have reached the entry with its id
     if core.founding.is_open and storages.records and storages.own_id:
-        if storages.is_named_by(label):
-            return True  # it has no configuration from a leader yet, so the candidate's decides
         is_named = storages.is_named_voter or storages.is_named_in(core.configuration)
         if not is_named and request.last_index > core.last_index:
             return False  # a founder votes by name only in a founding

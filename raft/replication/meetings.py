@@ -7,7 +7,7 @@ other clusters. The core decides everything.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from actors import Actor, Address
@@ -123,6 +123,9 @@ class Meetings:
         """The storage id of a node that asks for this member's place; 0 if none does."""
         offered_id = self._strangers[node].offered_id if node in self.strangers() else 0
         return self._host.refused_storage_of(node) or offered_id
+
+    def newcomers(self, nodes: Iterable[str]) -> dict[str, int]:
+        return {node: storage_id for node in nodes if (storage_id := self.newcomer(node))}
 
     # -- while this node has no data -------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from math import inf
 
@@ -45,7 +46,7 @@ from raft.changes import Verb
 from raft.core import Core, Ready, Role, RoleChange
 from raft.core.contradictions import contradict
 from raft.core.entries import EntryBatch, EntryKind
-from raft.core.errors import NotLeader, Overloaded, Transferring
+from raft.core.errors import ConfigurationRefused, NotLeader, Overloaded, Transferring
 from raft.core.label import decode_label
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
 from raft.replication.admin_requests import AdminRequests
@@ -270,11 +271,16 @@ class ReplicationActor(Actor):
                 self.send_local("gateway", queued)
 
     def _change_members(self, message: ChangeConfiguration) -> None:
-        """A member that is renewed gets the storage id of the node that asks for its place, now or later."""
-        renewed = (
-            self._core.configuration.storage_ids.keys() & message.nodes if message.verb == Verb.RENEW else ()
-        )
-        self._admin_requests.change(message, {name: self.meetings.newcomer(name) for name in renewed})
+        renewed = message.nodes if message.verb == Verb.RENEW else ()
+        self._admin_requests.change(message, self.meetings.newcomers(renewed))
+
+    def _admit_newcomers(self) -> None:
+        """A member may have been renewed before it has started again. It waits as a silent learner."""
+        core, now = self._core, self._core.configuration
+        silent = [name for name, peer in core.progress.items() if name in now.incoming and not peer.is_live]
+        if ids := self.meetings.newcomers(silent):
+            with suppress(ConfigurationRefused):
+                core.propose_configuration(core.storages.recorded(now, ids))
 
     def _open_snapshot(self, message: OpenSnapshot) -> None:
         if self._snapshot_manager.exports.open(message, self.now()):
@@ -333,6 +339,7 @@ class ReplicationActor(Actor):
     def _check_quorum_due(self, message: CheckQuorumDue) -> None:
         if message.term == self._core.term:
             self._check_health()
+            self._admit_newcomers()
             self._core.check_quorum()
             self._admin_requests.tell_transfer()  # the core may have begun one to a node of higher priority
 

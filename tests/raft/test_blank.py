@@ -9,6 +9,7 @@ from raft.core.blank import QUESTION, note_refused
 from raft.core.entries import EntryBatch, HardState, Recovered
 from raft.core.membership import Configuration
 from raft.core.messages import AppendEntries, PreVoteResponse, RequestPreVote, RequestVote
+from raft.core.ready import Right
 from tests.raft.network import drain
 
 OWN, OTHER = 1, 2
@@ -44,6 +45,20 @@ def test_a_campaign_is_held_until_the_silent_are_out_of_reach():
     assert not turn(core, ("b", ANSWER))
     turn(core, in_reach="b")
     assert core.role is Role.PRE_CANDIDATE
+
+
+def test_nothing_is_founded_beside_a_node_of_an_earlier_release_until_it_shows_an_empty_log():
+    core = Core("a", Configuration("abc"), Recovered(HardState(), 1, []), storage_id=OWN, right=Right.NEW)
+    core.campaign()
+    assert not turn(core, ("b", ANSWER), ("c", PreVoteResponse(4, False)), ("c", RequestPreVote(5, 9, 4)))
+    assert turn(core, ("c", RequestPreVote(5, 0, 0))) == [("c", PreVoteResponse(5, True))]
+
+
+def test_a_single_node_only_asks_a_leader_of_an_earlier_release():
+    core = Core("a", Configuration("a"), Recovered(HardState(), 1, []), storage_id=OWN, right=Right.NEW)
+    core.campaign()
+    turn(core)
+    assert (turn(core, ("b", PROBE)), core.role) == ([("b", QUESTION)], Role.LEADER)
 
 
 def test_a_stranger_that_speaks_must_answer_too():

@@ -8,8 +8,10 @@ from random import Random
 import pytest
 
 from examples.counter import Counter
+from raft import Configuration
 from raft.changes import Verb
 from raft.core.errors import ConfigurationRefused
+from raft.core.raft_config import RaftConfig
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
 from raft.rehearsal import Rehearsal
@@ -79,7 +81,7 @@ def test_the_first_entry_has_all_ids_and_the_addresses_stay_as_given(make):
     world = make()
     now = world.leader().members
     assert now.founding and now.storage_ids.keys() == now.voters and not now.removed
-    assert now.addresses == {name: f"memory://{name}" for name in now.voters}
+    assert now == Configuration(now.voters, addresses={name: f"memory://{name}" for name in now.voters})
     world.add(5)  # it is held until the founding is committed
     assert {*world.totals().values()} == {5}
 
@@ -96,6 +98,31 @@ def test_an_absent_founder_counts_once_a_leader_has_recorded_it(make):
     world.stop(world.leader().node_id)
     world.add(1)
     assert {*world.totals().values()} == {7}
+
+
+def test_a_late_founder_votes_while_it_still_lacks_the_entry_with_its_id(make):
+    world = make("n1 n2")
+    leader = world.leader()
+    for _ in range(20):
+        world.finish(leader.propose(b"1"))
+    world.core(leader.node_id).config = RaftConfig(max_append_entries=1, max_inflight_messages=1)
+    late = world.start("n3")
+    assert world.run_until(lambda: world.core("n3").last_index > 1)
+    world.crash(leader.node_id)
+    assert "n3" not in late.members.storage_ids
+    world.add(1)
+    assert {*world.totals().values()} == {21}
+
+
+def test_a_member_may_be_renewed_before_it_has_started_again(make):
+    world = make()
+    world.add(5)
+    world.wipe("n2")
+    renewal = world.leader().change(Verb.RENEW, "n2")
+    world.run(1)
+    assert "n2" in world.leader().members.storage_ids  # by which a twin of n2 would know itself
+    world.start("n2")
+    assert "n2" in world.finish(renewal).voters
 
 
 def test_not_even_force_makes_a_majority_depend_on_an_absent_founder(make):
@@ -197,7 +224,7 @@ def test_a_single_replica_goes_on_when_another_cluster_only_lists_its_name(make)
 
 
 def left_without_ids(world):
-    """Leaves three directories as an earlier release does, of which n1 lacks the last command."""
+    """Leaves directories as an earlier release does, of which n1 lacks the last command."""
     directories = {name: world.directory(name) for name in world.listed.split()}
     for name, directory in directories.items():
         directory.keep_right(Right.BY_NAME)
@@ -205,7 +232,7 @@ def left_without_ids(world):
     world.add(1)
     world.stop("n1")
     world.add(5)
-    world.stop("n2", "n3")
+    world.stop(*world.replicas)
     for directory in directories.values():
         directory.close()
 
@@ -221,6 +248,20 @@ def test_directories_of_an_earlier_release_count_by_name_and_an_empty_one_begins
     assert "n2" in leader.members.learners
     assert world.run_until(lambda: len(leader.members.voters) == len(leader.members.storage_ids) == 3)
     assert {*world.totals().values()} == {6}
+
+
+def test_two_empty_directories_never_count_as_the_old_voters_of_a_joint_configuration(make):
+    world = make("", "n1 n2 n3 n4 n5")
+    left_without_ids(world)
+    world.wipe("n4", "n5")
+    for name in world.listed.split():
+        world.start(name)
+    world.add(1)
+    learners = set()
+    for _, step in world.core("n2").configurations.after(0):
+        assert step.storage_ids.keys() & step.electorate & {"n4", "n5"} <= learners
+        learners |= step.learners
+    assert learners == {"n4", "n5"}
 
 
 @pytest.mark.parametrize("later_writes", [0, 20])
