@@ -26,6 +26,8 @@ from tests.simulator.tracing import Violation
 from tests.simulator.transacting import note_reading, note_swap, reading_body, swap_body
 
 ATTEMPT_TIMEOUTS = (0.4, 3.0)  # how long an attempt is waited for, in election timeouts, drawn each time
+# Tiny windows take so long for a leader's full queue. With an earlier deadline, retries would keep it full.
+QUEUE_ROUND_TRIPS = 25
 BACKOFF_SECONDS = 0.03
 KEEP_AGAIN_SECONDS = 0.5
 MAX_REMEMBERED = 200  # requests of a client whose answers, however late, are still looked at
@@ -271,7 +273,10 @@ class SimulatedClient:
         for offset, command in enumerate(self.pending):
             self._sent[node, first + offset] = command
         self._request_id += len(self.pending)
-        link.send(protocol.encode_request(kind, first, 800, [command.body for command in self.pending]))
+        timeout_ms = 800 + round(2000 * QUEUE_ROUND_TRIPS * self._swarm.distance_seconds)
+        link.send(
+            protocol.encode_request(kind, first, timeout_ms, [command.body for command in self.pending])
+        )
 
     def _give_up(self, attempt: int) -> None:
         """No answer came in time: somewhere else, or not at all."""
