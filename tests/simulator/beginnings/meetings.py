@@ -71,7 +71,8 @@ class Meetings:
         index, told = news = node.gateway._peers._news
         if index and news is not self._news.get(node.name) and (node.name, node.life) in self._bound:
             founding = node.data.founding
-            if told not in (founding.root.configuration, *(each for _, _, each in founding.configurations)):
+            own = [founding.root.configuration, *(each for _, _, each in founding.configurations)]
+            if told.encode() not in {each.encode() for each in own if each is not None}:
                 raise Violation(f"{node.data} believes news of members from another founding: {told}")
         self._news[node.name] = news
 

@@ -46,12 +46,13 @@ class Votes:
         witness, directory = self._witness, self._witness.directory
         own = witness.configuration(end)
         if directory.founding is None:
-            # No leader has given it a configuration, so it may go by the candidate's.
             founds = campaign.founding is None and directory.name in own.voters - own.storage_ids.keys()
-            if counts(campaign.configuration, directory) or (founds and not directory.was_sent_a_root):
+            if founds and not directory.was_sent_a_root:
                 return
         elif witness.is_bound and campaign.founding is not directory.founding:
             raise witness.broken(f"{what}, of another founding")
+        if campaign.configuration.storage_ids.get(directory.name) == directory.storage_id:
+            return  # its own log may not have reached that entry
         if directory.name in own.removed:  # it may be needed until that is committed (dissertation 4.2.2)
             own = witness.configuration(witness.core.configurations.last_index - 1)
         if not counts(own, directory):

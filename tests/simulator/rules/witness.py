@@ -83,7 +83,7 @@ class Witness:
     def _check_configuration(self) -> None:
         self.look()
         logged, used = self._logged(self.core.log.last_index), self.core.configuration
-        if logged is not None and logged != used:
+        if logged is not None and (logged, logged.marks) != (used, used.marks):
             raise self.broken(f"goes by {used}, and its log has {logged}")
 
     def check_snapshot(self, index: Index, term: Term, configuration: bytes) -> None:
@@ -93,9 +93,9 @@ class Witness:
             return  # it is that of a restore
         if founding.term_at(index) != term:
             raise self.broken(f"has a snapshot at {index} of term {term}, which is not committed")
-        found, true = Configuration.decode(configuration), founding.configuration_of(founding.term_at, index)
-        if found != true:
-            raise self.broken(f"has a snapshot at {index} with {found.encode()}, and not {true.encode()}")
+        true = founding.configuration_of(founding.term_at, index)
+        if configuration != true.encode():
+            raise self.broken(f"has a snapshot at {index} with {configuration}, and not {true.encode()}")
 
     # -- messages --------------------------------------------------------------------------------------
 
