@@ -182,7 +182,8 @@ class FrameFilter:
         if header.destination.node == ANYBODY:
             self.turned_away = header
         elif self.is_foreign(header):
-            report("peer_wrong_cluster", f"theirs={header.cluster_id} ours={self._cluster_id}")
+            ids = f"theirs={header.cluster_id} ours={self._cluster_id}"
+            report("peer_wrong_cluster", f"{ids} label={header.label!r}" if header.label else ids)
             if header.label and header.destination.node == self._node:
                 self.turned_away = header
         elif header.destination.node != self._node:

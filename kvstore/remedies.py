@@ -65,8 +65,8 @@ REMEDIES: Final = {
     "displaced": Remedy(
         "bad",
         "{subject} has founded a second cluster",
-        "It serves no more. Check that the right disk is mounted. If that is lost, run this at the other "
-        "members, and {subject} moves what it was sent meanwhile to the folder `aside`:",
+        "Check that the right disk is mounted. If that is lost, run this at the other "
+        "members, and {subject} moves its present data to the folder `aside`:",
         "assent member replace {subject}",
         alarm_after_seconds=0.0,
     ),

@@ -128,6 +128,8 @@ class StoreReplication(ReplicationActor):
                     self.send(Address(sender.node, self.name), QUESTION)
 
     def causes(self, members: Configuration) -> Iterator[AlarmCause]:
+        if self._core.founding.is_displaced:
+            return  # its own alarm says it all, and the others are not at fault
         for node, cluster in self.meetings.strangers().items():
             with suppress(MalformedFrame):
                 check_name(node)  # it becomes a part of messages

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 
+import pytest
+
 from kvstore.client import Client
 from tests.harness.process_cluster import ProcessCluster
 
@@ -27,8 +29,16 @@ class Grown(ProcessCluster):
         )
 
 
-def test_it_is_warned_of_then_stops_for_good_and_gets_its_place_back_by_command(tmp_path):
-    with Grown(tmp_path) as cluster:
+class GrownWithSeeds(Grown):
+    """Its second cluster has another cluster id."""
+
+    def membership_flags(self):
+        return {"--seeds": self.peer_endpoints["n1"].removeprefix("tcp://"), "--founders": "n1"}
+
+
+@pytest.mark.parametrize("kind", [Grown, GrownWithSeeds])
+def test_it_is_warned_of_then_stops_for_good_and_gets_its_place_back_by_command(tmp_path, kind):
+    with kind(tmp_path) as cluster:
         first, *others = cluster.endpoints
         with Client(first, timeout_seconds=60) as client:
             for name in ("n2", "n3"):

@@ -253,7 +253,7 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
 def _priorities(cluster: SeenCluster) -> Iterator[CheckResult]:
     """A voter that never leads still refuses its vote to a candidate with a shorter log (Raft §5.4.1)."""
     voters = {name for name, role in cluster.newest.members.items() if role == "voter"}
-    names = _listed(voters & {status.node for status in cluster.statuses if status.priority == 0})
+    names = _listed(voters & {each.node for each in cluster.statuses if not (each.priority or each.fenced)})
     if names and len(voters) > 2:  # of two voters, none may fail anyway
         found = (
             f"priority 0 on {names}: if the leader fails and only such a voter has the last entries, "

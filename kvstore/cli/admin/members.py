@@ -238,7 +238,8 @@ def _role_and_storage(invocation: Invocation, client: Client, name: str) -> tupl
     seconds = invocation.timeout_seconds * NOTE_TIMEOUT_SHARE
     with suppress(AssentError):
         status = client.status(found.client_endpoint, timeout_seconds=seconds)
-        if status.node == name and status.last_index > 0 and not status.refused_by:
+        is_displaced = any(alarm.name == "displaced" for alarm in status.alarms)  # it keeps its storage id
+        if status.node == name and status.last_index > 0 and not (status.refused_by or is_displaced):
             return found.role, status.storage_id
     return None
 

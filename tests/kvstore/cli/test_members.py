@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.options import Invocation
-from kvstore.client import Member, Membership, NodeStatus
+from kvstore.client import Alarm, Member, Membership, NodeStatus
 from kvstore.errors import ChangeRefused, ChangeUnfinished, NotMember, OutcomeUnknown, Unreachable
 from kvstore.key_files import ClusterKeys, new_pair
 
@@ -165,6 +165,7 @@ def test_replacing_a_member_that_has_its_data_says_that_nothing_was_replaced(
         pytest.param("n1", HEALTHY._replace(last_index=0), id="empty directory"),
         pytest.param("n1", HEALTHY._replace(refused_by={"n2": "another directory"}), id="other directory"),
         pytest.param("n1", HEALTHY._replace(node="n3"), id="another node answers"),
+        pytest.param("n1", HEALTHY._replace(alarms=(Alarm("displaced", "n1", "", 0),)), id="displaced"),
         pytest.param("n1", None, id="no answer"),
         pytest.param("n1 n2", HEALTHY, id="by another node"),
     ],
