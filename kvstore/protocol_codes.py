@@ -321,7 +321,7 @@ ID_TOPIC_PREFIX: Final = b"\x00I"  # a subscriber asks whose watch port this is
 ID_TOPIC_BYTES: Final = 10  # with 8 random ones
 RESERVED_TOPIC_BYTE: Final = 0  # a topic that starts with it is never a path topic
 
-BEHIND_SECONDS: Final = 10.0  # a member that lacks an entry which was committed so long ago is `behind`
+BEHIND_SECONDS: Final = 10.0  # a member that lacks an entry which was committed this long ago is `behind`
 BEHIND_TEXT: Final = f"has not stored what the leader sent {BEHIND_SECONDS:g} s ago"
 WATCH_HEARTBEAT_SECONDS: Final = 0.5
 WATCH_SILENCE_SECONDS: Final = 2.0  # after this the watcher begins again, with the history

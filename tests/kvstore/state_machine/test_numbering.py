@@ -10,7 +10,7 @@ from kvstore.protocol import MAX_RAISED_KEYS, leases
 from kvstore.protocol.frames import Refusal
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS, estimated_revision
 from raft.core.entries import HardState
-from raft.core.membership import Configuration
+from raft.core.membership import PENDING, Configuration
 from raft.state_machine import restore_all
 from raft.storage import MemoryStorage
 from tests.harness.memory_cluster import MemoryCluster, peer_of
@@ -180,7 +180,7 @@ def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_tol
         cluster.wait_with(name)
         disk = cluster.disks[name] = MemoryStorage()
         disk.append(HardState(1, None, 1), None)
-        disk.begin_snapshot(1, 1, members.encode())
+        disk.begin_snapshot(1, 1, members.founded(PENDING).encode())
         disk.append_snapshot(content)
         disk.commit_snapshot(replaces_log=True)
         cluster.start(name)
