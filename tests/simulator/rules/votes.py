@@ -32,6 +32,8 @@ class Votes:
             self._check_right("campaigns", own)
             if (message.last_term, message.last_index) != (log.last_term, log.last_index):
                 raise witness.broken(f"campaigns with {message}, and its log ends otherwise")
+        elif kind is m.RequestPreVote and message.term:  # with term 0, an empty node asks who knows it
+            self._check_right("would campaign", Campaign(witness.directory.founding, witness.configuration()))
         elif kind is m.VoteResponse and message.granted:
             if type(asked) is not m.RequestVote or asked.term != message.term:
                 raise witness.broken(f"votes for {to}, which has not asked in this term")
