@@ -136,7 +136,10 @@ class Founding:
         return True
 
     def _give_up(self, term: int) -> None:
-        """Makes way for another founding. The two may have equal terms, because founders vote by name."""
+        """Makes way for another founding. The two may have equal terms, because founders vote by name.
+
+        The disk keeps the entries until others replace them, so after a restart they are given up again.
+        """
         self._core.become_follower(term, None)
         self._core.truncate_from(self._index())
 

@@ -453,8 +453,9 @@ class Oracles:
         core, shadow = node.core, self.shadow(node)
         if core.has_ready():
             return  # the turn ended before all was said; the next one will
-        last_term = shadow.terms[-1] if shadow.terms else 0
-        if (core.last_index, core.log.last_term) != (len(shadow.terms), last_term):
+        # A founding that was given up stays on the disk until entries replace it. The witness judges that.
+        terms = shadow.terms[: core.last_index] if core.founding.is_open else shadow.terms
+        if (core.last_index, core.log.last_term) != (len(terms), terms[-1] if terms else 0):
             raise Violation(f"{node.name} has log end {core.last_index}, its disk {len(shadow.terms)}")
         if (core.term, core.voted_for) != shadow.state[:2]:
             raise Violation(f"{node.name} has term {core.term}, vote {core.voted_for}; disk: {shadow.state}")

@@ -26,7 +26,7 @@ from tests.simulator.tracing import Violation
 from tests.simulator.transacting import note_reading, note_swap, reading_body, swap_body
 
 ATTEMPT_TIMEOUTS = (0.4, 3.0)  # how long an attempt is waited for, in election timeouts, drawn each time
-# Tiny windows take so long for a leader's full queue. With an earlier deadline, retries would keep it full.
+# Tiny windows take this long for a leader's full queue. With an earlier deadline, retries would keep it full.
 QUEUE_ROUND_TRIPS = 25
 BACKOFF_SECONDS = 0.03
 KEEP_AGAIN_SECONDS = 0.5

@@ -253,6 +253,7 @@ def test_a_series_changes_when_that_happens_which_it_counts(
 def test_the_recent_series_follow_a_write_and_forget_it() -> None:
     cluster = MemoryCluster(seed=5)
     leader = cluster.leader()
+    cluster.run(0.5)  # only the first append after a heartbeat is timed
     put(cluster, leader)
     assert all(amount(metrics_of(cluster, leader)[name]) > 0 for name in RECENT)
     cluster.run(125.0)
