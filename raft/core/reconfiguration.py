@@ -14,7 +14,7 @@ from raft.core.configuration_history import NEVER
 from raft.core.entries import MAX_CONFIGURATION_BYTES, EntryKind, Index, NodeId
 from raft.core.errors import ConfigurationReason, ConfigurationRefused
 from raft.core.membership import Configuration, CorruptConfiguration
-from raft.core.messages import Removed
+from raft.core.messages import Heartbeat, Removed
 
 if TYPE_CHECKING:
     from raft.core.core import Core
@@ -98,6 +98,9 @@ class Reconfiguration:
         elif self._core.storages.own_id or (now.storage_ids and self._core.storages.records):
             self._refuse_voters_without_log(target)
         self._refuse_uncounted_majority(step)
+        # A heartbeat that has not left yet would tell the new directory what the old one has acknowledged.
+        outbox = self._core.upcoming.messages
+        outbox[:] = [(to, each) for to, each in outbox if to not in replaced or type(each) is not Heartbeat]
         for node_id in {*renewed, *replaced}:
             self._catching_up.pop(node_id, None)
             self._leader.progress.pop(node_id, None)  # _append() has the leader make a new one

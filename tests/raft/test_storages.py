@@ -11,6 +11,7 @@ from raft.core.membership import Configuration
 from raft.core.messages import (
     AppendEntries,
     AppendResponse,
+    Heartbeat,
     HeartbeatResponse,
     PreVoteResponse,
     ReadIndexRequest,
@@ -128,6 +129,13 @@ def test_a_voter_gets_another_storage_only_as_a_learner_and_begins_from_nothing(
         core.propose_configuration(members(b=NEW), force=True)
     core.propose_configuration(members("ac", "b", b=NEW), force=True)
     assert core.progress["b"].match_index == 0
+
+
+def test_a_new_storage_gets_no_heartbeat_that_was_made_for_the_old_one():
+    core = leader()
+    core.heartbeat()
+    core.propose_configuration(members("ac", "b", b=NEW), force=True)
+    assert [to for to, message in sent(core) if type(message) is Heartbeat] == ["c"]
 
 
 def test_not_even_force_makes_a_voter_of_a_node_that_would_give_no_vote():
