@@ -75,6 +75,14 @@ class Operator:
         own = [each for each in (node.mounted, *node.shelf) if each.data and each.data.era is era]
         return max(own, key=lambda each: each.data.storage_id in known) if own else Volume(node)
 
+    def _set_clocks_if_asked(self, leader: SeededNode) -> None:
+        if any(name == "restore_waits" for name, *_ in leader.gateway.gossip._alarms.listed()):
+            self._cluster.trace.say("*", "clocks set")
+            nodes = self._cluster.nodes.values()
+            latest = max(node.date_at_start for node in nodes)
+            for node in nodes:
+                node.date_at_start = latest
+
     def stand_by(self) -> None:
         """From now on: lets a second rebuild go on, restarts nodes that have ended, and empties the directory
         of a founder that asks for it."""
@@ -84,6 +92,8 @@ class Operator:
             if leader is not None and hasattr(leader.gateway, "gossip")
             else {}
         )
+        if leader is not None and hasattr(leader.gateway, "gossip"):
+            self._set_clocks_if_asked(leader)
         for name, hold in holds.items():
             if hold is Hold.TOO_OFTEN:
                 self.ask(leader, ReplaceMember(name, name, ""))
