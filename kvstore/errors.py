@@ -93,7 +93,8 @@ class SessionExpired(MaybeApplied, RequestFailed):
 
 
 class SequenceForgotten(MaybeApplied, RequestFailed):
-    """The session has forgotten this sequence. The write was not applied now, but may have been before."""
+    """The session has forgotten this sequence, or another command has used it, as after a machine was cloned
+    or put back in time. The write was not applied now, but may have been before."""
 
     __slots__ = ()
     code = protocol.SEQUENCE_FORGOTTEN

@@ -95,7 +95,7 @@ WOULD_DROP: Final = 50
 CONFIRM_USERS: Final = 51  # a write
 # The cluster version says which rules hold. Release 0.N brought version N.
 FIRST_CLUSTER_VERSION: Final = 2  # that of a log without a raise, as releases 0.1 and 0.2 wrote it
-CLUSTER_VERSION: Final = 4  # the newest that this program knows
+CLUSTER_VERSION: Final = 5  # the newest that this program knows
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this tag may do everything.
 USER_TAG: Final = INTERNAL_BYTE + INTERNAL_BYTE

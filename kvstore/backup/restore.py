@@ -69,7 +69,7 @@ def restore_node(
     amend(RestoredKeys(machine))
     if not keep_revisions:
         if header.cluster_id == ETCD:
-            machine.adopt_newest_rules(1)  # only they note the descent. All members need the same time
+            machine.adopt_version_4(1)  # only they note the descent. All members need the same time
         machine.await_raise([(header.cluster_id, machine.origin)])
     if header.cluster_id == ETCD:
         # To measure the content would add a quarter to the time. The fingerprint makes the id just as well.

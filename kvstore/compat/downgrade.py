@@ -4,16 +4,18 @@ May know: the format of a snapshot and the parts of the state; nothing of files 
 versions and sessions have the same bytes in all versions of the format. So the result is a new header and one
 span of the original.
 
-For release 0.3 nothing is left out, because it passes over the additions. For 0.2, limits, quotas, stamps,
-kept paths and the mark of a restore are left out. That header has a fingerprint of just what is kept, so the
-original is read once beforehand. No record is held.
+Releases 0.3 to 0.5 miss only the checksums of commands, because 0.3 passes over the additions. For 0.2,
+limits, quotas, stamps, kept paths and the mark of a restore are left out, too. That header has a fingerprint
+of just what is kept, so the original is read once beforehand. No record is held.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any, NamedTuple
+
+import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VERSION
@@ -22,7 +24,6 @@ from kvstore.state_machine.restore import fingerprint_of
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import (
     NEVER_RESTORED,
-    WITHOUT_ADDITIONS,
     CorruptState,
     StateHeader,
     StateReader,
@@ -52,22 +53,43 @@ class Downgraded(NamedTuple):
 
 
 class Relabel:
-    """Makes version 7 of one snapshot of this size and checksum, and needs only its first bytes for that."""
+    """Makes a snapshot of cluster version 3 or 4 from one of this size and checksum. Reads only its head."""
 
-    def __init__(self, size_bytes: int, checksum: int) -> None:
+    def __init__(self, size_bytes: int, checksum: int, cluster_version: int = 3) -> None:
         self.read_bytes = 0
         self._original = Downgraded(b"", 0, size_bytes, checksum)
+        self._cluster_version = cluster_version
+        self._unpacker = msgpack.Unpacker()
+        self._head = b""
+        self._items_left = 0  # that the new head replaces
+        self._checksum = 0  # of their bytes so far
 
-    def feed(self, data: bytes) -> Downgraded:
-        """Raises CorruptState."""
-        header, original = header_of(data), self._original
-        if header.format_version <= WITHOUT_ADDITIONS:
-            return original
-        head = encode_header(header._replace(rules=3))  # as long as the old one
+    def feed(self, data: bytes) -> Downgraded | None:
+        """Takes the next bytes. Returns the result, or None if it needs more. Raises CorruptState."""
+        original, before = self._original, self.read_bytes
+        if not before:
+            header = header_of(data)
+            if header.rules <= self._cluster_version:
+                return original
+            self._head = encode_header(header._replace(rules=self._cluster_version))
+            self._items_left = 1 + header.checksum_items
+        self.read_bytes += len(data)
+        try:
+            self._unpacker.feed(data)
+            self._items_left -= sum(1 for _ in islice(self._unpacker, self._items_left))
+        except (ValueError, TypeError, msgpack.UnpackException) as error:
+            raise CorruptState(f"a snapshot has an item that is none: {error!r}") from error
+        if self._items_left:
+            if not data:
+                raise CorruptState("a snapshot ends too early: checksums are missing")
+            self._checksum = crc32(data, self._checksum)
+            return None
+        start = self._unpacker.tell()
+        rest_bytes = original.size_bytes - start
         # A CRC is linear, so the difference between the two heads can be carried to the end.
-        difference = crc32(head) ^ crc32(data[: len(head)])
-        checksum = crc32_behind(difference, original.checksum, original.size_bytes - len(head))
-        return Downgraded(head, len(head), original.size_bytes, checksum)
+        difference = crc32(self._head) ^ crc32(data[: start - before], self._checksum)
+        checksum = crc32_behind(difference, original.checksum, rest_bytes)
+        return Downgraded(self._head, start, len(self._head) + rest_bytes, checksum)
 
 
 class Downgrade:

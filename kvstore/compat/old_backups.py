@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvstore.compat.downgrade import Downgrade, Downgraded, Relabel
-from kvstore.protocol.snapshot_requests import READS_FORMAT_7, SLICE_BYTES
+from kvstore.protocol.snapshot_requests import READS_FORMAT_7, READS_FORMAT_8, SLICE_BYTES
 from kvstore.state_machine.snapshot_format import CorruptState
 from raft.snapshot_actor_messages import (
     OpenSnapshot,
@@ -36,6 +36,12 @@ class _Stream:
     opened: SnapshotOpened  # the original
     state: Downgrade | Relabel | Downgraded
     is_read: bool = False
+
+
+def _converter(nonce: bytes, opened: SnapshotOpened) -> Downgrade | Relabel:
+    if not nonce.startswith(READS_FORMAT_7):
+        return Downgrade(opened.size_bytes, opened.checksum)
+    return Relabel(opened.size_bytes, opened.checksum, 4 if nonce.startswith(READS_FORMAT_8) else 3)
 
 
 class OldBackups:
@@ -92,8 +98,7 @@ class OldBackups:
     def _on_opened(self, nonce: bytes, opened: SnapshotOpened) -> None:
         stream = self._use(nonce)
         if stream is None or stream.opened.index != opened.index:
-            converter = Relabel if nonce.startswith(READS_FORMAT_7) else Downgrade
-            stream = self._streams[nonce] = _Stream(opened, converter(opened.size_bytes, opened.checksum))
+            stream = self._streams[nonce] = _Stream(opened, _converter(nonce, opened))
             if len(self._streams) > MAX_STREAMS:
                 del self._streams[next(iter(self._streams))]
         self._go_on(opened.ticket, nonce, stream, SLICES_PER_OPEN)

@@ -14,7 +14,7 @@ from kvstore.protocol import SNAPSHOT_GONE
 from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.history import version_body
 from kvstore.protocol.snapshot_requests import (
-    READS_FORMAT_8,
+    READS_FORMAT_9,
     Close,
     Entries,
     Follow,
@@ -80,7 +80,7 @@ class SnapshotRequests:
 
     def ask(self, ticket: int, request: SnapshotRequest, owner: int = 0) -> None:
         """Asks replication. The answer goes to `answer`, unless replication refuses the ticket."""
-        is_old = not request.nonce.startswith(READS_FORMAT_8)
+        is_old = not request.nonce.startswith(READS_FORMAT_9)
         match request:
             case Open(nonce) if is_old:
                 self.old_backups.open(OpenSnapshot(ticket, nonce, owner=owner))

@@ -22,6 +22,7 @@ from typing import Final
 from kvstore import protocol
 from kvstore.gateway.memory_alarm import MemoryNotice
 from kvstore.gateway.pending_requests import PendingFrame
+from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import user_tag_and_body
@@ -181,7 +182,8 @@ def _read_instead_of(body: bytes, refusal: bytes) -> bytes:
     command = decode_write(body)
     if isinstance(command, bytes):
         return tag + protocol.remembered_body(0, 0, command)
-    return tag + protocol.remembered_body(command[0], command[1], refusal)
+    checksum = command_checksum(body) if command[0] else 0
+    return tag + protocol.remembered_body(command[0], command[1], refusal, checksum)
 
 
 def split_frame(

@@ -78,7 +78,7 @@ def _restore(
     rebuilt, machine = found.rebuilt, found.rebuilt.machine
     replaced = [*found.clusters, rebuilt.owner]
     # All founders know these rules, and only their snapshots can say where the cluster comes from.
-    machine.adopt_newest_rules(int(1000 * time.time()))
+    machine.adopt_version_4(int(1000 * time.time()))
     machine.await_raise(replaced)
     # No source can tell what happened after its last moment, so a person has to look.
     machine.history.descent.has_unconfirmed_users = True

@@ -214,9 +214,9 @@ def _decode_internal_read(body: bytes, error: bytes) -> list[Any] | bytes:
     if is_question(read):
         found: list[Any] = read
         return found
-    if type(read) is not list or len(read) != 4 or read[0] != REMEMBERED:
+    if type(read) is not list or len(read) != 5 or read[0] != REMEMBERED:
         return error
-    return read if _are_integers(read[:3]) and type(read[3]) is bytes else error
+    return read if _are_integers([*read[:3], read[4]]) and type(read[3]) is bytes else error
 
 
 def _unpack_items(body: bytes) -> list[Any] | bytes:

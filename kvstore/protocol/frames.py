@@ -349,9 +349,9 @@ def watch_history_body(
     return _pack((WATCH_HISTORY, key, range_end, start_revision, limit_bytes, flags))
 
 
-def remembered_body(session_id: int, sequence: int, otherwise: bytes) -> bytes:
+def remembered_body(session_id: int, sequence: int, otherwise: bytes, checksum: int = 0) -> bytes:
     """The gateway's own read: asks for the remembered result of a write, or `otherwise` if there is none."""
-    return INTERNAL_BYTE + _pack((REMEMBERED, session_id, sequence, otherwise))
+    return INTERNAL_BYTE + _pack((REMEMBERED, session_id, sequence, otherwise, checksum))
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:

@@ -5,6 +5,7 @@
 | 2 | the rules of releases 0.1 and 0.2 |
 | 3 | times and authors, kept paths, messages, limits of users, quotas, and reserves of leases and sessions |
 | 4 | doubtful times, pins, delayed bounds of kept paths, expected archives, and exempt keys in a full path |
+| 5 | an error for another command under a used sequence |
 
 A node of an earlier release would apply the same log in another way. So the leader raises the version only
 when all members know it (`kvstore/gateway/cluster_version.py`). Until then, results, fingerprints and

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, cast
 from msgpack import Packer, unpackb
 
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, OK, PUT, UNPACK_ERRORS
+from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.fields import VALUE
 from kvstore.protocol.users import user_tag_of_body
 from kvstore.protocol_codes import TAG_BYTES
@@ -43,6 +44,7 @@ class Puts(NamedTuple):
     acknowledged_below: tuple[int, ...]
     keys: tuple[bytes, ...]
     values: tuple[bytes, ...]
+    checksums: tuple[int, ...]
 
 
 def leading_puts(bodies: Sequence[bytes | None], tag_bytes: int = 0) -> list[bytes]:
@@ -88,7 +90,9 @@ def decode_puts(bodies: Sequence[bytes]) -> Puts | None:
         and all(map(le, acknowledged_below, sequences))
         and 0 < min(map(len, keys)) <= max(map(len, keys)) <= MAX_KEY_BYTES
     ):
-        return Puts(session_ids, sequences, acknowledged_below, keys, values)
+        return Puts(
+            session_ids, sequences, acknowledged_below, keys, values, (*map(command_checksum, bodies),)
+        )
     return None
 
 
@@ -125,7 +129,11 @@ def apply_puts(
     touched = list(accumulate(map(add, map(add, sizes, overwritten), repeat(put_bytes))))
     count = bisect_right(touched, most_bytes) + 1
     count = sessions.remember_all_new(
-        puts.session_ids[:count], puts.sequences[:count], puts.acknowledged_below[:count], results[:count]
+        puts.session_ids[:count],
+        puts.sequences[:count],
+        puts.acknowledged_below[:count],
+        results[:count],
+        puts.checksums[:count],
     )
     store.put_all(zip(keys[:count], values, repeat(0)))
     return results[:count], touched[count - 1] if count else 0

@@ -313,10 +313,10 @@ class Reads:
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
         """A large result has a step of its own. It is never refused as overloaded: the write was applied."""
-        _, session_id, sequence, otherwise = read
+        _, session_id, sequence, otherwise, checksum = read
         if rights is not None and session_id and not rights.may_use(self.sessions.owner_of(session_id)):
             return EXPIRED
-        known = self.sessions.result_of(session_id, sequence) if session_id else None
+        known = self.sessions.result_of(session_id, sequence, checksum) if session_id else None
         result: bytes = otherwise if known is None else known
         return result if len(result) <= SMALL_RESULT_BYTES else iter((result,))
 

@@ -15,7 +15,6 @@ import msgpack
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY
-from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.state_machine.cluster_version import Rules
 from kvstore.state_machine.history.additions import additions, compared_additions
 from kvstore.state_machine.history.history import History
@@ -49,17 +48,17 @@ class State(NamedTuple):
 
         They depend on the present state only: neither on older versions, nor on each remembered result.
         Leases, users and a restore count only if there ever were any. Programs that do not know them had the
-        same fingerprints.
+        same fingerprints. Cluster version 5 adds nothing to them, nor to the end of a snapshot.
         """
         common = self.common_fingerprint()
         if self.cluster_version < 4:
             return common
-        return _hash([common, self.cluster_version, compared_additions(self.history)])
+        return _hash([common, 4, compared_additions(self.history)])
 
     def ending(self) -> tuple[Any, ...]:
         """Returns what the last item of a snapshot holds."""
         is_old = self.cluster_version < 4
-        return () if is_old else (self.cluster_version, self.fingerprint(), additions(self.history))
+        return () if is_old else (4, self.fingerprint(), additions(self.history))
 
     def common_fingerprint(self) -> int:
         """Returns the fingerprint of the parts that release 0.3 knows."""
@@ -134,7 +133,7 @@ class StoreRestorer:
         loader = self._growing.loader
         assert self._growing.builder is not None and loader is not None, "a header has come"
         version = loader.cluster_version or self._reader.rules.version
-        if not header.rules <= version <= CLUSTER_VERSION:
+        if not min(header.rules, 4) <= version <= 4:
             raise CorruptState(f"a snapshot of cluster version {header.rules} ends with version {version}")
         try:
             self._users.check()
@@ -148,7 +147,7 @@ class StoreRestorer:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_raise), header.id_offset)
         parts = store, self._users, self._sessions, self._leases, numbering
-        state = State(header.applied_index, *parts, version, self._history)
+        state = State(header.applied_index, *parts, max(version, header.rules), self._history)
         checks = [(state.common_fingerprint(), header.fingerprint)]
         if version >= 4:
             checks.append((state.fingerprint(), loader.fingerprint))

@@ -4,6 +4,9 @@ May know: session ids, sequences and encoded results; nothing of the store or of
 state, so each decision depends on the order of the log alone. Everything is bounded. A retry whose result was
 dropped gets an error, and is never applied a second time.
 
+From cluster version 5 on, a result is only for the command whose checksum is remembered beside it. A client
+that was cloned, or put back in time with its machine, uses its sequences again for other commands.
+
 A user has at most half of all sessions and of the memory for results. Beyond that, its own oldest sessions
 end. When the table is full, cluster version 2 ends the oldest session of anybody. From version 3 on, a user
 that holds little goes into a reserve, and a user that holds much loses its own oldest session.
@@ -12,7 +15,7 @@ that holds little goes into a reserve, and a user that holds much loses its own 
 from __future__ import annotations
 
 import hashlib
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby, repeat, takewhile
 from typing import Any, Final, TypeAlias
@@ -24,7 +27,7 @@ from kvstore import protocol
 from kvstore.protocol import MAX_UNACKNOWLEDGED
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.state_machine.reserve import may_take_more
-from kvstore.state_machine.snapshot_format import SessionState
+from kvstore.state_machine.snapshot_format import Checksums, SessionState
 from kvstore.state_machine.users import Users
 
 MAX_SESSIONS: Final = 65_536
@@ -34,15 +37,23 @@ RESULT_OVERHEAD_BYTES: Final = 128  # of one remembered result, beside its own b
 _LITTLE: Final = 64  # a user that holds less than this part of a bound keeps its sessions
 FEW_OF_A_FRAME: Final = 3  # from this many commands per session on average, looking for runs pays off
 
-_Changing: TypeAlias = tuple[int, list[tuple[int, bytes]]]
-"""Floor and results of a session."""
+_Changing: TypeAlias = tuple[int, list[tuple[int, bytes]], dict[int, int]]
+"""Floor, results and checksums of a session."""
 
-_READ: Final[_Changing] = (0, [])  # placeholder for a session that was already read
+_READ: Final[_Changing] = (0, [], {})  # placeholder for a session that was already read
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 EXPIRED: Final = _pack((protocol.SESSION_EXPIRED, "session expired or never opened"))
 FORGOTTEN: Final = _pack((protocol.SEQUENCE_FORGOTTEN, "the result of this sequence is forgotten"))
+# Clients of all releases tell their caller of this code, and never retry.
+REUSED: Final = _pack(
+    (
+        protocol.SEQUENCE_FORGOTTEN,
+        "another command has used this sequence, so this one was not applied: was the client cloned, or its "
+        "machine put back in time? Read the present state, and write again",
+    )
+)
 FOREIGN: Final = _pack((protocol.PERMISSION_DENIED, "another user has opened a session with this nonce"))
 
 
@@ -66,7 +77,7 @@ class Share:
 class Session:
     """Owned by Sessions. `results` has every applied sequence from `floor` on."""
 
-    __slots__ = ("floor", "nonce", "opened", "owner", "remembered_bytes", "results", "share")
+    __slots__ = ("checksums", "floor", "nonce", "opened", "owner", "remembered_bytes", "results", "share")
 
     def __init__(self, nonce: bytes, opened: bytes, share: Share) -> None:
         self.nonce = nonce
@@ -76,6 +87,13 @@ class Session:
         self.floor = 1  # never decreases; sequences below it are acknowledged or forgotten
         self.results: dict[int, bytes] = {}  # at most MAX_UNACKNOWLEDGED, all within one such span
         self.remembered_bytes = 0  # of `results`, overhead included
+        self.checksums: dict[int, int] = {}  # of the commands of `results`, from cluster version 5 on
+
+
+def _repeated(session: Session, sequence: int, checksum: int) -> bytes:
+    """Returns the result of a command under a sequence that was used before."""
+    is_retry = session.checksums.get(sequence, checksum) == checksum
+    return session.results.get(sequence, FORGOTTEN) if is_retry else REUSED
 
 
 class FrozenSessions:
@@ -90,18 +108,24 @@ class FrozenSessions:
         self._sessions = list(sessions.items())
         self._kept: dict[Session, _Changing] = {}
 
+    def checksums(self) -> Iterator[Checksums]:
+        """Yields an item for each session. Must be read before the sessions themselves."""
+        for _, session in self._sessions:
+            kept = self._kept.get(session)
+            yield list((session.checksums if kept is None else kept[2]).items())
+
     def __iter__(self) -> Iterator[SessionState]:
         """Yields the sessions. May be iterated only once."""
         for session_id, session in self._sessions:
             self.keep(session)
-            floor, results = self._kept[session]
+            floor, results, _ = self._kept[session]
             self._kept[session] = _READ
             yield session_id, session.nonce, session.opened, floor, results, session.owner
 
     def keep(self, session: Session) -> None:
         """Copies a session that is about to change."""
         if session not in self._kept:
-            self._kept[session] = session.floor, list(session.results.items())
+            self._kept[session] = session.floor, list(session.results.items()), dict(session.checksums)
 
 
 class Sessions:
@@ -122,6 +146,7 @@ class Sessions:
         self._by_nonce: dict[bytes, int] = {}  # exactly the nonces of _sessions
         self._shares: dict[int, Share] = {}  # by owner: exactly those that have a session
         self.has_reserve = False  # True from cluster version 3 on
+        self.keeps_checksums = False  # True from cluster version 5 on
         self._remembered_bytes = 0  # sum over _sessions
         self._readers: list[ref[FrozenSessions]] = []  # the frozen views that still exist
 
@@ -180,34 +205,35 @@ class Sessions:
             del self._shares[session.owner]
         return True
 
-    def admit(self, session_id: int, sequence: int, acknowledged_below: int) -> Session | bytes:
+    def admit(
+        self, session_id: int, sequence: int, acknowledged_below: int, checksum: int
+    ) -> Session | bytes:
         """Returns the session if the command is new, and otherwise the result that the command gets."""
         session = self._sessions.get(session_id)
         if session is None:
             return EXPIRED
         self._use(session_id, session)
-        first_result = session.results.get(sequence)
-        if first_result is not None:
-            return first_result
-        floor = session.floor
-        if sequence < floor:
-            return FORGOTTEN
-        if acknowledged_below > floor:
+        if sequence in session.results or sequence < session.floor:
+            return _repeated(session, sequence, checksum)
+        if acknowledged_below > session.floor:
             self._forget(session, acknowledged_below)
         return session
 
-    def result_of(self, session_id: int, sequence: int) -> bytes | None:
+    def result_of(self, session_id: int, sequence: int, checksum: int) -> bytes | None:
         """Returns the result that admit() would give a command, or None if it is new. Changes nothing."""
         session = self._sessions.get(session_id)
         if session is None:
             return EXPIRED
-        return session.results.get(sequence) or (FORGOTTEN if sequence < session.floor else None)
+        is_used = sequence in session.results or sequence < session.floor
+        return _repeated(session, sequence, checksum) if is_used else None
 
-    def remember(self, session: Session, sequence: int, result: bytes) -> None:
+    def remember(self, session: Session, sequence: int, result: bytes, checksum: int) -> None:
         """Keeps the result of a command that admit() found to be new."""
         if self._readers:
             self._keep(session)
         session.results[sequence] = result
+        if self.keeps_checksums:
+            session.checksums[sequence] = checksum
         if sequence - session.floor >= MAX_UNACKNOWLEDGED:
             self._forget(session, sequence - MAX_UNACKNOWLEDGED + 1)
         self._grow(session, len(result) + RESULT_OVERHEAD_BYTES)
@@ -227,7 +253,9 @@ class Sessions:
             if not self._make_room(share, Share.size_bytes, self._remembered_bytes, most, most // 4, 1):
                 break
 
-    def remember_new(self, session_id: int, sequence: int, acknowledged_below: int, result: bytes) -> bool:
+    def remember_new(
+        self, session_id: int, sequence: int, acknowledged_below: int, result: bytes, checksum: int
+    ) -> bool:
         """Does admit() and remember() in one call, for a command whose result is known before it is applied.
 
         Returns False, and changes nothing, if the command is not new.
@@ -240,10 +268,13 @@ class Sessions:
             self._keep(session)
         results, floor = session.results, session.floor
         results[sequence] = result
+        if self.keeps_checksums:
+            session.checksums[sequence] = checksum
         more_bytes = len(result)
         if acknowledged_below == floor + 1 and floor in results:
             # A client acknowledges one after another: most often one result takes the place of another.
             more_bytes -= len(results.pop(floor))
+            session.checksums.pop(floor, None)
             session.floor = acknowledged_below
         else:
             more_bytes += RESULT_OVERHEAD_BYTES
@@ -261,17 +292,19 @@ class Sessions:
         sequences: Sequence[int],
         acknowledged_below: Sequence[int],
         results: Sequence[bytes],
+        checksums: Sequence[int],
     ) -> int:
         """Does remember_new() for each command, until one is not new. Returns how many were.
 
         Commands of one frame have one session, and such a run is remembered at once.
         """
         if len({*session_ids}) * FEW_OF_A_FRAME > len(session_ids):
-            return self._remember_each(session_ids, sequences, acknowledged_below, results)
+            return self._remember_each(session_ids, sequences, acknowledged_below, results, checksums)
         begin = 0
         for session_id, run in groupby(session_ids):
             end = begin + len([*run])
-            some = sequences[begin:end], acknowledged_below[begin:end], results[begin:end]
+            part = slice(begin, end)
+            some = sequences[part], acknowledged_below[part], results[part], checksums[part]
             if self._remember_run(session_id, *some):
                 begin = end
                 continue
@@ -289,6 +322,7 @@ class Sessions:
         sequences: Sequence[int],
         acknowledged_below: Sequence[int],
         results: Sequence[bytes],
+        checksums: Sequence[int],
     ) -> bool:
         """Remembers a run of new commands. Returns False, and changes nothing, if it must be done singly."""
         session = self._sessions.get(session_id)
@@ -310,6 +344,8 @@ class Sessions:
         if self._readers:
             self._keep(session)
         session.results.update(zip(sequences, results))
+        if self.keeps_checksums:
+            session.checksums.update(zip(sequences, checksums))
         self._count(session, size_bytes)
         floor = max(acknowledged_below)
         if floor > session.floor:
@@ -322,9 +358,10 @@ class Sessions:
             self._keep(session)
         results, below = session.results, range(session.floor, floor)
         if floor - session.floor <= len(results):  # the usual case: the client acknowledges what it gets
-            known = filter(results.__contains__, below)
+            known = [*filter(results.__contains__, below)]
         else:
-            known = filter(below.__contains__, [*results])
+            known = [*filter(below.__contains__, results)]
+        deque(map(session.checksums.pop, known, repeat(None)), maxlen=0)
         freed = [*map(results.pop, known)]
         freed_bytes = sum(map(len, freed)) + RESULT_OVERHEAD_BYTES * len(freed)
         session.floor = floor
@@ -398,7 +435,7 @@ class Sessions:
             max_session_bytes=self._max_session_bytes,
         )
 
-    def load(self, state: SessionState) -> None:
+    def load(self, state: SessionState, checksums: Checksums = ()) -> None:
         """Adds a session of a snapshot. They come in the order of frozen().
 
         Raises ValueError for a second session with the same id or nonce: closing both would crash the node.
@@ -408,7 +445,9 @@ class Sessions:
             raise ValueError(f"session {session_id} is there twice")
         session = Session(nonce, opened, self._shares.get(owner) or Share(owner))
         session.floor = floor
-        session.results = dict(results)
+        session.results, session.checksums = dict(results), dict(checksums)
+        if not session.checksums.keys() <= session.results.keys():
+            raise ValueError(f"session {session_id} has a checksum without a result")
         self._add(session_id, session)
         self._count(session, sum(len(result) + RESULT_OVERHEAD_BYTES for _, result in results))
 
@@ -431,4 +470,6 @@ class Sessions:
             results = sorted(session.results.items())
             about = session_id, session.owner, session.nonce, session.opened, session.floor, results
             state.update(_pack(about))
+            if session.checksums:
+                state.update(_pack(sorted(session.checksums.items())))
         return state.digest()

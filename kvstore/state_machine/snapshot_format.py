@@ -36,10 +36,15 @@ limits and quotas follows. The items that `history/snapshot_items.py` describes 
 
 A store of cluster version 4 writes version 8. It differs from version 7 only in these two numbers, and in its
 last item. The header's fingerprint covers what version 7 has, and the last item has that of the whole state.
+
+A store of cluster version 5 writes version 9. Right after the header, it has one item for each session, in
+their order: `[[sequence, checksum of the command], …]`. All the rest is as in version 8, so a node can make
+that version for an older client without reading further.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -52,8 +57,9 @@ from kvstore.protocol.users import User, user_item
 from kvstore.state_machine.cluster_version import Rules
 from kvstore.state_machine.leases import LeaseState
 
-FORMAT_VERSION: Final = 8
+FORMAT_VERSION: Final = 9
 # A store writes the oldest version that can hold its state, so that nodes of earlier releases can read it.
+WITHOUT_CHECKSUMS: Final = 8
 WITHOUT_ADDITIONS: Final = 7
 WITHOUT_HISTORY: Final = 6
 WITH_OLD_RULES: Final = 5
@@ -68,6 +74,9 @@ BATCH_USERS: Final = 128
 
 SessionState = tuple[int, bytes, bytes, int, Sequence[tuple[int, bytes]], int]
 """(session id, nonce, result of the opening, floor, the remembered results by sequence, owner)"""
+
+Checksums = Sequence[tuple[int, int]]
+"""Of the commands whose results a session remembers, by sequence."""
 
 _OWNER: Final = -1  # the last field of a LeaseState and of a SessionState
 
@@ -112,13 +121,17 @@ class StateHeader(NamedTuple):
 
     @property
     def format_version(self) -> int:
-        if self.began_revision and self.rules in (0, 3, 4):
-            return FORMAT_VERSION if self.rules == 4 else WITHOUT_ADDITIONS
+        if self.began_revision and self.rules in (0, 3, 4, 5):
+            return {4: WITHOUT_CHECKSUMS, 5: FORMAT_VERSION}.get(self.rules, WITHOUT_ADDITIONS)
         if self.rules == 3:
             return WITHOUT_HISTORY
         if self.awaits_raise or self.id_offset:
             return WITH_OLD_RULES
         return NEVER_RESTORED if self.users_revision else WITHOUT_USERS
+
+    @property
+    def checksum_items(self) -> int:
+        return self.session_count if self.rules >= 5 else 0
 
 
 # How many items the header of each version has. The first is the version.
@@ -128,6 +141,7 @@ _HEADER_ITEMS: Final = {
     WITH_OLD_RULES: 15,
     WITHOUT_HISTORY: 16,
     WITHOUT_ADDITIONS: 17,
+    WITHOUT_CHECKSUMS: 17,
     FORMAT_VERSION: 17,
 }
 
@@ -144,6 +158,7 @@ def encode_state(
     sessions: Iterable[SessionState],
     rules: Rules | None = None,
     history: Iterable[bytes] = (),
+    checksums: Iterable[Checksums] = (),
 ) -> Iterator[bytes]:
     """Yields the slices of a snapshot, and an empty slice after much work without output.
 
@@ -151,6 +166,7 @@ def encode_state(
     """
     has_users = header.users_revision > 0
     yield encode_header(header)
+    yield from map(_pack, islice(checksums, header.checksum_items))
     if rules is not None and header.rules:
         yield _pack((rules.limits, rules.quotas))
     known = iter(users)
@@ -217,7 +233,7 @@ class StateReader:
         take_users: Callable[[Sequence[tuple[Any, ...]]], None],
         take_leases: Callable[[Sequence[LeaseState]], None],
         take_versions: Callable[[Sequence[KeyValue]], None],
-        take_session: Callable[[SessionState], None],
+        take_session: Callable[[SessionState, Checksums], None],
         take_history: Callable[[Any], bool],
     ) -> None:
         """Users come first, each in the form of user_item(), then the leases, and then the versions in key
@@ -235,6 +251,8 @@ class StateReader:
         self.rules = Rules()  # of the snapshot, once they have been read
         # The bytes that all versions have in common, from the users to the sessions, as far as they are read.
         self.common_start = self.common_end = 0
+        self._checksums: deque[Checksums] = deque()  # they wait for their sessions
+        self._checksums_left = 0
         self._users_left = 0
         self._leases_left = 0
         self._more_versions = False
@@ -267,6 +285,9 @@ class StateReader:
         if self._header is None:
             self._take_header(item)
             self.common_start = self._unpacker.tell()
+        elif self._checksums_left:
+            self._checksums_left -= 1
+            self._checksums.append(item)
         elif self._header.rules >= 3 > self.rules.version:
             limits, quotas = item
             self.rules = Rules(3, limits, quotas)
@@ -287,7 +308,7 @@ class StateReader:
                 self._take_versions(item)
             self.common_end = self._unpacker.tell()
         elif self._sessions_left:
-            self._take_session(self._with_owner(item))
+            self._take_session(self._with_owner(item), self._checksums.popleft() if self._checksums else ())
             self._sessions_left -= 1
             self.common_end = self._unpacker.tell()
         elif self._more_history:
@@ -303,6 +324,7 @@ class StateReader:
     def _take_header(self, item: Any) -> None:
         header = _checked_header(item)
         self._more_versions = True
+        self._checksums_left = header.checksum_items
         self._users_left = header.user_count
         self._leases_left = header.lease_count
         self._sessions_left = header.session_count
@@ -322,7 +344,8 @@ def _checked_header(item: Any) -> StateHeader:
     header = StateHeader(*item[1:])
     if version != header.format_version:
         marks = {
-            FORMAT_VERSION: "cluster version 4 and the beginning of its history",
+            FORMAT_VERSION: "cluster version 5 and the beginning of its history",
+            WITHOUT_CHECKSUMS: "cluster version 4 and the beginning of its history",
             WITHOUT_ADDITIONS: "the beginning of its history",
             WITHOUT_HISTORY: "cluster version 3",
             WITH_OLD_RULES: "the mark of a restore",

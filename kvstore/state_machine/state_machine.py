@@ -24,6 +24,7 @@ from kvstore.protocol import (
     PREV_KV,
     PUT,
 )
+from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.command_decoding import MALFORMED, NOT_RAISED_YET, decode_write, error_result
 from kvstore.protocol.fields import DELETE_RANGE_END, FIRST_ARGUMENT, OPERATION, SESSION_ID, VALUE
 from kvstore.protocol.limits import MAX_LISTED, Bound
@@ -357,7 +358,7 @@ class StoreMachine(BaseStateMachine):
                 return UNKNOWN
             self._tag = tag
         if body[:1] == SEVEN_ITEMS and (update := decode_update(body)):
-            done = apply_update(update, rights, self._sessions, self._leases)
+            done = apply_update(update, command_checksum(body), rights, self._sessions, self._leases)
             if done is not None:
                 result, replaced_bytes = done
                 self._unasked_bytes -= replaced_bytes
@@ -380,11 +381,11 @@ class StoreMachine(BaseStateMachine):
             self.history.begin(self._store.revision, 1)  # no result may depend on whether this node records
         if command[OPERATION] == WITH_MESSAGE:
             message, command = command[FIRST_ARGUMENT:]
-        result = self._apply_command(index, command, rights)
+        result = self._apply_command(index, command, body, rights)
         self.history.sign(self._store.revision, tag, command[SESSION_ID], command[OPERATION], message)
         return result
 
-    def _apply_command(self, index: int, command: list[Any], rights: Rights | None) -> bytes:
+    def _apply_command(self, index: int, command: list[Any], body: bytes, rights: Rights | None) -> bytes:
         """Carries out a command if the user may do that. A retry is not checked: it gets its first result."""
         session_id, sequence, acknowledged_below, operation = command[:FIRST_ARGUMENT]
         if operation != PUT:
@@ -399,17 +400,19 @@ class StoreMachine(BaseStateMachine):
         self._leases.index, self._leases.owner = index, 0 if rights is None else rights.number
         if execute is None:
             return self._change_session(command)
-        # Without a session, a retry is carried out again.
-        session = self._sessions.admit(session_id, sequence, acknowledged_below) if session_id else None
-        if isinstance(session, bytes):
-            return session
+        if session_id:  # without one, a retry is carried out again
+            checksum = command_checksum(body)
+            admitted = self._sessions.admit(session_id, sequence, acknowledged_below, checksum)
+            if isinstance(admitted, bytes):
+                return admitted
+            session = admitted
         result = None if rights is None else self._judge.refusal(rights, command[OPERATION:])
         if result is None:
             result = execute(command)
         else:
             self._unasked_bytes = -1
-        if session is not None:
-            self._sessions.remember(session, sequence, result)
+        if session_id:
+            self._sessions.remember(session, sequence, result, checksum)
         return result
 
     def _before_raise(self, command: list[Any], rights: Rights | None) -> bytes:
@@ -432,6 +435,7 @@ class StoreMachine(BaseStateMachine):
         self.cluster_version = version
         self._leases.has_reserve = self._sessions.has_reserve = version >= 3
         self._store.quotas.exempts_keys = version >= 4
+        self._sessions.keeps_checksums = version >= 5
 
     def _tell_history(self, command: list[Any]) -> bytes:
         """Carries out one of the leader's own commands for the history."""
@@ -632,7 +636,7 @@ class StoreMachine(BaseStateMachine):
             frozen = FrozenHistory(self.history, store.compact_revision, state.ending())
             slices, history = frozen.marking(slices), frozen.items()
         parts = self.users.frozen(), leases.frozen(), slices, sessions
-        return encode_state(header, *parts, state.rules(), history)
+        return encode_state(header, *parts, state.rules(), history, sessions.checksums())
 
     def restorer(self) -> StoreRestorer:
         """Returns a restorer, which builds a new state beside the current one and replaces it at the end."""
@@ -651,9 +655,9 @@ class StoreMachine(BaseStateMachine):
         self.applied_index = state.applied_index
         self.watch_hub.restart(state.store.revision)
 
-    def adopt_newest_rules(self, time_ms: int) -> None:
-        """Raises the cluster version of a backup, for a new cluster whose members all know that version."""
-        self._raise_version([0, 0, 0, RAISE_VERSION, CLUSTER_VERSION, time_ms])
+    def adopt_version_4(self, time_ms: int) -> None:
+        """Raises the cluster version of a backup, as far as the members of any new cluster know it."""
+        self._raise_version([0, 0, 0, RAISE_VERSION, 4, time_ms])
 
     def replace_clusters(self, replaced: Iterable[Identity]) -> None:
         if self.cluster_version >= 4:

@@ -84,7 +84,7 @@ def decode_update(body: bytes) -> Update | None:
 
 
 def apply_update(
-    update: Update, rights: Rights | None, sessions: Sessions, leases: LeaseCommands
+    update: Update, checksum: int, rights: Rights | None, sessions: Sessions, leases: LeaseCommands
 ) -> tuple[bytes, int] | None:
     """Returns the result, and the size of the value that the key had. Returns None if it did nothing."""
     session_id, sequence, below, key, field, operand, value, lease, gets = update
@@ -113,7 +113,7 @@ def apply_update(
         revision += 1
         parts = ((OK, revision, None),)
     result = _pack((OK, revision, holds, parts))
-    if not sessions.remember_new(session_id, sequence, below, result):
+    if not sessions.remember_new(session_id, sequence, below, result, checksum):
         return None
     if holds and value is not None:
         store.put_all(((key, value, lease),))

@@ -205,7 +205,8 @@ def check_archive(client: Client, cluster: MixedCluster, old_archiver: subproces
     rebuilt, why_short = Replay(Directory(cluster.directory / "archive")).newest()
     [found] = protocol.split_results(rebuilt.machine.query([protocol.range_body(b"/load/", b"/load0")])[0], 1)
     assert ([*map(tuple, found[4])], why_short) == (client.prefix("/load/").items, "")
-    assert rebuilt.machine.cluster_version == CLUSTER_VERSION
+    # Either archiver may have saved the newest base, and each gets the version that it knows.
+    assert rebuilt.machine.cluster_version in (LAST_CLUSTER_VERSION, CLUSTER_VERSION)
 
 
 def check_old_backups(client: Client, cluster: MixedCluster, released: Path) -> None:

@@ -87,7 +87,7 @@ def test_a_cluster_of_the_last_release_changes_to_seeds_and_then_repairs_itself(
                 cluster.wait_for(
                     "three voters", lambda name=name: cluster.has_three_voters(name), WAIT_SECONDS
                 )
-            cluster.wait_for("version 4", lambda: client.status().cluster_version == 4, WAIT_SECONDS)
+            cluster.wait_for("version 5", lambda: client.status().cluster_version == 5, WAIT_SECONDS)
             cluster.kill("n1")
             (cluster.data_directory("n1") / "identity").write_text("damaged")
             cluster.start("n1")

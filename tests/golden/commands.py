@@ -61,6 +61,8 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     _users(log, apply)
     for body in (keep_body(0, 0, 0, b"/early", 60, 0), *new_rules(), *kept_paths(), *version_4()):
         apply(body)
+    for body in version_5(session + 1):
+        apply(body)
     half()
     for body in (*_leases(log), *_transactions(session), *_later_history(), *_endings(session)):
         apply(body)
@@ -113,6 +115,12 @@ def version_4() -> list[bytes]:
         put(0, 0, 0, b"/full/claim", b"", lease=81),
         put(0, 0, 0, b"/full/one too many", b"", lease=81),
     ]
+
+
+def version_5(session: int) -> list[bytes]:
+    """A write, its retry, and another write under the same sequence."""
+    writes = [protocol.delete_body(session, 9, 0, key) for key in (b"none", b"none", b"a")]
+    return [*version_bodies(5, DATE_MS + 3000), *writes]
 
 
 def _later_history() -> list[bytes]:

@@ -269,7 +269,9 @@ def make_state(target: Path) -> dict[str, object]:
         mark + leases.grant_body(0, 0, 0, 60, 79),
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
-    log.apply(*commands.new_rules(), *commands.kept_paths(), *commands.version_4())
+    log.apply(
+        *commands.new_rules(), *commands.kept_paths(), *commands.version_4(), *commands.version_5(second)
+    )
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
@@ -325,7 +327,7 @@ def make_durable_end(target: Path) -> dict[str, object]:
 
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
-NODE_FILES, BACKUP_FILE = "node-6", "backup-6.bin"
+NODE_FILES, BACKUP_FILE = "node-7", "backup-7.bin"
 
 
 def _key_file() -> str:

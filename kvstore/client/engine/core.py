@@ -422,6 +422,8 @@ class ClientCore:
             # The node refused this attempt before proposing it, or an earlier attempt came before the user
             # was removed.
             error = final_error(error, call)
+        if type(error) is errors.SequenceForgotten and call.session_id == self._session.session_id:
+            self._session.expired = True  # a clone, or this client's own past, may use the same sequences
         if type(error) is errors.SessionExpired and call.session_id == self._session.session_id != 0:
             self._session.expired = True
             self._standing.set(State.LOST)

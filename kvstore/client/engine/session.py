@@ -24,7 +24,7 @@ class Session:
         assert len(nonce) == protocol.NONCE_BYTES, f"nonce of {len(nonce)} bytes"
         self.nonce = nonce  # the same in each attempt to open it, so that retries open only one session
         self.session_id = 0  # 0 until the cluster has opened it
-        self.expired = False  # the cluster forgot it: the outcome of unanswered writes will never be known
+        self.expired = False  # the cluster forgot it, or a clone may share it: it takes no new writes
         self.next_sequence = 1
         self._unanswered: set[int] = set()  # sequences handed out whose outcome is not known
         # The lowest unanswered sequence: the cluster may forget the results of all below. It only rises.

@@ -30,7 +30,7 @@ from kvstore.errors import (
 )
 from kvstore.protocol import NONCE_BYTES, SNAPSHOT
 from kvstore.protocol.snapshot_requests import (
-    READS_FORMAT_8,
+    READS_FORMAT_9,
     SLICE_BYTES,
     Close,
     Follow,
@@ -192,7 +192,7 @@ def take_steps(
 
 
 def _new_nonce() -> bytes:
-    return READS_FORMAT_8 + secrets.token_bytes(NONCE_BYTES - len(READS_FORMAT_8))
+    return READS_FORMAT_9 + secrets.token_bytes(NONCE_BYTES - len(READS_FORMAT_9))
 
 
 def _open(

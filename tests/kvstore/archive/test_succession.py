@@ -22,7 +22,7 @@ from kvstore.key_files import write_encryption_key
 from kvstore.node.first_state import SourceUnusable
 from kvstore.node.restore_source import read_source
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import ADD_USER, CLUSTER_VERSION, REMOVE_USER
+from kvstore.protocol_codes import ADD_USER, REMOVE_USER
 from tests.harness.bodies import confirm_users_body
 from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, records
@@ -294,7 +294,7 @@ def test_an_archive_of_version_0_3_goes_on_and_stays_as_it_is(site):
 @pytest.mark.parametrize("backup", sorted(path.name for path in GOLDEN.glob("backup-*.bin")))
 def test_a_backup_of_each_version_founds_a_cluster(site, backup):
     machine = site.found(GOLDEN / backup)
-    assert machine.cluster_version == CLUSTER_VERSION and machine.history.descent.has_unconfirmed_users
+    assert machine.cluster_version == 4 and machine.history.descent.has_unconfirmed_users
 
 
 @pytest.mark.parametrize("seed", range(3))

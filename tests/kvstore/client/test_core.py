@@ -380,6 +380,18 @@ def test_a_write_after_a_rest_that_may_be_applied_goes_to_no_new_session() -> No
     assert error_of(call) is errors.SessionExpired
 
 
+def test_a_session_that_a_clone_may_share_is_left_and_not_closed() -> None:
+    desk = Desk().started()
+    refused = desk.put("k1")
+    desk.flush()
+    desk.reply(desk.take_one(), [protocol.SEQUENCE_FORGOTTEN, "m"])
+    assert error_of(refused) is errors.SequenceForgotten and desk.state() is State.CONNECTED
+    assert desk.core.begin_close(0.0) is None
+    desk.put("k2")
+    desk.flush()
+    assert desk.take_one().bodies[0][3] == protocol.OPEN_SESSION
+
+
 def test_an_expired_session_is_replaced_only_when_nothing_of_it_is_open() -> None:
     """A write that may have been applied must not come again under another session."""
     desk = Desk().started()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from random import Random
 from zlib import crc32
@@ -21,6 +22,7 @@ from tests.kvstore.state_machine.machine_log import TO_VERSION_3
 from tests.kvstore.state_machine.random_states import fresh, random_body, restored
 
 GOLDEN = sorted(PROGRAM.parent.glob("state-*.bin"))
+TO_VERSION_4 = partial(Relabel, cluster_version=4)
 WRITE_AGAIN = """
 import sys
 from kvstore.state_machine.state_machine import StoreMachine
@@ -50,7 +52,7 @@ def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatc
     bodies = [random_body(chance, 5) for _ in range(chance.choice([0, 3, 150]))]
     bodies += [leases.grant_body(0, 0, 0, 60, lease) for lease in range(1, chance.randrange(4))]
     news = [TO_VERSION_3, begin_body(1_800_000_000_000)]
-    first = chance.choice([news, news[:1], news[1:], version_bodies(4, 1_800_000_000_000)])
+    first = chance.choice([news, news[:1], news[1:], version_bodies(4 + seed % 2, 1_800_000_000_000)])
     new, old = fresh(), fresh()
     new.apply(1, [*first, *bodies])
     old.apply(1, [*[None] * len(first), *bodies])
@@ -58,6 +60,18 @@ def test_it_equals_the_snapshot_of_a_store_that_never_knew_more(seed, monkeypatc
     assert content != expected
     assert downgraded(content, chance.choice([97, 4096, 1 << 18])) == expected
     assert downgraded(expected, 97) == expected
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_without_checksums_it_equals_the_snapshot_of_cluster_version_4(seed):
+    chance = Random(seed)
+    bodies = [random_body(chance, 5) for _ in range(30 * seed)]
+    new, old = fresh(), fresh()
+    new.apply(1, [*version_bodies(5, 1000), *bodies])
+    old.apply(1, [*version_bodies(4, 1000), *bodies])
+    content, expected = b"".join(new.snapshot()), b"".join(old.snapshot())
+    assert content != expected
+    assert {downgraded(content, size, TO_VERSION_4) for size in (48, 61, 4096)} == {expected}
 
 
 @pytest.mark.full
@@ -81,8 +95,10 @@ def test_release_0_2_restores_it_whole(path: Path, tmp_path: Path):
 def test_release_0_3_restores_what_it_gets_and_this_version_finds_nothing_missing(path: Path, tmp_path: Path):
     content = path.read_bytes()
     [result] = {downgraded(content, size, Relabel) for size in (100, 777, len(content))}
-    assert restored([result]).digest() == restored([content]).digest()
-    assert restored([result]).cluster_version == restored([content]).cluster_version
+    of_version_4 = restored([downgraded(content, 100, TO_VERSION_4)])
+    assert restored([result]).digest() == of_version_4.digest()
+    assert of_version_4.fingerprint() == restored([content]).fingerprint()
+    assert restored([result]).cluster_version == min(4, restored([content]).cluster_version)
     done = subprocess.run(
         [sys.executable, "-P", "-c", WRITE_AGAIN],
         env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path, "0.3.0"))},

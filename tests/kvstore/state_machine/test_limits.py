@@ -303,6 +303,6 @@ def test_results_of_others_do_not_end_the_session_of_a_user_that_has_few() -> No
     sessions = with_reserve(max_remembered_bytes=100_000)
     for number in range(1, 900):
         sessions.open(b"%d" % number, number, 1, owner=9 if number == 1 else number % 3)
-        assert sessions.remember_new(number, 1, 1, bytes(872))
-    assert sessions.result_of(1, 1) == bytes(872)
+        assert sessions.remember_new(number, 1, 1, bytes(872), 0)
+    assert sessions.result_of(1, 1, 0) == bytes(872)
     assert 100 <= len(sessions) <= 125

@@ -87,7 +87,7 @@ def any_log(chance: Random, sessions: list[int]) -> list[bytes | None]:
 class Unhurried(Sessions):
     """Each command is looked for before it is carried out, and its result remembered after it."""
 
-    def remember_new(self, session_id: int, sequence: int, acknowledged_below: int, result: bytes) -> bool:
+    def remember_new(self, *command) -> bool:
         return False
 
 

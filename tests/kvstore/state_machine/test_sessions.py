@@ -24,10 +24,10 @@ def opened(index: int = 10, **limits: int) -> Sessions:
 
 def apply_once(sessions: Sessions, session_id: int, sequence: int, below: int, result: bytes) -> bytes:
     """The way of a command through the machine: `result` is what applying it now would give."""
-    admitted = sessions.admit(session_id, sequence, below)
+    admitted = sessions.admit(session_id, sequence, below, 0)
     if isinstance(admitted, bytes):
         return admitted
-    sessions.remember(admitted, sequence, result)
+    sessions.remember(admitted, sequence, result, 0)
     return result
 
 
@@ -54,7 +54,7 @@ def test_g1_a_repeated_sequence_has_the_first_result() -> None:
 def test_g4_an_unknown_session_is_expired_never_a_new_one() -> None:
     """Dissertation 6.3: else what was applied once could be applied again."""
     sessions = opened()
-    assert sessions.admit(11, 1, 1) == EXPIRED
+    assert sessions.admit(11, 1, 1, 0) == EXPIRED
     code, text = msgpack.unpackb(EXPIRED)
     assert (code, text[:15]) == (protocol.SESSION_EXPIRED, "session expired")
     assert len(sessions) == 1
@@ -64,7 +64,7 @@ def test_a_closed_session_is_expired_and_its_nonce_opens_another() -> None:
     sessions = opened()
     assert sessions.close(10)
     assert not sessions.close(10)
-    assert sessions.admit(10, 1, 1) == EXPIRED
+    assert sessions.admit(10, 1, 1, 0) == EXPIRED
     assert msgpack.unpackb(sessions.open(NONCE, 30, 1)) == [0, 1, 30]
 
 
@@ -82,16 +82,16 @@ def test_what_is_acknowledged_is_forgotten_and_never_applied_again() -> None:
     for sequence in (1, 2, 3):
         apply_once(sessions, 10, sequence, 1, b"%d" % sequence)
     assert apply_once(sessions, 10, 4, 3, b"4") == b"4"
-    assert sessions.admit(10, 1, 1) == FORGOTTEN
-    assert sessions.admit(10, 2, 1) == FORGOTTEN
-    assert sessions.admit(10, 3, 1) == b"3"
+    assert sessions.admit(10, 1, 1, 0) == FORGOTTEN
+    assert sessions.admit(10, 2, 1, 0) == FORGOTTEN
+    assert sessions.admit(10, 3, 1, 0) == b"3"
 
 
 def test_a_sequence_below_the_acknowledged_ones_is_forgotten_even_if_it_never_came() -> None:
     sessions = opened()
     assert apply_once(sessions, 10, 9, 7, b"9") == b"9"
-    assert sessions.admit(10, 6, 1) == FORGOTTEN
-    assert isinstance(sessions.admit(10, 7, 1), Session)
+    assert sessions.admit(10, 6, 1, 0) == FORGOTTEN
+    assert isinstance(sessions.admit(10, 7, 1, 0), Session)
 
 
 def test_beyond_the_window_the_oldest_is_forgotten() -> None:
@@ -99,18 +99,18 @@ def test_beyond_the_window_the_oldest_is_forgotten() -> None:
     sessions = opened()
     for sequence in range(1, MAX_UNACKNOWLEDGED + 1):
         apply_once(sessions, 10, sequence, 1, b"r")
-    assert sessions.admit(10, 1, 1) == b"r"
+    assert sessions.admit(10, 1, 1, 0) == b"r"
     apply_once(sessions, 10, MAX_UNACKNOWLEDGED + 1, 1, b"r")
-    assert sessions.admit(10, 1, 1) == FORGOTTEN
-    assert sessions.admit(10, 2, 1) == b"r"
+    assert sessions.admit(10, 1, 1, 0) == FORGOTTEN
+    assert sessions.admit(10, 2, 1, 0) == b"r"
 
 
 def test_a_leap_of_sequences_costs_nothing() -> None:
     sessions = opened()
     for sequence in (1, 2, 2**62, 2**63 - 1):
         assert apply_once(sessions, 10, sequence, 1, b"%d" % sequence) == b"%d" % sequence
-    assert sessions.admit(10, 2**62, 1) == FORGOTTEN
-    assert sessions.admit(10, 2**63 - 1, 1) == b"%d" % (2**63 - 1)
+    assert sessions.admit(10, 2**62, 1, 0) == FORGOTTEN
+    assert sessions.admit(10, 2**63 - 1, 1, 0) == b"%d" % (2**63 - 1)
 
 
 def test_the_session_unused_for_longest_makes_room() -> None:
@@ -121,11 +121,11 @@ def test_the_session_unused_for_longest_makes_room() -> None:
     apply_once(sessions, 1, 1, 1, b"r")
     sessions.open(b"%016d" % 2, 50, 1)
     sessions.open(b"%016d" % 4, 4, 1)
-    assert sessions.admit(3, 1, 1) == EXPIRED
-    assert sessions.admit(1, 1, 1) == b"r"
+    assert sessions.admit(3, 1, 1, 0) == EXPIRED
+    assert sessions.admit(1, 1, 1, 0) == b"r"
     assert len(sessions) == 3
     assert msgpack.unpackb(sessions.open(b"%016d" % 3, 60, 1)) == [0, 1, 60]
-    assert sessions.admit(2, 1, 1) == EXPIRED
+    assert sessions.admit(2, 1, 1, 0) == EXPIRED
 
 
 WEB, API = 5, 6  # numbers of users
@@ -157,7 +157,7 @@ def test_a_user_ends_its_own_sessions_by_their_results_too() -> None:
         apply_once(sessions, session_id, sequence, 1, bytes(100))
     assert nonces_of(sessions) == [1, 3, 4]
     many = [4] * 3, [3, 4, 5], [1] * 3, [bytes(100)] * 3
-    assert sessions.remember_all_new(*many) == 3
+    assert sessions.remember_all_new(*many, many[1]) == 3
     assert nonces_of(sessions) == [1, 4]
 
 
@@ -180,9 +180,9 @@ def test_a_session_with_large_results_forgets_its_own_older_ones() -> None:
     apply_once(sessions, 11, 1, 1, b"small")
     for sequence in range(1, 12):
         apply_once(sessions, 10, sequence, 1, bytes(100))
-    assert sessions.admit(10, 1, 1) == FORGOTTEN
-    assert sessions.admit(10, 11, 1) == bytes(100)
-    assert sessions.admit(11, 1, 1) == b"small"
+    assert sessions.admit(10, 1, 1, 0) == FORGOTTEN
+    assert sessions.admit(10, 11, 1, 0) == bytes(100)
+    assert sessions.admit(11, 1, 1, 0) == b"small"
 
 
 def test_all_results_together_are_bounded() -> None:
@@ -192,14 +192,14 @@ def test_all_results_together_are_bounded() -> None:
         apply_once(sessions, 10, sequence, 1, bytes(100))
     for sequence in range(1, 12):
         apply_once(sessions, 11, sequence, 1, bytes(100))
-    assert sessions.admit(10, 1, 1) == EXPIRED
-    assert sessions.admit(11, 1, 1) == bytes(100)
+    assert sessions.admit(10, 1, 1, 0) == EXPIRED
+    assert sessions.admit(11, 1, 1, 0) == bytes(100)
 
 
 def test_one_result_larger_than_every_bound_is_still_given() -> None:
     sessions = opened(10, max_session_bytes=50, max_remembered_bytes=50)
     assert apply_once(sessions, 10, 1, 1, bytes(1000)) == bytes(1000)
-    assert sessions.admit(10, 1, 1) == bytes(1000)
+    assert sessions.admit(10, 1, 1, 0) == bytes(1000)
 
 
 STEPS = st.lists(
@@ -259,11 +259,11 @@ def test_a_frame_is_remembered_as_one_command_after_another_up_to_the_bound() ->
     together, alone = opened(), opened()
     count = MAX_UNACKNOWLEDGED + 10
     sequences = range(1, count + 1)
-    assert together.remember_all_new([10] * count, sequences, [1] * count, [b"r"] * count) == count
+    assert together.remember_all_new([10] * count, sequences, [1] * count, [b"r"] * count, sequences) == count
     for sequence in sequences:
         apply_once(alone, 10, sequence, 1, b"r")
     assert together.digest() == alone.digest()
-    assert together.admit(10, 10, 1) == FORGOTTEN and together.admit(10, 11, 1) == b"r"
+    assert together.admit(10, 10, 1, 0) == FORGOTTEN and together.admit(10, 11, 1, 0) == b"r"
 
 
 def test_a_gap_between_two_commands_of_a_frame_does_not_cost_as_much_as_what_it_leaves_out() -> None:
@@ -272,7 +272,7 @@ def test_a_gap_between_two_commands_of_a_frame_does_not_cost_as_much_as_what_it_
     sequences = [*range(1, 100), MAX_UNACKNOWLEDGED - 1]
     tracemalloc.start()
     try:
-        assert sessions.remember_all_new([10] * 100, sequences, [1] * 100, [b"r"] * 100) == 100
+        assert sessions.remember_all_new([10] * 100, sequences, [1] * 100, [b"r"] * 100, sequences) == 100
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

@@ -303,6 +303,6 @@ def test_a_rehash_needs_version_4_and_replaces_only_the_hash_that_it_names() -> 
     log.add("web")
     log.change(SET_PASSWORD, "web", b"old")
     assert log.change(REHASH_PASSWORD, "web", b"old", b"")[0] == UPGRADE_NEEDED
-    log.machine.adopt_newest_rules(1)
+    log.machine.adopt_version_4(1)
     assert [log.change(REHASH_PASSWORD, "web", b"old", new)[3] for new in (b"new", b"late")] == [1, 0]
     assert log.listed("web")[0].password == b"new"
