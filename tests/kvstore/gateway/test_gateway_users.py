@@ -14,6 +14,7 @@ from kvstore.gateway.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.protocol import put_body, remembered_body
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
+from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.leases import grant_body, keepalive_body, ownerless_grant_body
 from kvstore.protocol.snapshot_requests import Close, Open, encode_snapshot_request
 from kvstore.protocol.users import may_body, user_tag_of
@@ -119,7 +120,7 @@ def test_at_low_space_the_result_of_a_session_is_asked_for_its_user() -> None:
     refusal = node.around.actor._space_alarm.refusal()  # type: ignore[attr-defined]
     assert happened == {
         Propose: [user_tag_of(WEB) + delete],
-        Read: [user_tag_of(WEB) + remembered_body(1, 1, refusal)],
+        Read: [user_tag_of(WEB) + remembered_body(1, 1, refusal, command_checksum(PUT))],
     }
 
 
