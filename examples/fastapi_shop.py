@@ -35,7 +35,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         client = await stack.enter_async_context(AsyncClient(name="shop"))
         blocking = stack.enter_context(Client(name="shop"))
         settings = await stack.enter_async_context(Settings(client, "/shop/config", Config))
-        numbering = blocking.lock("/shop/locks/invoices", wait_seconds="10s")
+        numbering = blocking.lock("/shop/locks/invoices", wait_seconds="10s", reentrant=False)
         shop = app.state.shop = Shop(client, blocking, settings, Queue(client, "/shop/mails"), numbering)
 
         async def report(run: Run[AsyncClient]) -> None:

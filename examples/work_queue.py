@@ -12,7 +12,7 @@ from assentd import AssentError, Client, Queue, RateLimit, Semaphore
 
 with Client() as client:
     jobs = Queue(client, "/queue/jobs", ttl_seconds=5)
-    slots = Semaphore(client, "/queue/slots", 2, ttl_seconds=5)
+    slots = Semaphore(client, "/queue/slots", 2, ttl_seconds=5, reentrant=False)
     rate = RateLimit(client, "/queue/rate", 5)
     match sys.argv[1:]:
         case ["put", *texts]:

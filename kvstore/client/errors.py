@@ -124,13 +124,15 @@ class NotHeld(NotApplied):
 
 
 class HeldByAnother(NotApplied):
-    """Other clients held the lock `name` for the whole time that this one waited."""
+    """Other clients held the lock `name` for the whole time that this one waited. `holder` says who has it
+    now, in words, and is empty if the caller cannot see that."""
 
-    __slots__ = ("name",)
+    __slots__ = ("holder", "name")
 
-    def __init__(self, name: bytes) -> None:
-        super().__init__(f"{name.decode(errors='replace')} is held by another")
+    def __init__(self, name: bytes, holder: str = "") -> None:
+        super().__init__(f"{name.decode(errors='replace')} is held by another{holder and ': '}{holder}")
         self.name = name
+        self.holder = holder
 
 
 class Contended(NotApplied):

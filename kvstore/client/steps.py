@@ -38,6 +38,13 @@ class Begin(NamedTuple):
     timeout_seconds: float
 
 
+class Send(NamedTuple):
+    """Sends calls together, and does not wait. The outcome has one item for each, for a step `Finish`."""
+
+    calls: list[Call]
+    timeout_seconds: float | None
+
+
 class Finish(NamedTuple):
     """Waits for a call that was begun. The outcome is the call's result."""
 
@@ -82,5 +89,5 @@ class FaceStep(ABC):
 
 
 Result = TypeVar("Result")
-Step: TypeAlias = "Call | Ask | Begin | Finish | Sleep | Change | FaceStep"
+Step: TypeAlias = "Call | Ask | Begin | Send | Finish | Sleep | Change | FaceStep"
 Steps: TypeAlias = Generator[Step, Any, Result]

@@ -58,8 +58,16 @@ class DoubleBarrier(Holding[Face]):
         ttl_seconds: Seconds = 10.0,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> None:
-        super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
+        super().__init__(
+            client,
+            name,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            on_lost=on_lost,
+            reentrant=reentrant,
+        )
         if type(size) is not int or size < 1:
             raise ValueError(wrong("size", size, "a whole number from 1 on"))
         self._size = size
@@ -103,6 +111,7 @@ def _end_round(name: bytes, timeout_seconds: float) -> Steps[KeyValue | None]:
 class _Member(Place):
     """A member's place. Its turn comes when the round begins."""
 
+    is_in_line = False
     round = 0  # the revision at which the round began
 
     def __init__(

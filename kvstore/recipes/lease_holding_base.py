@@ -15,8 +15,10 @@ from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.blocking import locks as blocking
 from kvstore.client.faces import Entering, Face
 from kvstore.client.fork import OfOneProcess, notice_fork
-from kvstore.client.locks.blocks import Blocks, Origin
+from kvstore.client.locks.base import checked_reentrant
+from kvstore.client.locks.blocks import Blocks, Origin, current_task
 from kvstore.client.locks.decorator import Function, around
+from kvstore.client.locks.guess import Guess, Traced
 from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.ops.txn import Compare
 from kvstore.client.steps import Steps
@@ -47,6 +49,7 @@ class Holding(Recipe[Face]):
         ttl_seconds: Seconds = 10.0,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> None:
         super().__init__(client, name)
         ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
@@ -56,8 +59,11 @@ class Holding(Recipe[Face]):
             "ttl_seconds": ttl_seconds,
             "wait_seconds": wait_seconds,
             "on_lost": on_lost,
+            "reentrant": checked_reentrant(reentrant),
         }
-        self._entered: Blocks[Any] = Blocks(self._name)  # each has its holder's lock
+        self._origin_type = Traced if reentrant is None else Origin
+        self._guess = Guess(self._name)
+        self._entered: Blocks[Any] = Blocks()  # each has its holder's lock
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
         """Returns the name below which the holder's key is stored, and the factory for its place."""
@@ -65,7 +71,9 @@ class Holding(Recipe[Face]):
 
     def _new(self) -> Any:
         """Returns a lock for one holder, which is not acquired yet."""
-        return new_lock(self._client, *self._places(), kind=self._kind, **self._options)
+        lock = new_lock(self._client, *self._places(), kind=self._kind, **self._options)
+        lock._holders.recipe, lock._holders.guess = self, self._guess
+        return lock
 
     @overload
     def acquire(self: Holding[Never]) -> Any: ...
@@ -79,12 +87,22 @@ class Holding(Recipe[Face]):
     def acquire(self) -> Any:
         """Waits for the caller's turn, and returns a lock that is held until its release(). See
         Lock.acquire()."""
-        return self._new().acquire()
+        caller = current_task() if is_awaited(self._client) else threading.current_thread()
+        return self._inside(Origin(caller, is_block=False)).acquire()
 
     def _inside(self, origin: Origin) -> Any:
-        """Returns the lock of the block that lies around this one, or a new lock."""
-        outer = self._entered.around(origin, self._entered.all())
-        return self._new() if outer is None else outer.held
+        """Returns the lock object in which the caller nests, or a new one."""
+        notice_fork()
+        if isinstance(origin, Traced):
+            outer = self._guess.around(origin, self._entered.all())
+            return self._new() if outer is None else outer.held
+        lock = self._new()
+        own = (
+            each
+            for each in origin.holding()
+            if each.recipe is self and each.reentrant and each.is_callers(origin)
+        )
+        return lock._of(next(own, lock._holders))
 
     def _after_block(self, held: Any) -> Steps[None] | None:
         """Returns what to do after the outermost block of a holder, if it has raised nothing."""
@@ -92,37 +110,37 @@ class Holding(Recipe[Face]):
 
     def __enter__(self: Holding[Client]) -> Lock:
         self._check_block(is_async=False)
-        held: Lock = self._inside(origin := Origin(threading.current_thread(), is_block=True))
-        held.__enter__()
-        self._entered.begin(origin, held)
+        lock = self._inside(origin := self._origin_type(threading.current_thread(), is_block=True))
+        held: Lock = lock.__enter__()
+        self._entered.begin(origin, lock)
         return held
 
     def __exit__(self, *raised: Any) -> None:
         if (block := self._entered.end(threading.current_thread(), _is_held)) is not None:
             block.held.__exit__(*raised)
-            if raised[0] is None and not block.held._blocks and (steps := self._after_block(block.held)):
+            if raised[0] is None and _is_over(block.held) and (steps := self._after_block(block.held)):
                 self._client.lowlevel.run(steps)
 
     async def __aenter__(self: Holding[AsyncClient]) -> AsyncLock:
-        from asyncio import current_task
-
         self._check_block(is_async=True)
-        held: AsyncLock = self._inside(origin := Origin(current_task(), is_block=True))
-        await held.__aenter__()
-        self._entered.begin(origin, held)
+        lock = self._inside(origin := self._origin_type(current_task(), is_block=True))
+        held: AsyncLock = await lock.__aenter__()
+        self._entered.begin(origin, lock)
         return held
 
     async def __aexit__(self, *raised: Any) -> None:
-        from asyncio import current_task
-
         if (block := self._entered.end(current_task(), _is_held)) is not None:
             await block.held.__aexit__(*raised)
-            if raised[0] is None and not block.held._blocks and (steps := self._after_block(block.held)):
+            if raised[0] is None and _is_over(block.held) and (steps := self._after_block(block.held)):
                 await self._client.lowlevel.run(steps)
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function: each call of it holds a place."""
         return around(self, function, is_awaited=is_awaited(self._client))
+
+
+def _is_over(lock: Lock | AsyncLock) -> bool:
+    return not (lock._holders.blocks or lock._holders.open)
 
 
 def _is_held(lock: Lock | AsyncLock) -> bool:
@@ -177,5 +195,5 @@ def new_lock(
     else:
         make = blocking.Leadership if is_handed_on else blocking.Lock
     lock = make(client, name, make_place=make_place, **options)
-    lock._kind = kind
+    lock._holders.terms = lock._holders.terms._replace(kind=kind)
     return lock

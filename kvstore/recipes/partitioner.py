@@ -71,7 +71,7 @@ class Partitioner(Recipe[Face]):
             wait_seconds=float("inf"),
             on_lost=on_lost,
         )
-        yield Do(held.acquire)
+        held = yield Do(held.acquire)
         return Share(self._client, self._name, self._count, held)
 
 

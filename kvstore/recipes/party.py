@@ -22,6 +22,9 @@ from kvstore.recipes.lease_holding_base import Holding
 class Membership(Place):
     """A place that nobody has to wait for."""
 
+    def _spans(self) -> tuple[()]:
+        return ()
+
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         return self.join(seconds_left)
 
@@ -39,8 +42,9 @@ class Party(Holding[Face]):
         value: str | bytes = b"",
         ttl_seconds: Seconds = 10.0,
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> None:
-        super().__init__(client, name, ttl_seconds=ttl_seconds, on_lost=on_lost)
+        super().__init__(client, name, ttl_seconds=ttl_seconds, on_lost=on_lost, reentrant=reentrant)
         self._options["value"] = kv.checked_value(value)
 
     def _places(self) -> tuple[bytes, PlaceMaker]:

@@ -175,13 +175,13 @@ class Queue(Recipe[Face]):
                 self._name,
                 _Claim,
                 kind="claim",
-                is_handed_on=True,
+                reentrant=False,
                 ttl_seconds=self._ttl_seconds,
                 wait_seconds=max(0.0, deadline.left()),
                 on_lost=on_lost,
             )
             try:
-                yield Do(held.acquire)
+                held = yield Do(held.acquire)
             except HeldByAnother:
                 raise QueueEmpty(self._name) from None
             job = Job(self._client, held, self)
@@ -244,7 +244,7 @@ class Job(Held[Face]):
             with suppress(AssentError):  # the job is free when the claim has expired
                 yield from self._put_aside(error, self.attempt, is_late=True)
         finally:
-            self._held._lose(self._held.key, error)
+            self._held._tenure.lose(error)
 
     @both_faces
     def done(self) -> Steps[None]:
@@ -386,6 +386,7 @@ def _text_of(error: str | BaseException) -> str:
 class _Claim(Place):
     """A worker's place among those that wait for a job, and then its claim on a job."""
 
+    is_in_line = False  # only while no job is free
     _needs_values = True
     job: KeyValue  # set once a job is claimed
     attempt: int  # likewise

@@ -43,6 +43,7 @@ class WriteLock(Holding[Face]):
 class _Reader(Place):
     """A reader's place. It has its turn when no writer is before it."""
 
+    is_exclusive = False
     _most = MAX_HOLDERS
     _chosen = b""  # the writer whose end it awaits
 

@@ -46,8 +46,16 @@ class Semaphore(Holding[Face]):
         ttl_seconds: Seconds = 10.0,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> None:
-        super().__init__(client, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
+        super().__init__(
+            client,
+            name,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            on_lost=on_lost,
+            reentrant=reentrant,
+        )
         if type(size) is not int or not 0 < size <= MAX_SLOTS:
             raise ValueError(wrong("size", size, f"a whole number from 1 to {MAX_SLOTS}"))
         self._size = size

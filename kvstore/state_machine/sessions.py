@@ -111,8 +111,8 @@ class FrozenSessions:
     def checksums(self) -> Iterator[Checksums]:
         """Yields an item for each session. Must be read before the sessions themselves."""
         for _, session in self._sessions:
-            kept = self._kept.get(session)
-            yield list((session.checksums if kept is None else kept[2]).items())
+            *_, checksums = self._kept.get(session) or (0, [], session.checksums)
+            yield list(checksums.items())
 
     def __iter__(self) -> Iterator[SessionState]:
         """Yields the sessions. May be iterated only once."""

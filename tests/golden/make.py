@@ -230,8 +230,7 @@ def make_backup(target: Path) -> dict[str, object]:
 
 
 def make_state(target: Path) -> dict[str, object]:
-    """The content of a snapshot of the store: users, records, deleted ones, leases, and sessions with what
-    they remember."""
+    """A snapshot of the store: users, records, deleted ones, leases, and sessions with their results."""
     log, reads_and_writes = Log(), protocol_codes.READS | protocol_codes.WRITES
     for action, name, *arguments in (
         (protocol_codes.ADD_USER, "web"),
@@ -269,9 +268,8 @@ def make_state(target: Path) -> dict[str, object]:
         mark + leases.grant_body(0, 0, 0, 60, 79),
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
-    log.apply(
-        *commands.new_rules(), *commands.kept_paths(), *commands.version_4(), *commands.version_5(second)
-    )
+    log.apply(*commands.new_rules(), *commands.kept_paths(), *commands.version_4())
+    log.apply(*commands.version_5(second))
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)

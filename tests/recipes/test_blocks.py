@@ -14,7 +14,7 @@ from random import Random
 import pytest
 
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
-from kvstore.client.locks import blocks
+from kvstore.client.locks import guess
 from kvstore.recipes import Barrier, DoubleBarrier, Partitioner, Party, Queue, ReadLock, Semaphore, WriteLock
 from tests.recipes.faces import WAIT_SECONDS
 
@@ -245,7 +245,7 @@ def test_jobs_of_one_function_are_holders_of_their_own_at_whatever_statement(cli
                 pass
 
     # The allocator may put the frames of a job where those of the last one were. Here it always seems to.
-    monkeypatch.setattr(blocks, "id", lambda frame: id(getattr(frame, "f_code", frame)), raising=False)
+    monkeypatch.setattr(guess, "id", lambda frame: id(getattr(frame, "f_code", frame)), raising=False)
     with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
         pool.submit(job, stack).result()
         with pytest.raises(HeldByAnother):
@@ -311,7 +311,7 @@ def test_a_function_that_is_called_after_acquire_leaves_the_lock_held(client):
     lock.acquire()
     helper()
     assert lock.remaining() > 0
-    with lock:  # the function that has acquired it hands it to a block of its own
+    with pytest.deprecated_call(), lock:  # the function that has acquired it hands it to a block
         helper()
     assert client.prefix("/it/").count == 0
     with ExitStack() as stack:
@@ -338,7 +338,7 @@ def test_a_generator_that_another_thread_runs_is_another_holder(client):
 
 
 def test_a_block_that_acquires_again_releases_at_its_end(client):
-    with client.lock("/it") as lock:
+    with pytest.deprecated_call(), client.lock("/it") as lock:
         lock.release()
         lock.acquire()
     assert client.prefix("/it/").count == 0

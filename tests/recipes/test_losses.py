@@ -45,7 +45,7 @@ def test_a_loss_is_logged_once_and_a_coroutine_function_is_run(cluster, client, 
             async def tell():
                 told.set()
 
-            await HOLDERS[kind](own, tell)
+            _kept = await HOLDERS[kind](own, tell)
             await own.revoke_lease(*(await own.leases()).ids)
             await asyncio.wait_for(told.wait(), WAIT_SECONDS)
 
@@ -83,7 +83,7 @@ def test_a_release_and_the_end_of_the_client_are_no_losses(cluster, caplog):
     with Client(cluster.endpoints) as client:
         with client.lock("/lock"), Party(client, "/party"), Registry(client, "/s").register("web", "h:80"):
             client.lease(10)
-        client.lock("/lock").acquire()
+        _kept = client.lock("/lock").acquire()
     assert warnings_in(caplog) == []
 
 

@@ -27,10 +27,9 @@ def test_a_client_that_is_about_to_be_refused_gets_no_other_one_refused():
     places = (Semaphore(NoClient(), "/slots", size)._places() for size in (3, 5, 3))
     first, wrong, right = (Contender(store, 60.0, *place) for place in places)
     first.go_as_far_as_it_can()
-    wrong.go_on()  # joins
-    right.go_as_far_as_it_can()
     with pytest.raises(SizesDiffer):
-        wrong.go_as_far_as_it_can()
+        wrong.go_on()  # its key stays until it revokes its lease
+    right.go_as_far_as_it_can()
     store.revoke(wrong.id)
     right.go_as_far_as_it_can()
     assert first.holds and right.holds

@@ -301,8 +301,11 @@ class AsyncClient(AsyncRequester):
         """
         make_call = partial(lease_calls.grant_call, ttl_seconds, id)
         make_call()  # raises at once if an argument is wrong
+        return AsyncLease(self, self._keeper(), make_call, timeout_seconds, on_lost)
+
+    def _keeper(self) -> AsyncLeaseKeeper:
         keeper = self._lease_keeper = self._lease_keeper or AsyncLeaseKeeper(self)
-        return AsyncLease(self, keeper, make_call, timeout_seconds, on_lost)
+        return keeper
 
     grant_lease = as_future(SharedMethods.grant_lease)
     revoke_lease = as_future(SharedMethods.revoke_lease)
@@ -318,6 +321,7 @@ class AsyncClient(AsyncRequester):
         ttl_seconds: Seconds = 10.0,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> AsyncLock:
         """Returns a lock, to be acquired by `async with` or by acquire().
 
@@ -326,7 +330,14 @@ class AsyncClient(AsyncRequester):
         """
         from kvstore.client.aio.locks import AsyncLock
 
-        return AsyncLock(self, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
+        return AsyncLock(
+            self,
+            name,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            on_lost=on_lost,
+            reentrant=reentrant,
+        )
 
     def election(self, name: str | bytes, *, ttl_seconds: Seconds = 10.0) -> AsyncElection:
         """Returns an election: a lock whose holder, the leader, has a value that everybody can read."""

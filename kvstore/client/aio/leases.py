@@ -20,7 +20,6 @@ from kvstore.client.engine.keepalive import (
     Held,
     Keeper,
     LeaseRenewal,
-    last_calls,
     renew_if_late,
     report_lost,
 )
@@ -72,14 +71,9 @@ class AsyncLease(BaseLease):
         try:
             await asyncio.wait([granting])
         except asyncio.CancelledError:
-            granting.add_done_callback(self._give_back)
+            granting.add_done_callback(partial(give_back, self._client))
             raise
         return granting.result()
-
-    def _give_back(self, granting: asyncio.Future[LeaseGranted]) -> None:
-        if granting.exception() is None:
-            revoking = self._client._ask(revoke_call(granting.result().id), None)
-            revoking.add_done_callback(asyncio.Future.exception)  # the lease expires anyway
 
     async def revoke(self, *, timeout_seconds: Seconds | None = None) -> LeaseRevoked:
         """Ends the lease now, and deletes its keys. Raises LeaseNotFound if it had already ended."""
@@ -96,10 +90,18 @@ class AsyncLease(BaseLease):
             await self.revoke()
 
 
+def give_back(client: AsyncClient, granting: asyncio.Future[LeaseGranted]) -> None:
+    """Revokes a lease that nobody waits for any more, if it was granted."""
+    if not granting.cancelled() and granting.exception() is None and not client.lowlevel.is_closed:
+        revoking = client._ask(revoke_call(granting.result().id), None)
+        revoking.add_done_callback(asyncio.Future.exception)  # the lease expires anyway
+
+
 class AsyncLeaseKeeper(Keeper):
     """Renews the leases of one client, by a timer of the event loop."""
 
     def __init__(self, client: AsyncClient) -> None:
+        super().__init__()
         self._client = client
         self._renewal = LeaseRenewal()
         self._timer: asyncio.TimerHandle | None = None
@@ -120,7 +122,7 @@ class AsyncLeaseKeeper(Keeper):
         """Stops all renewals. Returns the last calls to send to the cluster."""
         self._is_closed = True
         self._set_timer(None)
-        return last_calls(self._renewal.overdue(float("inf")))
+        return self._last_calls(self._renewal.overdue(float("inf")))
 
     def go_on(self) -> None:
         """The client has moved to another event loop. Requests made in the old loop get no answer."""

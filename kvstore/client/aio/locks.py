@@ -1,38 +1,77 @@
 """Locks and elections of the client for asyncio.
 
-May know: the client and the event loop. What happens in which order is decided in `client/locks/base.py`;
+May know: the client and the event loop. What happens in which order is decided in `client/locks/`;
 this file adds the tasks. A held lock has a task that watches its key.
 """
 
 from __future__ import annotations
 
 import asyncio
-from asyncio import _get_running_loop
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Self
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self
 
+from kvstore.client.aio.leases import give_back
 from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.callbacks import start_callback
-from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.errors import NotHeld
 from kvstore.client.faces import Entering
 from kvstore.client.fork import notice_fork
 from kvstore.client.locks import queue
 from kvstore.client.locks.base import BaseLock
-from kvstore.client.locks.blocks import Origin
+from kvstore.client.locks.blocks import Origin, current_task
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
-from kvstore.client.locks.queue import Place
+from kvstore.client.locks.holders import Hold
+from kvstore.client.locks.tenure import UNWATCHED_SECONDS, Tenure
 from kvstore.client.range_results import RangeResult
-from kvstore.client.results import KeyValue
+from kvstore.client.results import KeyValue, LeaseGranted
 from kvstore.client.steps import FOREVER
-from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
 
 
-PAUSE_SECONDS: Final = 0.05  # until a guard that was cancelled is started again
+class _Tenure(Tenure):
+    event_type = asyncio.Event
+    bodies: tuple[Body, ...] = ()  # of the open blocks
+    _guarding: asyncio.TimerHandle | asyncio.Task[None]
+    _loop: asyncio.AbstractEventLoop | None = None  # of the guard
+
+    def _keep(self, granted: LeaseGranted, asked_at: float) -> BaseLease:
+        lease: BaseLease = self.terms.client.lease(granted.ttl_seconds, on_lost=self._on_lease_lost)
+        lease._hold(granted, asked_at)
+        return lease
+
+    def _abandon(self, grant: asyncio.Future[LeaseGranted]) -> None:
+        grant.add_done_callback(partial(give_back, self.terms.client))
+
+    def start_guard(self) -> None:
+        """Also replaces a guard that has ended with its event loop."""
+        if (loop := asyncio.get_running_loop()) is not self._loop:
+            self._loop = loop
+            self._guard_later()
+
+    def _guard_later(self, _: object = None) -> None:
+        if self.is_held:
+            self._guarding = asyncio.get_running_loop().call_later(UNWATCHED_SECONDS, self._start_task)
+
+    def _start_task(self) -> None:
+        task = self._guarding = asyncio.create_task(self.terms.client.lowlevel.run(self._guard()))
+        # asyncio.run() cancels all tasks at its end, but a body that still cleans up relies on its lock.
+        task.add_done_callback(self._guard_later)
+
+    def stop(self) -> bool:
+        if self._loop is not None and not self._loop.is_closed():
+            self._guarding.cancel()
+        return super().stop()
+
+    def _tell_loss(self) -> None:
+        for body in self.bodies:
+            body.cancel()
+        start_callback(f"event=lease_listener_failed key={self.place.key!r}", self.terms.on_lost)
 
 
 class AsyncLock(BaseLock):
@@ -41,119 +80,98 @@ class AsyncLock(BaseLock):
     If somebody else cancels the task as well, CancelledError is raised, as without a lock.
     """
 
-    lost: asyncio.Event
-    _event_type = asyncio.Event
+    _tenure_type = _Tenure
+    _turn_type = asyncio.Lock
     _is_awaited = True
     _client: AsyncClient
-    _guarding: asyncio.Task[None] | None = None
-    _loop: asyncio.AbstractEventLoop | None = None  # of the turn
+
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set as soon as another client may hold the lock."""
+        lost: asyncio.Event = self._lost
+        return lost
 
     def acquire(self) -> Entering[Self]:
-        """Waits until all earlier clients have had the lock. See Lock.acquire()."""
+        """Waits until all earlier clients have had the lock, and returns the hold. See Lock.acquire()."""
         # The task that calls this becomes the owner. asyncio.wait_for() may await it in another one.
-        return Entering(self._acquire_for(Origin(self._caller(), is_block=False)))
+        return Entering(self._acquire_for(self._holders.origin_type(self._caller(), is_block=False)))
 
     async def _acquire_for(self, origin: Origin) -> Self:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._wait_seconds
+        await self._follow_loop()
         if origin.caller is None:
-            origin = Origin(self._caller(), is_block=False)
-        self._end_former(origin)
-        await self._take_turn(loop)
-        self._acquiring = origin
-        try:
-            lease = await self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
-            try:
-                await self._client.lowlevel.run(self._acquire(lease, lambda: deadline - loop.time()))
-            except BaseException:
-                with suppress(AssentError):  # the lease expires anyway
-                    await lease.revoke()
-                raise
-        except BaseException:
-            self._end_turn()
-            raise
-        finally:
-            self._acquiring = None
-        return self
+            origin = self._holders.origin_type(self._caller(), is_block=False)
+        self._note_bodies(hold := await self._take(origin))
+        return self._object_of(hold)
 
-    async def _take_turn(self, loop: asyncio.AbstractEventLoop) -> None:
-        if self._loop is not loop:
-            if self._loop is not None:  # all its tasks have ended
-                self._turn, self.lost = self._make_turn(), asyncio.Event()
-            self._loop = loop
-        try:
-            async with asyncio.timeout(min(self._wait_seconds, FOREVER) if self._turn.locked() else None):
-                await self._turn.acquire()
-        except TimeoutError:
-            raise HeldByAnother(self._name) from None
+    async def _follow_loop(self) -> None:
+        """Raises RuntimeError, and changes nothing, while the client works in another event loop."""
+        holders, loop = self._holders, getattr(self._client, "_whole", self._client)._running_loop()
+        former, holders.loop = holders.loop, loop
+        if former not in (None, loop):  # all its tasks have ended
+            holders.turn = asyncio.Lock()
+            if holders.open:
+                await holders.turn.acquire()
+            else:
+                holders.lost = asyncio.Event()
+
+    async def _take(self, origin: Origin) -> Hold:
+        if (hold := self._nest(origin)) is not None:
+            return hold
+        loop, seconds = asyncio.get_running_loop(), self._holders.terms.wait_seconds
+        deadline, steps = loop.time() + seconds, self._refuse()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, FOREVER)):
+                await self._holders.turn.acquire()
+            steps = self._acquire(origin, lambda: deadline - loop.time())
+        return await self._client.lowlevel.run(steps)
 
     async def release(self) -> None:
         """Gives the lock to the next client. See Lock.release()."""
-        if self._guarding is not None:
-            self._guarding.cancel()
-        await self._client.lowlevel.run(self._release())
+        await self._follow_loop()
+        await self._client.lowlevel.run(self._release(self._own))
 
     def __call__(self, function: Function) -> Function:
         """Decorates a coroutine function: each call of it holds the lock."""
         return around(self, function, is_awaited=True)
 
     async def __aenter__(self) -> Self:
-        origin = Origin(self._caller(), is_block=True)
-        if (block := self._enter_again(origin)) is None:
-            await self._acquire_for(origin)
-            block = self._blocks.begin(origin, origin)
-        elif self._guarding is not None and self._guarding.done():
-            self._start_guard(self._place)  # the former one ended with its event loop
-        block.body = self._blocks.of(block.held)[0].body or Body()  # nested blocks share it
-        return self
+        await self._follow_loop()
+        origin = self._holders.origin_type(self._caller(), is_block=True)
+        block = self._enter_held(origin) or self._holders.blocks.begin(origin, await self._take(origin))
+        block.held.tenure.start_guard()
+        blocks = self._holders.blocks.all()
+        outer = (each for each in blocks if each is not block and each.held.tenure is block.held.tenure)
+        same = (each.body for each in outer if each.held is block.held or each.origin.caller is origin.caller)
+        block.body = next(same, None) or Body()  # nested blocks share it
+        self._note_bodies(block.held)
+        block.lock = held = self._object_of(block.held)
+        return held
+
+    def _note_bodies(self, hold: Hold) -> None:
+        assert isinstance(hold.tenure, _Tenure), "it is of this lock"
+        blocks = self._holders.blocks.all()
+        hold.tenure.bodies = (*{each.body for each in blocks if each.held.tenure is hold.tenure},)
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Raises NotHeld if the lock was lost, unless the body raised something itself."""
         notice_fork()
-        block = self._blocks.end(self._caller(), self._is_owner)
-        if block is None or any(each.body is block.body for each in self._blocks.all()):
+        holders = self._holders
+        if (block := holders.blocks.end(self._caller(), holders.open.__contains__, self._of_blocks)) is None:
             return
-        is_own = block.body.end(kind)
-        if not self._is_last(block):
-            return
+        self._note_bodies(block.held)
+        is_inner = any(each.body is block.body for each in holders.blocks.all())
+        is_own = kind is None if is_inner else block.body.end(kind)
         try:
-            await self.release()
+            if holders.ends_with(block):
+                await self._object_of(block.held).release()
+            elif kind is not None:
+                raise NotHeld(block.held.tenure.place.key)  # in place of the lock's own cancellation
         except NotHeld:
             if is_own:
                 raise
 
-    def _make_turn(self) -> asyncio.Lock:
-        return asyncio.Lock()
-
-    def _call_on_lost(self) -> None:
-        start_callback(f"event=lease_listener_failed key={self.key!r}", self._on_lost)
-
-    def _caller(self) -> asyncio.Task[Any] | None:
-        return None if _get_running_loop() is None else asyncio.current_task()
-
-    def _has_ended(self, owner: asyncio.Task[Any]) -> bool:
-        return owner.done()
-
-    def _is_left_to(self, owner: Origin, origin: Origin) -> bool:
-        """No work of an earlier event loop goes on."""
-        return owner.caller.get_loop() is not _get_running_loop() or super()._is_left_to(owner, origin)
-
-    def _start_guard(self, place: Place) -> None:
-        loop = asyncio.get_running_loop()
-        self._guarding = loop.create_task(self._client.lowlevel.run(self._guard(place)))
-        self._guarding.add_done_callback(lambda _: loop.call_later(PAUSE_SECONDS, self._guard_again, place))
-
-    def _guard_again(self, place: Place) -> None:
-        """Restarts a guard that was cancelled.
-
-        asyncio.run() cancels all tasks when it ends, but a body that is still cleaning up relies on its lock.
-        """
-        if self._is_held and self.key == place.key:
-            self._start_guard(place)
-
-    def _interrupt_body(self) -> None:
-        if blocks := self._blocks.of(self._owner):
-            blocks[0].body.cancel()
+    def _caller(self) -> Any:
+        return current_task()
 
 
 class Body:
@@ -215,6 +233,7 @@ class AsyncElection:
         *,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> Entering[AsyncLeadership]:
         """Waits until this client leads, with `await` or `async with`. Others can read its `value`. The
         options are those of Client.lock()."""
@@ -225,6 +244,7 @@ class AsyncElection:
             wait_seconds=wait_seconds,
             on_lost=on_lost,
             value=value,
+            reentrant=reentrant,
         )
         return leadership.acquire()
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.ops.call import Call
-from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
 from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, ClientLoad, encode_verb
 from kvstore.protocol.limits import Bound
@@ -49,6 +49,11 @@ class AsyncLowLevel:
         """The path that a client from under() puts before its keys. Empty for any other client."""
         part = getattr(self._client, "_part", None)
         return b"" if part is None else bytes(part.path)
+
+    def whole(self, call: Call) -> Call:
+        """Returns the call with `path` before its keys."""
+        part = getattr(self._client, "_part", None)
+        return call if part is None else cast(Call, part.whole(call))
 
     def unchecked(self, path: str | bytes) -> bytes:
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
@@ -140,8 +145,10 @@ class AsyncLowLevel:
                 return await client._ask(*step)
             case Begin():
                 return _quiet(client._ask_node(*step))
+            case Send():
+                return [_quiet(client._ask(call, step.timeout_seconds)) for call in step.calls]
             case Finish():
-                return await step.begun
+                return await asyncio.shield(step.begun)  # a cancelled caller may still need the outcome
             case Sleep():
                 if step.seconds > 0:
                     await asyncio.sleep(step.seconds)

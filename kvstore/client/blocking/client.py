@@ -301,12 +301,15 @@ class Client(Requester, SharedMethods):
         of the client, and must not block. Without an `id`, the cluster chooses a free one.
         """
         check_function("on_lost", on_lost, may_be_awaited=False)
+        keeper, asked_at = self._keeper(), lease_now()
+        granted: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
+        return Lease(self, keeper, granted, self.lowlevel.run(renew_if_late(granted, asked_at)), on_lost)
+
+    def _keeper(self) -> LeaseKeeper:
         self._follow_fork()
         with self._lock:
             keeper = self._lease_keeper = self._lease_keeper or LeaseKeeper(self)
-        asked_at = lease_now()
-        granted: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
-        return Lease(self, keeper, granted, self.lowlevel.run(renew_if_late(granted, asked_at)), on_lost)
+        return keeper
 
     def lock(
         self,
@@ -315,16 +318,27 @@ class Client(Requester, SharedMethods):
         ttl_seconds: Seconds = 10.0,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> Lock:
         """Returns a lock, to be acquired by `with` or by acquire(). Clients get it in the order of asking.
 
         If its holder goes silent, the lock is free after `ttl_seconds`. The holder learns of the
         loss before that: `on_lost` is called by a thread of the client, and must not block. Outside
         the store, only the lock's token protects anything.
+
+        Give `reentrant` to an object that is used more than once. With False, each block or acquire() waits,
+        as with threading.Lock. With True, the holder's thread or task may enter again in the same context.
         """
         from kvstore.client.blocking.locks import Lock
 
-        return Lock(self, name, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, on_lost=on_lost)
+        return Lock(
+            self,
+            name,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            on_lost=on_lost,
+            reentrant=reentrant,
+        )
 
     def election(self, name: str | bytes, *, ttl_seconds: Seconds = 10.0) -> Election:
         """Returns an election: a lock whose holder, the leader, has a value that everybody can read."""

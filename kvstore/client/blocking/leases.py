@@ -8,11 +8,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Final, Self
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import call_back
-from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, last_calls, report_lost
+from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, report_lost
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import keep_alive_call
@@ -22,6 +22,8 @@ from kvstore.errors import AssentError, ClientClosed
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
+
+LINGER_SECONDS: Final = 1.0  # without a lease: a new thread would cost each lock as much as a request
 
 
 class Lease(BaseLease):
@@ -65,7 +67,10 @@ class LeaseKeeper(Keeper):
     """Renews the leases of one client. It has a thread while any lease is held."""
 
     def __init__(self, client: Client) -> None:
+        super().__init__()
         self._client = client
+        self._later: dict[int, tuple[float, Callable[[], None]]] = {}  # by lease
+        self._wakes_at = self._asked_at = self._used_at = 0.0
         self._renewal = LeaseRenewal()
         self._changed = threading.Condition()  # guards _renewal
         self._thread: threading.Thread | None = None
@@ -80,37 +85,68 @@ class LeaseKeeper(Keeper):
                 thread.start()  # if this fails, nothing has changed
                 self._thread = thread
             self._renewal.hold(held)
-            self._changed.notify_all()
+            self._wake_by(held.due_at)
 
     def release(self, held: Held) -> None:
         with self._changed:
             self._renewal.release(held)
+            self._later.pop(held.id, None)
+            self._used_at = lease_now()
+            self._wake_by(self._used_at + LINGER_SECONDS)
+
+    def call_later(self, lease: int, seconds: float, function: Callable[[], None]) -> None:
+        """Lets the thread call a function, unless this lease is released before."""
+        with self._changed:
+            self._later[lease] = (at := lease_now() + seconds), function
+            self._wake_by(at)
+
+    def _wake_by(self, at: float) -> None:
+        if at < self._wakes_at:
+            self._wakes_at, self._asked_at = 0.0, at
             self._changed.notify_all()
 
     def close(self) -> list[Call]:
         """Stops all renewals. Returns the last calls to send to the cluster."""
         with self._changed:
             self._is_closed = True
+            self._later.clear()
             lost = self._renewal.overdue(float("inf"))
             self._changed.notify_all()
-        return last_calls(lost)
+        return self._last_calls(lost)
 
     def _run(self) -> None:
         while True:
             with self._changed:
                 now = lease_now()
                 lost, batch = self._renewal.overdue(now), self._renewal.due(now)
-                if not lost and not batch:
-                    next_at = self._renewal.next_at()
-                    if next_at is None:
+                # All are due before a renewal, whose answer may take long.
+                due = [lease for lease, (at, _) in self._later.items() if at <= now or batch]
+                functions = [self._later.pop(lease)[1] for lease in due]
+                if not (lost or batch or functions):
+                    if not self._sleep(now):
                         self._thread = None
                         return
-                    self._changed.wait(seconds_to_wait(next_at))
                     continue
                 timeout_seconds = self._renewal.answer_seconds(now)
             report_lost(lost)
+            for function in functions:
+                function()
             if batch:
                 self._renew(batch, now, timeout_seconds)
+
+    def _sleep(self, now: float) -> bool:
+        """Returns False if the thread is no longer needed."""
+        next_at = self._renewal.next_at()
+        if next_at is None:
+            next_at = self._used_at + LINGER_SECONDS
+            if self._is_closed or next_at <= now:
+                return False
+        # Also for a lock that has been released meanwhile, or each short one would wake this thread.
+        asked = [self._asked_at] if self._asked_at > now else []
+        self._wakes_at = min([next_at, *asked, *(at for at, _ in self._later.values())])
+        self._changed.wait(seconds_to_wait(self._wakes_at))
+        self._wakes_at = 0.0
+        return True
 
     def _renew(self, batch: list[Held], asked_at: float, timeout_seconds: float) -> None:
         answer: LeasesRenewed | None = None

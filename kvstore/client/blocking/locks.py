@@ -1,7 +1,7 @@
 """Locks and elections of the blocking client.
 
 May know: the client, threads and the clock. What happens in which order is decided in
-`client/locks/base.py`; this file adds the threads. A thread watches a held lock's key.
+`client/locks/`; this file adds the threads. A thread watches a held lock's key.
 """
 
 from __future__ import annotations
@@ -9,129 +9,133 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
 from kvstore.client.arguments import Seconds, to_seconds
+from kvstore.client.blocking.leases import Lease
 from kvstore.client.callbacks import call_back
-from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.errors import NotHeld
 from kvstore.client.fork import notice_fork
 from kvstore.client.locks import queue
 from kvstore.client.locks.base import BaseLock
 from kvstore.client.locks.blocks import Origin
 from kvstore.client.locks.contenders import find_first
 from kvstore.client.locks.decorator import Function, around
-from kvstore.client.locks.queue import Place
+from kvstore.client.locks.holders import Hold
+from kvstore.client.locks.tenure import UNWATCHED_SECONDS, Tenure
 from kvstore.client.range_results import RangeResult
-from kvstore.client.results import KeyValue
+from kvstore.client.results import KeyValue, LeaseGranted
 from kvstore.client.steps import FOREVER
-from kvstore.errors import AssentError
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
 
 
+class _Tenure(Tenure):
+    event_type = threading.Event
+
+    def _keep(self, granted: LeaseGranted, asked_at: float) -> BaseLease:
+        client = self.terms.client
+        return Lease(client, client._keeper(), granted, asked_at, self._on_lease_lost)
+
+    def _abandon(self, grant: object) -> None:
+        """The lease ends by itself."""
+
+    def start_guard(self) -> None:
+        self.terms.client._keeper().call_later(self.lease.id, UNWATCHED_SECONDS, self._start_thread)
+
+    def _start_thread(self) -> None:
+        run = self.terms.client.lowlevel.run
+        try:
+            threading.Thread(
+                target=run, args=(self._guard(),), name="assent-client-lock", daemon=True
+            ).start()
+        except RuntimeError as error:
+            self.lose(f"its key cannot be watched: {error}")
+
+    def _tell_loss(self) -> None:
+        call_back(f"event=lease_listener_failed key={self.place.key!r}", self.terms.on_lost)
+
+
 class Lock(BaseLock):
-    """A lock that one client at a time holds: `with client.lock(name) as lock`, or acquire() and release().
+    """A lock that one client at a time holds: `with client.lock(name) as held`, or acquire() and release().
 
-    The holder has its `key` and `token`. `lost` is set as soon as another client may hold the lock: its lease
-    may have ended, or somebody deleted its key.
+    What `as` and acquire() give is a hold: another Lock, which has one `key`, `token` and `lost` for good,
+    and releases only itself. The lock object shows and releases its present hold.
 
-    The same object can be used again and again. Threads that share it exclude each other, and so do the jobs
-    of a pool. A `with` block may end in any thread. Blocks can be nested, and the outermost one releases the
-    lock.
+    Threads that share a lock object exclude each other, and a block may end in any thread. `reentrant` says
+    whether the holder may enter again: see Client.lock().
 
     Each holder or waiter has the key NAME/LEASE. Other keys below the name do not count, so /locks/db and
     /locks/db/users are two locks. Only NAME/read and NAME/write belong to NAME, for ReadLock and WriteLock.
     is_held() is meant for transactions: in an `if`, ask `remaining() > 0`.
     """
 
-    lost: threading.Event
-    _event_type = threading.Event
+    _tenure_type = _Tenure
+    _turn_type = threading.Lock
     _is_awaited = False
     _client: Client
 
+    @property
+    def lost(self) -> threading.Event:
+        """Set as soon as another client may hold the lock: its lease may have ended, or its key is gone."""
+        lost: threading.Event = self._lost
+        return lost
+
     def acquire(self) -> Self:
-        """Waits until all earlier clients have had the lock. An attempt that fails or is interrupted leaves
-        nothing behind.
+        """Waits until all earlier clients have had the lock, and returns the hold. An attempt that fails or
+        is interrupted leaves no key behind.
 
         Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and the
-        request's error if the cluster does not answer. Raises RuntimeError if this thread holds it already.
+        request's error if the cluster does not answer.
         """
-        return self._acquire_for(Origin(self._caller(), is_block=False))
+        return self._object_of(self._take(self._holders.origin_type(self._caller(), is_block=False)))
 
-    def _acquire_for(self, origin: Origin) -> Self:
-        deadline = time.monotonic() + self._wait_seconds
-        self._end_former(origin)
-        if (acquiring := self._acquiring) is not None and acquiring.caller is origin.caller:
+    def _take(self, origin: Origin) -> Hold:
+        if (hold := self._nest(origin)) is not None:
+            return hold
+        holders, seconds = self._holders, self._holders.terms.wait_seconds
+        deadline = time.monotonic() + seconds
+        if (acquiring := holders.acquiring) is not None and acquiring.caller is origin.caller:
             raise RuntimeError("a signal handler interrupted this thread while it waits for the same lock")
-        if not self._turn.acquire(timeout=min(max(0.0, self._wait_seconds), threading.TIMEOUT_MAX)):
-            raise HeldByAnother(self._name)
-        self._acquiring = origin
-        try:
-            lease = self._client.lease(self._ttl_seconds, on_lost=self._on_lease_lost)
-            try:
-                self._client.lowlevel.run(self._acquire(lease, lambda: deadline - time.monotonic()))
-            except BaseException:
-                with suppress(AssentError):  # it ends by itself
-                    lease.revoke()
-                raise
-        except BaseException:
-            self._end_turn()
-            raise
-        finally:
-            self._acquiring = None
-        return self
+        if not holders.turn.acquire(timeout=min(max(0.0, seconds), threading.TIMEOUT_MAX)):
+            return self._client.lowlevel.run(self._refuse())
+        return self._client.lowlevel.run(self._acquire(origin, lambda: deadline - time.monotonic()))
 
     def release(self) -> None:
         """Gives the lock to the next client. Raises NotHeld if it was lost, or never held.
 
         If the cluster cannot be reached, the lock is free when its lease ends, within `ttl_seconds`.
         """
-        self._client.lowlevel.run(self._release())
+        self._client.lowlevel.run(self._release(self._own))
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function: each call of it holds the lock."""
         return around(self, function, is_awaited=False)
 
     def __enter__(self) -> Self:
-        origin = Origin(self._caller(), is_block=True)
-        if self._enter_again(origin) is None:
-            self._acquire_for(origin)
-            self._blocks.begin(origin, origin)
-        return self
+        origin = self._holders.origin_type(self._caller(), is_block=True)
+        block = self._enter_held(origin) or self._holders.blocks.begin(origin, self._take(origin))
+        block.lock = held = self._object_of(block.held)
+        return held
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Raises NotHeld if the lock was lost, unless the body raised something itself."""
         notice_fork()
-        with self._ending:
-            if not self._is_last(self._blocks.end(self._caller(), self._is_owner)):
+        holders = self._holders
+        with holders.mutex:
+            block = holders.blocks.end(self._caller(), holders.open.__contains__, self._of_blocks)
+            if block is None or not holders.ends_with(block):
                 return
         try:
-            self.release()
+            self._object_of(block.held).release()
         except NotHeld:
             if kind is None:
                 raise
 
-    def _make_turn(self) -> threading.Lock:
-        return threading.Lock()
-
-    def _call_on_lost(self) -> None:
-        call_back(f"event=lease_listener_failed key={self.key!r}", self._on_lost)
-
     def _caller(self) -> threading.Thread:
         return threading.current_thread()
-
-    def _has_ended(self, owner: threading.Thread) -> bool:
-        return not owner.is_alive()
-
-    def _start_guard(self, place: Place) -> None:
-        threading.Thread(
-            target=self._client.lowlevel.run,
-            args=(self._guard(place),),
-            name="assent-client-lock",
-            daemon=True,
-        ).start()
 
 
 class Leadership(Lock):
@@ -167,6 +171,7 @@ class Election:
         *,
         wait_seconds: Seconds = float("inf"),
         on_lost: Callable[[], object] | None = None,
+        reentrant: bool | None = None,
     ) -> Leadership:
         """Waits until this client leads. Others can read its `value`. The options are those of
         Client.lock()."""
@@ -177,6 +182,7 @@ class Election:
             wait_seconds=wait_seconds,
             on_lost=on_lost,
             value=value,
+            reentrant=reentrant,
         )
         return leadership.acquire()
 

@@ -7,11 +7,11 @@ release.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.ops.call import Call
-from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Sleep, Step, Steps
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
@@ -40,6 +40,11 @@ class LowLevel:
         """The path that a client from under() puts before its keys. Empty for any other client."""
         part = getattr(self._client, "_part", None)
         return b"" if part is None else bytes(part.path)
+
+    def whole(self, call: Call) -> Call:
+        """Returns the call with `path` before its keys."""
+        part = getattr(self._client, "_part", None)
+        return call if part is None else cast(Call, part.whole(call))
 
     def unchecked(self, path: str | bytes) -> bytes:
         """Returns the path if it has to be checked before it is used, and otherwise nothing."""
@@ -71,6 +76,8 @@ class LowLevel:
                 return client._ask(*step)
             case Begin():
                 return client._begin_at_node(*step)
+            case Send():
+                return client._begin_all(*step)
             case Finish():
                 return step.begun()
             case Sleep():

@@ -58,6 +58,11 @@ class ClientOfPart(Client):
     def _begin_at_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> Callable[[], Any]:
         return self._whole._begin_at_node(endpoint, self._part.whole(call), timeout_seconds)
 
+    def _begin_all(self, calls: list[Call], timeout_seconds: float | None) -> list[Callable[[], Any]]:
+        if self._unchecked:
+            self._check_path("linearizable", None)
+        return self._whole._begin_all([*map(self._part.whole, calls)], timeout_seconds)
+
     def _usable(self) -> Any:
         return self._whole._usable()
 

@@ -201,6 +201,14 @@ class Requester:
         client = self._usable()
         return partial(client._finish, *client._begin(client._pinned(endpoint, call), timeout_seconds))
 
+    def _begin_all(self, calls: list[Call], timeout_seconds: float | None) -> list[Callable[[], Any]]:
+        """Sends calls in one frame. Returns a function for each that waits for its answer."""
+        client = self._usable()
+        return [
+            partial(client._finish, *client._begin(call, timeout_seconds, call is calls[-1]))
+            for call in calls
+        ]
+
     def _pinned(self, endpoint: str, call: Call) -> Call:
         with self._lock:
             self._engine.core.pin(call, endpoint)
@@ -213,7 +221,9 @@ class Requester:
             pager.took(page)
             yield page
 
-    def _begin(self, call: Call, timeout_seconds: Seconds | None) -> tuple[Call, Waiter]:
+    def _begin(
+        self, call: Call, timeout_seconds: Seconds | None, flushes: bool = True
+    ) -> tuple[Call, Waiter]:
         """Sends a call, and returns it with a waiter for its answer."""
         waiter = Waiter()
         call.callback = waiter.ready
@@ -227,7 +237,8 @@ class Requester:
                 call.deadline = now + to_seconds("timeout_seconds", cast(Seconds, timeout_seconds))
             self._catch_up(now)
             self._engine.core.submit(call, now)
-            self._send(now)
+            if flushes:
+                self._send(now)
         return call, waiter
 
     def _catch_up(self, now: float) -> None:

@@ -182,16 +182,6 @@ def report_lost(lost: Iterable[Held]) -> None:
         held.on_lost()
 
 
-def last_calls(lost: Sequence[Held]) -> list[Call]:
-    """Gives up all leases of a client that is closed, and returns the last calls to send.
-
-    A place in a queue is left at once, because others wait behind it. A lease that was held runs out by
-    itself: so whoever relied on it has the rest of its time to stop.
-    """
-    report_lost(lost)
-    return [revoke_call(held.id) for held in lost if held.is_for_waiting]
-
-
 class Flag(Protocol):
     """A threading.Event or an asyncio.Event."""
 
@@ -202,6 +192,20 @@ class Flag(Protocol):
 
 class Keeper(ABC):
     """Renews the leases of one client in the background, with a thread or with a timer of the event loop."""
+
+    def __init__(self) -> None:
+        # By lease, for the claims that were sent before it was granted: makes the call that takes one back.
+        self.unsettled: dict[int, Callable[[], Call]] = {}
+
+    def _last_calls(self, lost: Sequence[Held]) -> list[Call]:
+        """Gives up all leases of a client that is closed, and returns the last calls to send.
+
+        A place in a queue is left at once, because others wait behind it. A lease that was held runs out by
+        itself: so whoever relied on it has the rest of its time to stop.
+        """
+        claims = [make() for make in [*self.unsettled.values()]]
+        report_lost(lost)
+        return [*claims, *(revoke_call(held.id) for held in lost if held.is_for_waiting)]
 
     @abstractmethod
     def hold(self, held: Held) -> None:

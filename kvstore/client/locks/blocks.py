@@ -1,115 +1,82 @@
-"""The open `with` blocks of a lock or recipe: which one ends now, and whether a new one lies inside another.
+"""The open `with` blocks of a lock or recipe: who has begun each, and which one ends now.
 
-May know: threads, tasks, contexts and the call stack; nothing of what a block holds.
+May know: threads, tasks and contexts; nothing of what a block holds.
 
-The thread says too little. A server such as FastAPI begins a block in one thread of its pool, ends it in
-another, and meanwhile gives the first thread to the next request. So a block is known by its `with` statement
-or exit stack. It lies inside another only if thread, context and call stack all say so.
+Python does not tell `__exit__` which block it ends, and the thread says too little: a server such as FastAPI
+begins a block in one thread of its pool, and ends it in another. So a block is known by its `with` statement
+or exit stack. That never decides whether a block nests.
 """
 
 from __future__ import annotations
 
 import sys
-import threading
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import ContextVar
-from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
-from types import CodeType, FrameType
+from types import FrameType
 from typing import Any, Final, Generic, TypeVar
 from weakref import ref
-
-from kvstore.client.logger import client_log
 
 Held = TypeVar("Held")
 
 # Methods that only pass the beginning or the end of a block on to another context manager.
-_PASSING_ON: Final = frozenset(
+PASSING_ON: Final = frozenset(
     {"__enter__", "__exit__", "__aenter__", "__aexit__", "enter_context", "enter_async_context"}
 )
 _begun: ContextVar[tuple[ref[Origin], ...]] = ContextVar("assent_origins", default=())
 
 
 class Origin:
-    """Where the program begins a block, or calls acquire(). Create it directly in the method that was called.
-
-    It keeps no frame but that of the `with` statement. Others would keep their variables alive, and with them
-    a generator that only its finalizer would take out of its block.
-    """
-
-    __slots__ = ("__weakref__", "_calls", "_generators", "_job", "caller", "site")
+    """Who begins a block, or calls acquire(). Create it directly in the method that was called."""
 
     def __init__(self, caller: Any, *, is_block: bool) -> None:
         self.caller = caller  # the thread or task
-        frame: FrameType | None = sys._getframe(1)
-        self.site = _site_of(frame) if is_block else None
-        self._job: ref[Any] | None = None  # of a ThreadPoolExecutor
-        self._generators: set[int] = set()  # the frames of those that run
-        self._calls: list[tuple[int, CodeType, int]] = []  # frame, code and instruction; outermost first
-        while frame is not None:
-            code = frame.f_code
-            self._calls.append((id(frame), code, frame.f_lasti))
-            if code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
-                self._generators.add(id(frame))
-            elif code.co_qualname == "_WorkItem.run" and self._job is None:
-                self._job = ref(frame.f_locals["self"])
-            frame = frame.f_back
-        self._calls.reverse()
+        self.task = current_task()  # tasks share their thread, and may use a blocking lock
+        self.site = site_of(sys._getframe(1)) if is_block else None
+        self.holders: Callable[[], Any] = lambda: None  # a weak reference, while this caller is among them
         _begun.set((*(each for each in _begun.get() if each() is not None), ref(self)))
 
     def has_caller(self, caller: Any) -> bool:
-        """Whether this thread or task was here, in the context that it has now."""
+        """Whether this thread or task was here, in the context that it has now or has copied."""
         return caller is self.caller and ref(self) in _begun.get()
 
-    def is_around(self, inner: Origin) -> bool:
-        """Whether the code that comes to `inner` now is that which came here, so that it may nest."""
-        if id(self.site) in inner._generators:
-            return True  # a generator goes on inside its block, whoever has resumed it
-        if not self.has_caller(inner.caller):
-            return False
-        if id(self.site) in self._generators and getattr(self.site, "f_back", None) is not None:
-            return False  # another thread runs that generator now
-        if not isinstance(self.caller, threading.Thread):
-            return True  # nobody reuses a task
-        if self.site is not None and self.site is inner.site and not isinstance(self.site, FrameType):
-            return True  # one exit stack ends both
-        return self._job is inner._job and self._has_moved_on(inner)
+    def is_same(self, inner: Origin) -> bool:
+        """The rule of `reentrant=True`."""
+        return self.has_caller(inner.caller) and self.task in (None, inner.task)
 
-    def has_called(self, inner: Origin) -> bool:
-        """Whether the function that called acquire() here still runs, and has called that of the block."""
-        acquiring = [call[:2] for call in self._calls[-2:-1]]  # the last call is that of acquire()
-        calls = [call for call in inner._calls if call[1].co_name not in _PASSING_ON]
-        return any(call[:2] in acquiring for call in calls[:-1])
-
-    def _has_moved_on(self, inner: Origin) -> bool:
-        """Whether a function that ran then has gone on to a later statement. Otherwise the same statement has
-        made a new call, as the loop of a pool does for its next job."""
-        for then, now in zip(self._calls, inner._calls):
-            if then != now:
-                return then[:2] == now[:2]
-        return False
+    def holding(self) -> list[Any]:
+        """Returns the `Holders` of each lock that the caller has, the latest first."""
+        earlier = filter(None, (each() for each in reversed(_begun.get())))
+        return [*filter(None, (each.holders() for each in earlier if each.is_same(self)))]
 
 
-def _site_of(frame: FrameType | None) -> object:
+def current_task() -> Any:
+    """Returns None outside of a task, and does not load asyncio."""
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    return running_loop and running_loop() and sys.modules["asyncio"].current_task()
+
+
+def site_of(frame: FrameType | None) -> object:
     """Returns what is the same at the beginning and the end of a block: a frame, or an exit stack's list."""
-    while frame is not None and frame.f_code.co_name in _PASSING_ON:
+    while frame is not None and frame.f_code.co_name in PASSING_ON:
         if frame.f_globals.get("__name__") == "contextlib":
             stack = frame.f_locals.get("self")
             if isinstance(stack, ExitStack | AsyncExitStack):
                 return getattr(stack, "_exit_callbacks", stack)  # pop_all() hands the list on
         frame = frame.f_back
-    return frame
+    return frame or object()
 
 
 class Block(Generic[Held]):
     """One open block, and what its beginning took."""
 
-    __slots__ = ("body", "held", "is_borrowed", "origin")
+    __slots__ = ("body", "held", "is_borrowed", "lock", "origin")
 
     def __init__(self, origin: Origin, held: Held) -> None:
         self.origin = origin
         self.held = held
         self.is_borrowed = False  # a function further out has acquired the lock, and will release it
+        self.lock: Any = None  # what `as` gave
         self.body: Any = None  # what an AsyncLock cancels
 
 
@@ -117,10 +84,8 @@ class Blocks(Generic[Held]):
     """Owned by one lock or recipe. It has no mutex: a fork or the finalizer of a generator can come at any
     point, so each change is one operation of the list."""
 
-    def __init__(self, name: bytes) -> None:
-        self._name = name
+    def __init__(self) -> None:
         self._open: list[Block[Held]] = []
-        self._has_warned = False
 
     def __len__(self) -> int:
         return len(self._open)
@@ -131,30 +96,18 @@ class Blocks(Generic[Held]):
     def of(self, held: Held | None) -> list[Block[Held]]:
         return [block for block in self.all() if block.held is held]
 
-    def around(self, origin: Origin, blocks: list[Block[Held]]) -> Block[Held] | None:
-        """Returns the innermost of these blocks that lies around the origin."""
-        found = next((block for block in reversed(blocks) if block.origin.is_around(origin)), None)
-        if not (found or self._has_warned) and any(each.origin.has_caller(origin.caller) for each in blocks):
-            self._has_warned = True  # if nobody ends that block, this thread waits for itself
-            client_log().warning(
-                "event=block_not_nested name=%r reason=%r",
-                self._name,
-                "an earlier call in this thread has left a block open, which counts as another holder",
-            )
-        return found
-
     def begin(self, origin: Origin, held: Held) -> Block[Held]:
         self._open.append(block := Block(origin, held))
         return block
 
-    def end(self, caller: Any, is_held: Callable[[Held], bool]) -> Block[Held] | None:
+    def end(self, caller: Any, is_held: Callable[[Held], bool], of: Held | None = None) -> Block[Held] | None:
         """Takes out the block that ends now. Call it directly in `__exit__` or `__aexit__`.
 
         A program that calls these methods by hand may leave it open which block it means. Then one that holds
         nothing goes first, so that no holder is left without its place.
         """
-        site = _site_of(sys._getframe(1))
-        while blocks := self.all():
+        site = site_of(sys._getframe(1))
+        while blocks := self.all() if of is None else self.of(of):
             block = max(
                 reversed([each for each in blocks if each.origin.site is site] or blocks),
                 key=lambda each: (

@@ -10,6 +10,7 @@ below the name are of no concern: settings, or the contenders for a longer name.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from operator import attrgetter
 from typing import Final, TypeAlias
@@ -18,12 +19,13 @@ from kvstore.client.ops.kv import Consistency, range_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Ask, Steps
-from kvstore.errors import Compacted
+from kvstore.errors import AssentError, Compacted
 from kvstore.protocol.key_paths import AFTER, below
 from kvstore.protocol.leases import queue_of
 
 READERS: Final = b"/read"
 WRITERS: Final = b"/write"
+NAMING_SECONDS: Final = 0.25  # the error that names the holder is due already
 PAGE_KEYS: Final = 1000
 
 Span: TypeAlias = tuple[bytes, bytes]
@@ -97,3 +99,17 @@ def find_first(name: bytes, timeout_seconds: float | None = None) -> Steps[Range
         return oldest
     found = yield from find_all(name, timeout_seconds)
     return replace(found, items=found.items[:1], more=found.count > 1)
+
+
+def name_holder(name: bytes) -> Steps[str]:
+    """Returns who holds a lock, in words, as far as the caller may see that within a moment."""
+    from kvstore.client.history.stamps import stamps_call
+
+    words = ""
+    with suppress(AssentError):
+        for first in (yield from find_first(name, NAMING_SECONDS)).items:
+            words = f"key {first.key.decode(errors='replace')}, token {first.create_revision}"
+            [stamp] = yield Ask(stamps_call([(first.key, first.mod_revision)]), NAMING_SECONDS)
+            if stamp is not None and stamp.author:
+                words = f"{stamp.author} ({words})"
+    return "".join(each if each.isprintable() else "?" for each in words)

@@ -13,21 +13,22 @@ wakes looks again, also for its own key, which it may have lost meanwhile.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import attrgetter
-from typing import Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks.contenders import Span, contends, find_all
 from kvstore.client.locks.contenders import lock_of as lock_of
 from kvstore.client.locks.contenders import place_key as place_key
 from kvstore.client.ops import kv
+from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
-from kvstore.client.steps import FOREVER, Ask, Change, Steps
-from kvstore.errors import Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
+from kvstore.client.steps import FOREVER, Ask, Change, Finish, Steps
+from kvstore.errors import AssentError, Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
 from kvstore.protocol.key_paths import below
 
 _LONGEST_LEASE: Final = b"f" * 16
@@ -36,7 +37,8 @@ _LONGEST_LEASE: Final = b"f" * 16
 class KeptLease(Protocol):
     """What a place needs of a Lease or an AsyncLease."""
 
-    id: int
+    @property
+    def id(self) -> int: ...
 
     def remaining(self) -> float: ...
 
@@ -57,6 +59,8 @@ PlaceMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Place]"
 class Place:
     """A contender's place in the queue. Owned by its lock or leadership."""
 
+    is_in_line = True  # it begins with join()
+    is_exclusive = True  # another contender of its kind has to wait for it
     _most = 1  # how many of the contenders before it the place has to see
     _needs_values = False  # of these contenders
 
@@ -72,6 +76,16 @@ class Place:
         self._lease = lease
         self._timeout_seconds = timeout_seconds  # of the client
         self.revision = 0  # at which it was last seen
+        self._begun: list[object] = []  # its claim, if that was sent ahead
+        self._seen: TxnResult | None = None  # the look that came with the claim, until it is used
+
+    def first_calls(self) -> list[Call]:
+        """Returns what can be sent right behind the grant of the lease."""
+        return [transaction_call(self._claim(self._spans()))] if self.is_in_line else []
+
+    def go_on(self, lease: KeptLease, begun: list[object]) -> None:
+        """The lease is granted, and the first calls are on their way."""
+        self._lease, self._begun = lease, begun
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Joins the queue, and ends when no other contender is before this one.
@@ -94,15 +108,26 @@ class Place:
     def join(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Puts the contender's key, which takes the last place. Raises NotHeld if the lease has ended."""
         try:
-            claimed: TxnResult = yield Ask(
-                transaction_call(self._claim()), self._answer_seconds(seconds_left())
-            )
+            claimed = yield from self._claimed(seconds_left)
         except LeaseNotFound:
             raise NotHeld(self.key) from None
-        own = claimed.results[-1]
+        *pages, own = claimed.results
         assert isinstance(own, KeyValue), f"{self.key!r} was put, and is {own}"
         self.token, self.revision = own.create_revision, claimed.revision
         self.former = None if claimed.succeeded else own
+        if pages := pages[:-1]:  # without the result of the put
+            self._seen = claimed._replace(results=[own, *pages])
+
+    def _claimed(self, seconds_left: Callable[[], float]) -> Steps[Any]:
+        """A claim that was sent ahead may have overtaken its grant, or lacked time, so it is repeated."""
+        if self._begun:
+            with suppress(AssentError):
+                return (yield Finish(self._begun.pop()))
+        else:
+            with suppress(TooLarge):  # other keys below the name
+                call = transaction_call(self._claim(self._spans()))
+                return (yield Ask(call, self._answer_seconds(seconds_left())))
+        return (yield Ask(transaction_call(self._claim(())), self._answer_seconds(seconds_left())))
 
     def keep(self) -> Steps[None]:
         """Watches the key of the holder. Ends when the key is gone, or raises NotHeld.
@@ -131,11 +156,11 @@ class Place:
             raise NotHeld(self.key)
         return min(remaining_seconds, max(seconds_left, self._timeout_seconds))
 
-    def _claim(self) -> Tree:
-        """The transaction that joins the queue. If it is repeated, it finds its own key."""
+    def _claim(self, spans: tuple[Span, ...]) -> Tree:
+        """The transaction that looks at the queue and joins it. If it is repeated, it finds its own key."""
         get = Operation.get(self.key)
         put = Operation.put(self.key, self._value, lease=self._lease.id)
-        return Tree((Compare.is_absent(self.key),), (put, get), (get,))
+        return Tree((Compare.is_absent(self.key),), (*self._last_before(spans), put, get), (get,))
 
     def _spans(self) -> tuple[Span, ...]:
         """The ranges in which the contenders are that this one has to wait for."""
@@ -143,18 +168,20 @@ class Place:
 
     def _look(self, spans: tuple[Span, ...]) -> Tree:
         """The transaction that reads its own key and those right before it, as of one revision."""
-        last_before = (
+        return Tree((), (Operation.get(self.key), *self._last_before(spans)))
+
+    def _last_before(self, spans: tuple[Span, ...]) -> Iterator[Operation]:
+        return (
             Operation.range(
                 *span,
                 limit=self._most,
                 keys_only=not self._needs_values,
                 sort_by="create",
                 descending=True,
-                max_create_revision=self.token - 1,
+                max_create_revision=max(0, self.token - 1),
             )
             for span in spans
         )
-        return Tree((), (Operation.get(self.key), *last_before))
 
     def _those_before(self, seconds_left: float) -> Steps[list[KeyValue]]:
         """Returns the contenders right before this one as of `revision`, the latest first. Raises NotHeld if
@@ -163,10 +190,12 @@ class Place:
         One request is enough, unless other keys are among them.
         """
         while True:
+            seen: Any
+            seen, self._seen = self._seen, None
             try:
-                seen = yield Ask(
-                    transaction_call(self._look(self._spans())), self._answer_seconds(seconds_left)
-                )
+                if seen is None:
+                    look = transaction_call(self._look(self._spans()))
+                    seen = yield Ask(look, self._answer_seconds(seconds_left))
             except TooLarge:  # the values of other keys
                 seen = yield Ask(transaction_call(self._look(())), self._answer_seconds(seconds_left))
             self._check_own(seen)

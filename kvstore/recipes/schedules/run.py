@@ -77,7 +77,7 @@ class Run(Held[Face]):
             return
         self.why_ended = f"ended at its limit of {self._limit.seconds:g} s"
         client_log().error("event=run_too_long job=%r due=%s", self.name, self.due.isoformat())
-        self._held._lose(self.key, self.why_ended)  # first, because the cluster may be out of reach
+        self._held._tenure.lose(self.why_ended)  # first, because the cluster may be out of reach
         now_ms = self._entry.started_ms + self._duration_ms()
         with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
             yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
@@ -163,7 +163,7 @@ class Run(Held[Face]):
             yield from self._record_if_ended()
 
     def _check_entry(self, *, is_async: bool) -> None:
-        """Raises NotHeld if the run is over, because its lock would try to claim it again."""
+        """Raises NotHeld if the run is over."""
         self._check_block(is_async=is_async)
         if not self.remaining():
             raise NotHeld(self.key)
@@ -210,13 +210,13 @@ def claim(
         seen.path + STATE,
         partial(_Claim, seen, state, entry),
         kind="claim",
-        is_handed_on=True,
+        reentrant=False,
         ttl_seconds=ttl_seconds,
         wait_seconds=float("inf"),
         on_lost=None,
     )
     try:
-        yield Do(held.acquire)
+        held = yield Do(held.acquire)
     except (HeldByAnother, NotHeld):
         return None
     return Run(client, seen.path, held, max_seconds)
@@ -224,6 +224,8 @@ def claim(
 
 class _Claim(Place):
     """The key of a run. Nobody queues for it."""
+
+    is_in_line = False
 
     def __init__(
         self,

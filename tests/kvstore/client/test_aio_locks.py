@@ -98,6 +98,12 @@ def test_tasks_that_share_a_lock_exclude_each_other(cluster: FakeCluster) -> Non
     play(cluster, scenario)
 
 
+async def is_granted(client: AsyncClient) -> None:
+    """Its key may be in the queue before the client has heard of its lease."""
+    while client._keeper().unsettled:
+        await asyncio.sleep(0.002)
+
+
 async def comes_to(client: AsyncClient, count: int) -> None:
     """So many are in the queue."""
     while len(await queued(client)) != count:
@@ -120,7 +126,8 @@ def test_a_lock_from_with_to_its_end(cluster: FakeCluster) -> None:
         await second.release()
         with pytest.raises(NotHeld):
             await second.release()
-        await second.acquire()
+        with pytest.deprecated_call():
+            await second.acquire()
         with pytest.raises(RuntimeError, match="held already"):
             await second.acquire()
         await second.release()
@@ -138,6 +145,7 @@ def test_who_is_cancelled_while_it_waits_leaves_nothing(cluster: FakeCluster) ->
         async with client.lock("/lock") as lock:
             waiting = asyncio.ensure_future(other.lock("/lock").acquire())
             await comes_to(client, 2)
+            await is_granted(other)
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
@@ -145,7 +153,10 @@ def test_who_is_cancelled_while_it_waits_leaves_nothing(cluster: FakeCluster) ->
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.05), other.lock("/lock"):
                     pass
-            assert await queued(client) == [lock.key] and len((await client.leases()).ids) == 1
+            await other.put("/later", "than a grant that is still on its way")
+            while len((await client.leases()).ids) != 1:
+                await asyncio.sleep(0.002)
+            assert await queued(client) == [lock.key]
 
     play(cluster, scenario)
 
@@ -160,7 +171,7 @@ def test_who_is_cancelled_while_its_lease_is_granted_leaves_none(cluster: FakeCl
         attempt.cancel()
         with pytest.raises(asyncio.CancelledError):
             await attempt
-        while len(cluster.nodes["n1"].writes()) < granted + 2:  # the grant, and what takes it back
+        while len(cluster.nodes["n1"].writes()) < granted + 4:  # grant and claim, and what takes them back
             await asyncio.sleep(0.002)
         assert (await client.leases()).ids == []
 
@@ -172,6 +183,7 @@ def test_who_waits_leaves_its_place_when_its_client_is_closed(cluster: FakeClust
         async with client.lock("/lock") as lock:
             waiting = asyncio.ensure_future(other.lock("/lock", ttl_seconds=600).acquire())
             await comes_to(client, 2)
+            await is_granted(other)
             await other.close()
             assert await queued(client) == [lock.key] and len((await client.leases()).ids) == 1
             with pytest.raises((errors.ClientClosed, NotHeld)):
@@ -228,6 +240,8 @@ def test_a_holder_hears_of_a_loss_though_all_tasks_were_cancelled(cluster: FakeC
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         with pytest.raises(NotHeld):
             async with client.lock("/lock", ttl_seconds=600) as lock:
+                while not isinstance(lock._tenure._guarding, asyncio.Task):
+                    await asyncio.sleep(0.002)
                 cancel_all_others()
                 await other.delete(lock.key)
                 await asyncio.sleep(WAIT_SECONDS)
@@ -277,7 +291,7 @@ def test_a_body_that_is_cancelled_from_outside_stays_cancelled_though_its_lock_i
             task = asyncio.ensure_future(hold())
             lock = await entered
             if is_lost:
-                lock._lose(lock.key, "lost")
+                lock._tenure.lose("lost")
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
@@ -418,7 +432,7 @@ def test_an_observer_goes_on_though_what_it_missed_is_compacted(cluster: FakeClu
 
 
 def test_a_lock_that_is_released_soon_watches_nothing(cluster: FakeCluster, monkeypatch) -> None:
-    monkeypatch.setattr("kvstore.client.locks.base.UNWATCHED_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr("kvstore.client.aio.locks.UNWATCHED_SECONDS", WAIT_SECONDS)
 
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         async with client.lock("/lock"):

@@ -46,6 +46,10 @@ def queued(client: Client, name: str = "/lock/") -> list[bytes]:
     return [item.key for item in client.prefix(name, sort_by="create").items]
 
 
+def guards() -> set[threading.Thread]:
+    return {thread for thread in threading.enumerate() if thread.name == "assent-client-lock"}
+
+
 def in_background(work: Callable[[], object]) -> threading.Thread:
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
@@ -131,19 +135,22 @@ def test_each_call_of_a_function_holds_the_lock(client: Client) -> None:
 def test_a_lock_that_was_lost_can_be_acquired_again(client: Client) -> None:
     """The end of a former holding does not end the next one, however late it is noticed."""
     lock = client.lock("/lock", ttl_seconds=60).acquire()
+    lock.release()
+    with pytest.deprecated_call(match="has ended is acquired again") as told:
+        lock.acquire()
+    assert told[0].filename == __file__
     lost = lock.lost
     for _ in range(5):
         client.delete(lock.key)
         assert lock.lost.wait(WAIT_SECONDS)
         lock.acquire()
         assert not lock.lost.is_set() and lost.is_set() and lock.remaining() > 0.0
-        former = lock.key
+        former = lock._tenure
         lock.release()
         lock.acquire()
-        lock._lose(former, "late")
-        assert lock.remaining() > 0.0
-    guards = [thread for thread in threading.enumerate() if thread.name == "assent-client-lock"]
-    wait_for(lambda: sum(guard.is_alive() for guard in guards) == 1)
+        former.lose("late")
+        assert lock.remaining() > 0.0 and not lock.lost.is_set()
+    wait_for(lambda: len(guards()) == 1)
     assert queued(client) == [lock.key] and not lock.lost.is_set()
     lock.release()
 
@@ -173,15 +180,18 @@ def test_threads_that_share_a_lock_exclude_each_other(client: Client) -> None:
         assert most == 1
         with lock:
             impatient = client.lock("/lock", wait_seconds=0.05)
-            impatient._turn.acquire()
+            impatient._holders.turn.acquire()
             with pytest.raises(HeldByAnother):
                 impatient.acquire()
 
 
-def test_a_block_takes_over_what_an_ended_thread_acquired(client: Client) -> None:
-    lock = client.lock("/lock")
-    in_background(lock.acquire).join(WAIT_SECONDS)
-    with lock:
+def test_only_its_hold_takes_over_what_an_ended_thread_acquired(client: Client) -> None:
+    lock = client.lock("/lock", wait_seconds=0)
+    with ThreadPoolExecutor(1) as pool:
+        held = pool.submit(lock.acquire).result()
+    with pytest.raises(HeldByAnother), lock:
+        pass
+    with held:
         assert queued(client) == [lock.key]
     assert queued(client) == []
 
@@ -200,6 +210,9 @@ def test_who_waited_in_vain_leaves_nothing_and_may_try_again(client: Client, oth
 INTERRUPTED = """
 import sys
 from kvstore.client import Client
+from kvstore.client.locks.queue import Place
+ahead = Place._who_is_ahead
+Place._who_is_ahead = lambda *given: print("waits", file=sys.stderr, flush=True) or ahead(*given)
 with Client(sys.argv[1]) as client, client.lock("/lock"):
     pass
 """
@@ -213,6 +226,7 @@ def test_who_is_interrupted_leaves_nothing(cluster: FakeCluster, client: Client)
         )
         try:
             wait_for(lambda: len(queued(client)) == 2)
+            assert b"waits\n" in waiting.stderr
             waiting.send_signal(signal.SIGINT)
             _, told = waiting.communicate(timeout=30.0)
         finally:
@@ -226,7 +240,7 @@ def test_who_waits_leaves_its_place_when_its_client_is_closed(cluster: FakeClust
     closing = Client(cluster.endpoints)
     with client.lock("/lock") as lock, ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(closing.lock("/lock", ttl_seconds=600).acquire)
-        wait_for(lambda: len(queued(client)) == 2)
+        wait_for(lambda: len(queued(client)) == 2 and not closing._keeper().unsettled)
         closing.close()
         assert queued(client) == [lock.key] and len(client.leases().ids) == 1
         assert isinstance(waiting.exception(WAIT_SECONDS), errors.ClientClosed | NotHeld)
@@ -245,12 +259,12 @@ def test_without_the_threads_that_watch_it_nothing_is_held(
     lock = client.lock("/lock")
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", start)
-        with pytest.raises(RuntimeError, match="can't start"):
-            lock.acquire()
-    assert queued(client) == []
+        with pytest.raises(NotHeld if name == "assent-client-lock" else RuntimeError), lock:
+            assert lock.lost.wait(WAIT_SECONDS)
+    wait_for(lambda: queued(client) == [])
     with lock:
         assert queued(client) == [lock.key]
-        assert name in [thread.name for thread in threading.enumerate()]
+        wait_for(lambda: name in [thread.name for thread in threading.enumerate()])
 
 
 def test_a_lock_whose_lease_is_lost_in_the_last_moment_is_not_held(
@@ -347,8 +361,7 @@ def test_g7_a_token_keeps_out_who_has_lost_the_lock_and_does_not_know(client: Cl
 @pytest.mark.parametrize("plan", [Plan.COMMIT_ONLY, Plan.DIE_AFTER])
 def test_a_put_whose_answer_is_lost_is_one_key(cluster: FakeCluster, client: Client, plan: Plan) -> None:
     client.put("/session", "is open")
-    # The first is the write that grants the lease.
-    cluster.do(lambda: cluster.nodes["n1"].plan.extend([Plan.GARBAGE, plan]))
+    cluster.do(lambda: cluster.nodes["n1"].plan.extend([plan]))
     lock = client.lock("/lock", ttl_seconds=60)
     thread = in_background(lock.acquire)
     wait_for(lambda: not cluster.nodes["n1"].plan)
@@ -393,8 +406,8 @@ def test_a_client_that_is_closed_holds_nothing(cluster: FakeCluster) -> None:
 def test_the_thread_of_a_lock_ends_with_it(client: Client) -> None:
     before = set(threading.enumerate())
     with client.lock("/lock"):
-        names = {thread: thread.name for thread in set(threading.enumerate()) - before}
-        [guard] = [thread for thread, name in names.items() if name == "assent-client-lock"]
+        wait_for(lambda: guards() - before)
+        [guard] = guards() - before
     guard.join(WAIT_SECONDS)
     assert not guard.is_alive()
 

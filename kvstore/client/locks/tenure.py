@@ -1,0 +1,209 @@
+"""One stay in a lock's queue: a lease and a key, from the claim until the release or the loss.
+
+May know: the queue, leases, and the steps that come one after the other; no event loop, and nothing of who
+shares a lock object. A method that has to wait is a generator. The client's threads and timers refer to a
+tenure, so it refers to none of the objects that the program has.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, ClassVar, Final, NamedTuple
+
+from kvstore.client.engine.keepalive import BaseLease, Flag, renew_if_late
+from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.locks.contenders import name_holder
+from kvstore.client.locks.queue import Place, PlaceMaker
+from kvstore.client.logger import client_log, log_loss
+from kvstore.client.ops import kv
+from kvstore.client.ops.leases import grant_call
+from kvstore.client.results import LeaseGranted
+from kvstore.client.steps import Finish, Send, Steps
+from kvstore.client_lease_clock import lease_now
+from kvstore.errors import AssentError, LeaseExists, LeaseNotFound, NotApplied
+
+# A lock that is released sooner needs no watch of its key. A later watch misses nothing: it reads the
+# history.
+UNWATCHED_SECONDS: Final = 0.02
+
+
+class Terms(NamedTuple):
+    """What all tenures of a lock have in common."""
+
+    client: Any  # blocking or asyncio, like the lock
+    name: bytes
+    value: bytes
+    make_place: PlaceMaker
+    ttl_seconds: float
+    wait_seconds: float
+    on_lost: Callable[[], object] | None
+    kind: str  # for the log
+
+
+class _Asked(NamedTuple):
+    """A lease whose grant is on its way."""
+
+    id: int
+
+    def remaining(self) -> float:
+        return 0.0
+
+
+def _random_id() -> int:
+    """Returns an id above those that the cluster chooses, which JavaScript still reads exactly."""
+    return 1 << 52 | int.from_bytes(os.urandom(7)) >> 4
+
+
+class Tenure(ABC):
+    event_type: ClassVar[type[Any]]
+    lease: BaseLease
+    place: Place
+
+    def __init__(self, terms: Terms, mutex: Any) -> None:
+        self.terms = terms
+        self.lost: Flag = self.event_type()
+        self.is_held = False
+        self.reference: object = None  # a weak one to the program's lock, which calls tell_dropped()
+        self._events = [self.lost]
+        self._mutex = mutex  # guards is_held: the lock is either released or lost, and once
+
+    @abstractmethod
+    def _keep(self, granted: LeaseGranted, asked_at: float) -> BaseLease:
+        """Returns the lease, which is renewed from now on, and calls _on_lease_lost()."""
+
+    @abstractmethod
+    def _abandon(self, grant: Any) -> None:
+        """Nobody waits for the answer to this grant any more."""
+
+    @abstractmethod
+    def start_guard(self) -> None:
+        """Carries out _guard() in the background, after UNWATCHED_SECONDS."""
+
+    @abstractmethod
+    def _tell_loss(self) -> None: ...
+
+    def remaining(self) -> float:
+        return self.lease.remaining() if self.is_held else 0.0
+
+    def acquire(self, seconds_left: Callable[[], float], lost: Flag) -> Steps[None]:
+        """Waits for the lock. `lost` is the lock object's event. A failure leaves no key behind."""
+        yield from self._grant()
+        try:
+            try:
+                yield from self.place.wait_for_turn(seconds_left)
+                self._begin(lost)
+            except GeneratorExit:
+                self.lease.release()
+                raise
+            except BaseException:
+                self.is_held = False
+                with suppress(AssentError):  # it ends by itself
+                    yield from self.lease._revoke()
+                raise
+        except HeldByAnother as error:
+            if type(error) is not HeldByAnother or not self.place.is_in_line:
+                raise
+            raise HeldByAnother(error.name, (yield from name_holder(error.name))) from None
+
+    def _grant(self) -> Steps[None]:
+        """The client chooses the lease's id, so that the claim can go in the same frame as the grant."""
+        terms, asked, asked_at = self.terms, _Asked(_random_id()), lease_now()
+        client = terms.client
+        place = self.place = terms.make_place(terms.name, terms.value, asked, client._timeout_seconds)
+        calls = [grant_call(terms.ttl_seconds, asked.id), *place.first_calls()]
+        leave = partial(kv.delete_call, place.key, b"", False)
+        unsettled, grant, claims = client._keeper().unsettled, None, []
+        unsettled[asked.id] = lambda: client.lowlevel.whole(leave())
+        try:
+            grant, *claims = yield Send(calls, None)
+            granted = yield Finish(grant)
+            self.lease = self._keep(granted, (yield from renew_if_late(granted, asked_at)))
+            assert self.lease._held is not None, "a lease was granted and is not held"
+            self.lease._held.is_for_waiting = self.lease._held.is_of_lock = True
+        except LeaseExists:  # it is another's, and so is the key unless this claim has put it
+            with suppress(AssentError):
+                if claims and (yield Finish(claims[0])).succeeded:
+                    yield leave()
+            raise
+        except (NotApplied, GeneratorExit):
+            raise
+        except BaseException:
+            if grant is not None:
+                self._abandon(grant)
+            with suppress(AssentError):  # nobody waits for this, because the cluster may be out of reach
+                yield Send([leave()] if place.is_in_line else [], terms.ttl_seconds)
+            raise
+        finally:
+            del unsettled[asked.id]
+        place.go_on(self.lease, claims)
+
+    def _begin(self, lost: Flag) -> None:
+        with self._mutex:
+            if self.lease.lost.is_set():
+                raise NotHeld(self.place.key)
+            self._events.append(lost)
+            self.is_held = True
+            self.start_guard()
+            assert self.lease._held is not None, "a lease was granted and is not held"
+            self.lease._held.is_for_waiting = False
+
+    def stop(self) -> bool:
+        """No loss is told from now on. Returns whether the lock was still held. Call it under the mutex."""
+        was_held, self.is_held = self.is_held, False
+        return was_held
+
+    def leave(self) -> Steps[bool]:
+        """Gives the lock to the next client, after stop(). Returns False if it was lost before."""
+        if self.lease.remaining() <= 0:
+            return False  # without asking the cluster, which may be out of reach
+        was_there = True
+        try:
+            was_there = (yield from self.lease._revoke()).deleted > 0
+            yield from self.place.leave()
+        except LeaseNotFound:
+            return False
+        except AssentError as error:
+            client_log().debug("event=release_failed key=%r error=%r", self.place.key, error)
+        return was_there
+
+    def _guard(self) -> Steps[None]:
+        """Watches the key of a held lock. The lock is lost when the key is gone, or when nobody can tell."""
+        try:
+            yield from self.place.keep()
+        except AssentError as error:
+            self.lose(f"its key cannot be watched: {error}")
+        else:
+            self.lose("its key was deleted or overwritten, or its lease has ended")
+
+    def _on_lease_lost(self) -> None:
+        """Before the lock is held, acquire() finds the loss by itself."""
+        if hasattr(self, "lease"):
+            self.lose(self.lease._why_lost)
+
+    def lose(self, reason: str) -> None:
+        """Marks the lock as lost, because its key is or may be gone."""
+        with self._mutex:
+            if not self.is_held:
+                return
+            self.is_held = False
+            for event in reversed(self._events):
+                event.set()
+        self.lease.release()
+        if reason and not self.terms.client.lowlevel.is_closed:  # a close is the program's own doing
+            self._log("lost", reason)
+        self._tell_loss()
+
+    def tell_dropped(self, _: object) -> None:
+        """The lock stays held, because a program may mean to keep it for as long as it runs."""
+        if not sys.is_finalizing() and self.remaining():
+            why = "the program cannot release it any more, so it is held until the client is closed"
+            self._log("dropped", f"{why}. Use a `with` block, or keep what acquire() returns")
+
+    def _log(self, what: str, reason: str) -> None:
+        terms = self.terms
+        log_loss("event=%s_%s name=%r key=%r reason=%r", terms.kind, what, terms.name, self.place.key, reason)
