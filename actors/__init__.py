@@ -14,8 +14,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from assentd.namesakes import give_way
-
 if TYPE_CHECKING:
     from actors.actor import Actor
     from actors.address import Address, address_of
@@ -83,4 +81,9 @@ def __getattr__(name: str) -> object:
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-give_way(__name__)  # to a project's own `actors`
+try:
+    from assentd.namesakes import give_way
+except ModuleNotFoundError:
+    pass  # this package also works without the rest of Assent
+else:
+    give_way(__name__)  # to a project's own `actors`

@@ -35,7 +35,9 @@ def give_way(name: str) -> None:
 
     Python prefers them to a folder without `__init__.py`, and to a project that is installed as editable.
     """
-    spec = _namesake(name) if name in _SHARED_NAMES else None
+    # A package that is frozen, zipped or copied into a project would take itself for a namesake.
+    is_installed = name in _SHARED_NAMES and _is_assents(sys.modules[name].__spec__)
+    spec = _namesake(name) if is_installed else None
     if spec is None:
         return
     from importlib.util import module_from_spec

@@ -7,7 +7,6 @@ may import `kvstore`.
 
 from __future__ import annotations
 
-from assentd.namesakes import give_way
 from raft.actor_messages import Reason
 from raft.core import Core
 from raft.core.entries import (
@@ -107,4 +106,9 @@ __all__ = [
     "WholeRestorer",
 ]
 
-give_way(__name__)  # to a project's own `raft`
+try:
+    from assentd.namesakes import give_way
+except ModuleNotFoundError:
+    pass  # this package also works without the rest of Assent
+else:
+    give_way(__name__)  # to a project's own `raft`

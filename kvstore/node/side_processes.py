@@ -25,6 +25,7 @@ from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.key_files import ClientKeys, ClusterKeys, client_keys_lines
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.settings import NodeSettings
+from kvstore.process.child_python import python_command, python_environment
 from kvstore.protocol.endpoints import parse_endpoint
 
 log = logging.getLogger("assent.processes")
@@ -71,7 +72,7 @@ class SideProcess:
         ]
         if settings.insecure or (command == "http" and settings.http_public):
             words.append("--insecure")
-        self._command = [sys.executable, "-m", "kvstore.cli", command, *words]
+        self._command = python_command("-m", "kvstore.cli", command, *words)
         if guard is not None:
             self._write_key(guard.keys)
             guard.followers.append(self._write_key)
@@ -113,6 +114,7 @@ class SideProcess:
             try:
                 self._process = subprocess.Popen(
                     self._command,
+                    env=python_environment(os.environ),
                     stdin=self._lifeline,
                     pass_fds=self._inherited,
                     process_group=0,

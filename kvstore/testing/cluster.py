@@ -10,7 +10,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -20,6 +19,7 @@ import psutil
 
 from kvstore.client import Client, NodeStatus
 from kvstore.errors import AssentError
+from kvstore.process.child_python import python_command, python_environment
 from kvstore.testing.node_control_commands import CUT, HEAL
 from kvstore.testing.ports import free_ports
 
@@ -49,9 +49,8 @@ class _Node:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         with its_end, log_file.open("ab") as log:
             self.process = subprocess.Popen(
-                # -P: no module of the program under test must hide one that the node needs.
-                [sys.executable, "-P", "-c", _NODE, *map("=".join, settings.items())],
-                env=environment,
+                python_command("-c", _NODE, *map("=".join, settings.items())),
+                env=python_environment(environment),
                 stdin=its_end.fileno(),
                 stdout=log,
                 stderr=log,
@@ -240,7 +239,7 @@ class ClusterForTests:
     def _start_anew(self) -> None:
         for name in self.names:
             self._start(name)
-        self._client = Client(self.endpoints)
+        self._client = Client(self.endpoints, keys="")
         self._wait("all nodes to count as voters", lambda: self._is_whole() and self._do_all_count())
 
     def _start(self, name: str) -> None:
@@ -274,7 +273,7 @@ class ClusterForTests:
         if self._client is not None and endpoints == self.endpoints:
             answers = self._client.status_all(timeout_seconds=_STATUS_SECONDS)
         else:
-            with Client(endpoints) as client:
+            with Client(endpoints, keys="") as client:
                 answers = client.status_all(timeout_seconds=_STATUS_SECONDS)
         return [status for status in answers.values() if status is not None]
 

@@ -330,12 +330,15 @@ TABLE = {
             "kvstore.errors",
             "kvstore.client",
             "kvstore.node",
+            "kvstore.process.child_python",
             "kvstore.testing",
         ),
         ANYTHING | {"psutil"},
     ),
     "kvstore/testing/plugin.py": Room(("assentd.pytest_plugin",)),
-    "assentd/pytest_plugin.py": Room(("assentd",), PURE | {"asyncio", "pytest"}),
+    "assentd/pytest_plugin.py": Room(
+        ("assentd",), PURE | {"asyncio", "os", "pathlib", "pytest", "sys", "tempfile", "warnings"}
+    ),
     "assentd/namesakes.py": Room((), PURE | {"builtins", "importlib", "os", "sys"}),
     "kvstore/__init__.py": Room(("assentd.namesakes",)),
     "assentd": Room(

@@ -6,11 +6,12 @@ import os
 import subprocess
 import sys
 import sysconfig
+import zipfile
 from pathlib import Path
 
 import pytest
 
-from tests.project.tree import PACKAGES, ROOT
+from tests.project.tree import PACKAGES, ROOT, python_files
 
 pytestmark = pytest.mark.full
 
@@ -113,3 +114,25 @@ def test_with_its_own_kvstore_pytest_runs_and_assent_says_what_is_in_the_way(tmp
     said = python(project, [site], "-m", "pytest", "--basetemp=temporary").stdout
     assert "1 passed, 1 error" in said
     assert f"from assentd: {project / file} hides Assent's package `kvstore`. Rename it" in said
+
+
+def test_a_zipapp_has_the_client_and_the_library_and_passes_itself_on_to_its_children(tmp_path):
+    child = """
+import os, subprocess, raft.replica
+from kvstore.process.child_python import python_command, python_environment
+command = python_command("-S", "-c", "import kvstore; print(kvstore.__file__)")
+subprocess.run(command, env=python_environment(os.environ))
+"""
+    with zipfile.ZipFile(tmp_path / "app.pyz", "w") as packed:
+        for file in python_files(*PACKAGES):
+            packed.write(ROOT / file, file)
+        packed.writestr("__main__.py", ASSENT + child)
+    ended = python(tmp_path, [], "app.pyz")
+    assert (ended.stderr, ended.stdout) == ("", f"{tmp_path}/app.pyz/kvstore/__init__.py\n")
+
+
+@pytest.mark.parametrize("is_installed", [False, True], ids=["alone", "beside Assent"])
+def test_a_copy_of_the_library_works(tmp_path, site, is_installed):
+    for package in ("actors", "raft"):
+        (tmp_path / package).symlink_to(ROOT / package)
+    assert python(tmp_path, [site] if is_installed else [], "-c", "import raft.replica").stderr == ""

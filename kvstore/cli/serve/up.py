@@ -7,7 +7,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -26,6 +25,7 @@ from kvstore.cli.serve.local_cluster import (
 )
 from kvstore.durable_files import make_durable_directory
 from kvstore.errors import AssentError
+from kvstore.process.child_python import python_command, python_environment
 
 if TYPE_CHECKING:
     from kvstore.client import Client
@@ -246,8 +246,8 @@ class _Nodes:
         environment = {key: value for key, value in os.environ.items() if key not in _NOT_FOR_THESE_NODES}
         with self._cluster.log_file(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [sys.executable, "-m", "kvstore.cli.serve.up_node", "node", *flags],
-                env=environment,
+                python_command("-m", "kvstore.cli.serve.up_node", "node", *flags),
+                env=python_environment(environment),
                 stdin=self._nodes_input,
                 stdout=log,
                 stderr=log,

@@ -41,7 +41,7 @@ class Terminal:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         process = subprocess.Popen(
-            [sys.executable, "-m", "kvstore.cli", *arguments],
+            [sys.executable, "-P", "-m", "kvstore.cli", *arguments],
             cwd=self.directory,
             env=environment | {"PYTHONPATH": str(ROOT)},
             stdout=subprocess.PIPE,
@@ -89,6 +89,8 @@ def page_at(url: str) -> bytes:
 @pytest.mark.full
 def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal) -> None:
     port = free_port_for(3)
+    for name in ("click", "secrets"):  # no node, proxy or web server may run these
+        (terminal.directory / f"{name}.py").write_text("raise SystemExit('a file of the project was run')")
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup does
     process = terminal.start("up", "--port", str(port))
     signal.signal(signal.SIGHUP, before)
@@ -293,3 +295,13 @@ def test_a_single_node_needs_no_name(terminal: Terminal, has_settings: bool) -> 
         client.put("/greeting", "hello")
     node.send_signal(signal.SIGTERM)
     assert node.wait(WAIT_SECONDS) == 0
+
+
+@pytest.mark.full
+def test_the_script_of_a_clone_runs_no_file_of_the_working_directory(tmp_path: Path) -> None:
+    (tmp_path / "click.py").write_text("raise SystemExit('a file of the project was run')")
+    variables = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    variables.pop("PYTHONPATH", None)
+    command = [ROOT / "bin" / "assent", "--version"]
+    ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, timeout=WAIT_SECONDS)
+    assert (ended.returncode, ended.stderr) == (0, b"")

@@ -1,0 +1,26 @@
+"""How Assent starts another Python: with the same Assent, and without the files of the working directory."""
+
+from __future__ import annotations
+
+import os
+import sys
+import sysconfig
+from collections.abc import Mapping
+from itertools import takewhile
+from pathlib import Path
+
+
+def python_command(*words: str) -> list[str]:
+    """Without -P, a `secrets.py` in the working directory would be run in the place of Python's own."""
+    return [sys.executable, "-P", *words]
+
+
+def python_environment(variables: Mapping[str, str]) -> dict[str, str]:
+    """Adds Assent's place to PYTHONPATH if that is no installation, but a clone or a zip file.
+
+    An installation lies behind the standard library on the path, and must stay there.
+    """
+    home, library = os.path.abspath(Path(__file__).parents[2]), sysconfig.get_path("stdlib")
+    if home not in map(os.path.abspath, takewhile(lambda folder: folder != library, sys.path)):
+        return dict(variables)
+    return {**variables, "PYTHONPATH": os.pathsep.join(filter(None, [home, variables.get("PYTHONPATH")]))}
