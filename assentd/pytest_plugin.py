@@ -1,12 +1,18 @@
 """The pytest plugin: the fixtures `assent_cluster`, `assent_client` and `assent_async_client`.
 
 pytest loads this module in every run where Assent is installed. So the rest of Assent is imported only when a
-test asks for a fixture, and a project's own `kvstore` cannot keep pytest from starting.
+project asks for a cluster, and a project's own `kvstore` cannot keep pytest from starting.
 """
 
 from __future__ import annotations
 
+import os
+import sys
+import warnings
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,18 +22,94 @@ if TYPE_CHECKING:
 
 _SIZES = tuple("123456789")
 _RUNNING = pytest.StashKey["ClusterForTests"]()
+_USUAL = pytest.StashKey[str]()  # ASSENT_ENDPOINTS before any fixture has set it
+_UNDIRECTED = pytest.StashKey[set[tuple[str, ...]]]()  # the endpoints of clients that no test has chosen
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("assent_nodes", "How many nodes assent_cluster has: 1 to 9.", default="3")
+    parser.addini(
+        "assent_set_endpoints",
+        "Start assent_cluster before the program is imported, and name it in ASSENT_ENDPOINTS.",
+        type="bool",
+        default=False,
+    )
+
+
+@pytest.hookimpl(tryfirst=True)  # pytest-django imports the program in this hook
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    if not early_config.getini("assent_set_endpoints") or _RUNNING in early_config.stash:
+        return
+    stack = ExitStack()
+    early_config.add_cleanup(stack.close)
+    directory = Path(stack.enter_context(TemporaryDirectory(prefix="assent-")))
+    try:
+        cluster = stack.enter_context(_running(early_config, directory))
+    except pytest.fail.Exception as error:
+        raise pytest.UsageError(str(error)) from None
+    variables = stack.enter_context(pytest.MonkeyPatch.context())
+    variables.setenv("ASSENT_ENDPOINTS", ",".join(cluster.endpoints))
+    variables.setenv("ASSENT_KEYS", "")
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Notes the clients that were made at import, where no fixture can reach them."""
+    session.config.stash[_USUAL] = os.environ.get("ASSENT_ENDPOINTS", "")
+    session.config.stash[_UNDIRECTED] = {endpoints for endpoints, _ in _new_clients()}
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Makes the cluster healthy and empty, before any fixture of the test stores something in it."""
-    cluster = item.config.stash.get(_RUNNING, None)
-    if cluster is not None and "assent_cluster" in getattr(item, "fixturenames", ()):
-        cluster.renew()
+    if "assent_cluster" in getattr(item, "fixturenames", ()):
+        _warn_of_other_clusters(item.config)  # as an error, this keeps the test from writing there
+        if _RUNNING in item.config.stash:
+            item.config.stash[_RUNNING].renew()
+
+
+@pytest.hookimpl(trylast=True)  # after the test, which may have made clients
+def pytest_runtest_call(item: pytest.Item) -> None:
+    if "assent_cluster" in getattr(item, "fixturenames", ()):
+        _warn_of_other_clusters(item.config)
+
+
+def _new_clients() -> list[tuple[tuple[str, ...], str | None]]:
+    return list(getattr(sys.modules.get("kvstore.default_endpoints"), "of_new_clients", ()))
+
+
+def _warn_of_other_clusters(config: pytest.Config) -> None:
+    undirected, usual = config.stash.setdefault(_UNDIRECTED, set()), config.stash.get(_USUAL, "")
+    undirected.update(endpoints for endpoints, variable in _new_clients() if variable == usual)
+    own = config.stash[_RUNNING].endpoints if _RUNNING in config.stash else ()
+    for endpoints in sorted(undirected):
+        if set(endpoints).isdisjoint(own):
+            warnings.warn(
+                f"A client of Assent uses {','.join(endpoints)} and not assent_cluster, so tests may change "
+                "that cluster. Put `assent_set_endpoints = true` into pytest's settings, and let the client "
+                "take its endpoints from ASSENT_ENDPOINTS.",
+                pytest.PytestWarning,
+                stacklevel=1,
+            )
+
+
+@contextmanager
+def _running(config: pytest.Config, directory: Path) -> Iterator[ClusterForTests]:
+    from assentd import ClusterFailed, ClusterForTests
+
+    size = str(config.getini("assent_nodes"))
+    if size not in _SIZES:
+        pytest.fail(f"the setting assent_nodes is {size!r}; expected a number from 1 to 9", pytrace=False)
+    cluster = ClusterForTests(directory, int(size))
+    try:
+        cluster.begin()
+    except ClusterFailed as error:
+        pytest.fail(f"assent_cluster did not start: {error}", pytrace=False)
+    config.stash[_RUNNING] = cluster
+    try:
+        yield cluster
+    finally:
+        del config.stash[_RUNNING]
+        cluster.end()
 
 
 @pytest.fixture(scope="session")
@@ -35,22 +117,11 @@ def assent_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[ClusterForTests]:
     """A real cluster of Assent, healthy and empty for each test, which may kill, pause and cut its nodes."""
-    from assentd import ClusterFailed, ClusterForTests
-
-    size = str(pytestconfig.getini("assent_nodes"))
-    if size not in _SIZES:
-        pytest.fail(f"the setting assent_nodes is {size!r}; expected a number from 1 to 9", pytrace=False)
-    cluster = ClusterForTests(tmp_path_factory.mktemp("assent"), int(size))
-    try:
-        cluster.begin()
-    except ClusterFailed as error:
-        pytest.fail(f"assent_cluster did not start: {error}", pytrace=False)
-    pytestconfig.stash[_RUNNING] = cluster
-    try:
-        yield cluster
-    finally:
-        del pytestconfig.stash[_RUNNING]
-        cluster.end()
+    if _RUNNING in pytestconfig.stash:  # by assent_set_endpoints
+        yield pytestconfig.stash[_RUNNING]
+    else:
+        with _running(pytestconfig, tmp_path_factory.mktemp("assent")) as cluster:
+            yield cluster
 
 
 def _renew_if_unforeseen(request: pytest.FixtureRequest, cluster: ClusterForTests) -> None:
@@ -65,7 +136,7 @@ def assent_client(request: pytest.FixtureRequest, assent_cluster: ClusterForTest
     from assentd import Client
 
     _renew_if_unforeseen(request, assent_cluster)
-    with Client(assent_cluster.endpoints) as client:
+    with Client(assent_cluster.endpoints, keys="") as client:
         yield client
 
 
@@ -79,7 +150,7 @@ def assent_async_client(
     from assentd import AsyncClient
 
     _renew_if_unforeseen(request, assent_cluster)
-    client = AsyncClient(assent_cluster.endpoints)
+    client = AsyncClient(assent_cluster.endpoints, keys="")
     yield client
     loop = asyncio.new_event_loop()  # the test's own loop may have ended
     try:

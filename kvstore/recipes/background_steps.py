@@ -63,6 +63,11 @@ class Background:
         finally:
             self._thread = None
 
+    def has_lost_its_loop(self) -> bool:
+        """True if the steps were a task, which has ended or whose event loop stands still."""
+        task = self._task
+        return task is not None and (task.done() or not task.get_loop().is_running())
+
     def is_caller(self) -> bool:
         """True if the call comes from the background steps themselves, through a callback of the program."""
         notice_fork()

@@ -40,6 +40,7 @@ from kvstore.recipes.recipe_base import Do, Recipe, is_awaited
 from kvstore.recipes.uwsgi_master import is_uwsgi_master
 
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
+STALE_SECONDS: Final = 2 * CHECK_SECONDS  # a copy that is followed is younger
 ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an error
 _VOIDING: Final = ClusterMismatch, RevisionWentBack, AmbiguousPath  # the copy is of the wrong keys
@@ -105,6 +106,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._filed: State | None = None  # what the file had at the start, until the cluster has answered
         self._is_outdated = False  # changes are missing, so everything has to be read again
         self._fresh_at = float("-inf")  # at this time, the copy had all changes
+        self._warned_of: float | None = None  # the last `_fresh_at` that the log has called stale
         self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
         self._watch: Any = None
         self._end: AssentError | None = None  # why the cache no longer follows changes
@@ -125,12 +127,26 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         if self._copy is None:
             raise RuntimeError("this cache is empty until start() has read the keys")
         if self._end is None and not (self._is_for_workers and is_uwsgi_master()):
+            if self._following.has_lost_its_loop():
+                self._warn_if_stale()
             self._following.ensure()  # restarts in a forked child, and in another event loop
             if self._awaited_by != os.getpid():
                 self._await_own_read()
         if self._void is not None:
             raise self._void.with_traceback(None)
         return self._copy
+
+    def _warn_if_stale(self) -> None:
+        """A loop for each request, as WSGI gives to an async view, ends before any change can arrive."""
+        if self.age_seconds() > STALE_SECONDS and self._warned_of != self._fresh_at:
+            self._warned_of = self._fresh_at
+            client_log().warning(
+                "event=cache_stale prefix=%r age_seconds=%.0f reason=%r remedy=%r",
+                self._prefix,
+                self.age_seconds(),
+                "the event loop that followed the changes no longer runs",
+                "use a Client, which follows them in a thread",
+            )
 
     def _await_own_read(self) -> None:
         """A worker may get its first request hours after the fork, and its copy is as old as that."""
@@ -287,13 +303,18 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 if isinstance(kept, State) and self._fresh_at == float("-inf"):
                     client_log().warning("event=cache_from_file prefix=%r error=%r", self._prefix, error)
                     yield from self._replace(kept)
-                self._copy = self._copy or {}
+                if self._copy is None:
+                    yield from self._begin_empty(error)
         self._end = None
         if self._is_listened_to:
             resumers_of(self._client).add(self, self._resume)
         if not self._is_for_workers:
             self._following.ensure()
         return self
+
+    def _begin_empty(self, outage: AssentError) -> Steps[None]:
+        self._copy = {}
+        yield from ()  # a subclass has steps here
 
     def _resume(self) -> None:
         with suppress(RuntimeError):  # no thread starts while the program ends; a later read tries again

@@ -8,8 +8,8 @@ Each revision of the cache is validated as a whole, and only a valid one replace
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Never, TypeVar, overload
 
@@ -105,19 +105,39 @@ class Settings(Generic[Face, Model]):
         check_function("on_change", on_change, may_be_awaited=is_awaited(client))
         self._client: Any = client
         self._cache: _Validated[Face] = _Validated(client, path, model, on_change, file)
+        self._override: Model | None = None
 
     def __repr__(self) -> str:
         """It has no value, because any may be a secret."""
         cache, valid = self._cache, self._cache._valid
-        state = "not started" if valid is None else f"revision {valid.revision}"
+        without_keys = "not started" if cache._copy is None else "no keys yet"
+        state = without_keys if valid is None else f"revision {valid.revision}"
         state += ", newer keys are invalid" if valid and cache.error else ""
         return f"<Settings {cache._model.__name__} of {cache._prefix.decode(errors='replace')!r}, {state}>"
 
     @property
     def current(self) -> Model:
         """The newest valid model. It never blocks. Keep the object to read several fields of one revision."""
-        model: Model = self._cache.valid().model
+        model: Model = self._cache.valid().model if self._override is None else self._override
         return model
+
+    if not TYPE_CHECKING:
+        # pytest's monkeypatch undoes an assignment by another one, which would freeze the settings for good.
+        def _refuse_change(self, *_):
+            raise AttributeError("`current` follows the keys: in a test, use `with settings.override(model)`")
+
+        current = current.setter(_refuse_change).deleter(_refuse_change)
+
+    @contextmanager
+    def override(self, model: Model) -> Iterator[None]:
+        """For tests: inside this block, `current` is `model` in all threads. It needs no cluster."""
+        if not isinstance(model, self._cache._model):
+            raise TypeError(f"model: expected a {self._cache._model.__name__}, got a {type(model).__name__}")
+        former, self._override = self._override, model
+        try:
+            yield
+        finally:
+            self._override = former
 
     @property
     def revision(self) -> int:
@@ -149,21 +169,27 @@ class Settings(Generic[Face, Model]):
         return self._cache.catch_up(timeout_seconds=timeout_seconds)
 
     @overload
-    def start(self: Settings[Never, Model]) -> Any: ...
+    def start(self: Settings[Never, Model], *, may_be_empty: bool = False) -> Any: ...
 
     @overload
-    def start(self: Settings[Client, Model]) -> Settings[Client, Model]: ...
+    def start(self: Settings[Client, Model], *, may_be_empty: bool = False) -> Settings[Client, Model]: ...
 
     @overload
-    def start(self: Settings[AsyncClient, Model]) -> Entering[Settings[AsyncClient, Model]]: ...
+    def start(
+        self: Settings[AsyncClient, Model], *, may_be_empty: bool = False
+    ) -> Entering[Settings[AsyncClient, Model]]: ...
 
-    def start(self) -> Any:
-        """Reads the keys, and follows them until close(). Returns this object. Raises InvalidSettings."""
-        started = self._client.lowlevel.run(self._start())
+    def start(self, *, may_be_empty: bool = False) -> Any:
+        """Reads the keys, and follows them until close(). Returns this object. Raises InvalidSettings.
+
+        With `may_be_empty`, an outage of the cluster is no error. Until the keys are read, `current` has the
+        state of the `file`, or else the model's defaults. If a field has none, it raises InvalidSettings.
+        """
+        started = self._client.lowlevel.run(self._start(may_be_empty))
         return Entering(started) if is_awaited(self._client) else started
 
-    def _start(self) -> Steps[Any]:
-        yield from self._cache._start(may_be_empty=False)
+    def _start(self, may_be_empty: bool) -> Steps[Any]:
+        yield from self._cache._start(may_be_empty)
         return self
 
     def close(self) -> None:
@@ -230,13 +256,29 @@ class _Validated(Cache[Face]):
         self._is_listened_to = on_model is not None
         self._ignored: dict[str, str] = {}  # the keys without a field that the log has been told of
         self._valid: _Valid | None = None
+        self._defaults: _Valid | None = None  # stands in for `_valid` after an empty start; never filed
         self._told: Any = None  # the model that `on_model` has got last
         self.error: str | None = None
 
     def valid(self) -> _Valid:
-        if self._valid is None or self._items is None:  # that property notices a fork and a restore
+        if self._copy is None or self._items is None:  # that property notices a fork and a restore
             raise RuntimeError("these settings have no model until start() has read the keys")
-        return self._valid
+        if (valid := self._valid or self._defaults) is None:
+            raise InvalidSettings(f"these settings have no model yet: {self.error}")
+        return valid
+
+    def _begin_empty(self, outage: AssentError) -> Steps[None]:
+        lack = self._try({}, 0)
+        self._defaults, self._valid, self._copy = self._valid, None, {}
+        self.error = "the cluster has not answered" + (f", and the defaults fail: {lack}" if lack else "")
+        client_log().warning(
+            "event=settings_empty prefix=%r error=%r effect=%r",
+            self._prefix,
+            outage,
+            ("`current` raises" if lack else "the defaults hold") + " until the cluster answers",
+        )
+        if self._defaults is not None:
+            yield from self._tell(self._defaults.model)
 
     def _accept(self, items: Items, revision: int) -> None:
         keys = self._keys(items)
@@ -272,6 +314,7 @@ class _Validated(Cache[Face]):
             with suppress(AssentError):
                 yield from self._search_history(read)
             if self._valid is None and (filed is None or self._try(filed.items, filed.revision)):
+                self.error = error
                 raise InvalidSettings(
                     f"the keys below {self._prefix.decode(errors='replace')} are invalid: {error}"
                 )
@@ -304,7 +347,9 @@ class _Validated(Cache[Face]):
             yield from self._complain(
                 [(key, item.mod_revision if item else self._revision) for key, item in changed]
             )
-        model = self._valid.model
+        yield from self._tell(self._valid.model)
+
+    def _tell(self, model: Any) -> Steps[None]:
         if self._on_model is not None and model != self._told:
             self._told = model
             yield CallBack("on_change", self._on_model, model)

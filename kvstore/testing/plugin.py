@@ -5,6 +5,9 @@ from assentd.pytest_plugin import (
     assent_client,
     assent_cluster,
     pytest_addoption,
+    pytest_collection_finish,
+    pytest_load_initial_conftests,
+    pytest_runtest_call,
     pytest_runtest_setup,
 )
 
@@ -13,5 +16,8 @@ __all__ = [
     "assent_client",
     "assent_cluster",
     "pytest_addoption",
+    "pytest_collection_finish",
+    "pytest_load_initial_conftests",
+    "pytest_runtest_call",
     "pytest_runtest_setup",
 ]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager
 from functools import partial
+from time import monotonic
+from unittest import mock
 
 import pytest
 from pydantic import BaseModel, model_validator
@@ -12,7 +14,7 @@ from pydantic_settings import BaseSettings
 
 from kvstore.client import AsyncClient, Client, Operation
 from kvstore.errors import ClientClosed
-from kvstore.recipes import Cache
+from kvstore.recipes import Cache, cache
 from kvstore.recipes.settings import InvalidSettings, Settings
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.forked_child import told_by_child
@@ -211,3 +213,71 @@ def test_start_has_a_block_with_an_async_client(cluster, writer, follower):
                 await following.catch_up()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_loop", [True, False], ids=["in a new loop", "outside of loops"])
+def test_an_old_copy_whose_loop_has_ended_is_logged_once(cluster, writer, caplog, monkeypatch, has_loop):
+    client = AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS)
+    settings, now = Settings(client, "/shop", Shop), monotonic()
+    monkeypatch.setattr(cache, "monotonic", lambda: now)
+
+    async def view():
+        return settings.current
+
+    asyncio.run(settings.start())
+    try:
+        for lines in (0, 1, 1):
+            assert (asyncio.run(view()) if has_loop else settings.current).host == "db1"
+            assert caplog.text.count("event=cache_stale prefix=b'/shop/'") == lines
+            cluster.lead(None)  # so that no quick answer makes the copy fresh
+            now += cache.STALE_SECONDS + 1
+    finally:
+        settings.close()
+        asyncio.run(client.close())
+
+
+@contextmanager
+def started_in_an_outage(face, cluster, path, model, **options):
+    cluster.lead(None)
+    settings = Settings(face.client(timeout_seconds=0.2), path, model, **options)
+    try:
+        yield face.do(settings.start, may_be_empty=True)
+    finally:
+        face.do(settings.close)
+
+
+def test_an_empty_start_has_the_defaults_until_the_last_valid_keys_come(
+    face, cluster, writer, caplog, tmp_path
+):
+    seen, file = [], tmp_path / "file"
+    writer.put("/pool/most", "7")
+    writer.put("/pool/most", "many")
+    with started_in_an_outage(face, cluster, "/pool", Pool, on_change=seen.append, file=file) as settings:
+        assert (settings.current, settings.error) == (Pool(), "the cluster has not answered")
+        assert "event=settings_empty" in caplog.text and not file.exists()
+        cluster.lead("n1")
+        wait_for(lambda: seen == [Pool(), Pool(most=7)])
+        assert settings.current == Pool(most=7)
+
+
+def test_after_an_empty_start_a_model_without_defaults_raises_until_the_keys_come(face, cluster, writer):
+    with started_in_an_outage(face, cluster, "/shop", Shop) as settings:
+        with pytest.raises(InvalidSettings, match=r"has not answered.*host: Field required"):
+            _ = settings.current
+        cluster.lead("n1")
+        wait_for(lambda: settings.error is None)
+        assert settings.current.host == "db1"
+
+
+def test_a_test_overrides_the_model_and_a_patch_is_told_so(writer):
+    settings = Settings(writer, "/shop", Shop)
+    with settings.override(Shop(host="outer")):
+        with settings.override(Shop(host="inner")):
+            assert settings.current.host == "inner"
+        assert settings.current.host == "outer"
+    with settings:
+        assert settings.current.host == "db1"
+        with pytest.raises(AttributeError, match="override"), mock.patch.object(settings, "current"):
+            pass
+        with pytest.raises(TypeError, match="expected a Shop"), settings.override(Pool()):
+            pass

@@ -10,6 +10,7 @@ from pathlib import Path
 import psutil
 
 from tests.docs.markdown import ROOT, blocks
+from tests.nobody import nobody
 
 RUN_SECONDS = 100.0
 END_SECONDS = 30.0
@@ -147,3 +148,48 @@ def test_the_plugin_loads_nothing_of_assent_before_a_test_asks() -> None:
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=RUN_SECONDS
     )
     assert done.stdout == "['assentd', 'assentd.pytest_plugin']\n", done.stderr
+
+
+AT_IMPORT = """
+import assentd
+client = assentd.Client(timeout_seconds=60)
+
+def test_without_the_cluster(): pass
+
+def test_it(assent_client):
+    with client:
+        client.put("/a", "1")
+    assert assent_client.get("/a").value == b"1"
+"""
+IN_A_TEST = """
+import assentd, os
+
+def test_chosen_endpoints(assent_cluster, monkeypatch):
+    assentd.Client(os.environ["ASSENT_ENDPOINTS"]).close()
+    monkeypatch.setenv("ASSENT_ENDPOINTS", ",".join(assent_cluster.endpoints))
+    assentd.Client().close()
+
+def test_usual_endpoints(assent_cluster):
+    assentd.Client().close()
+"""
+
+
+def beside_a_usual_cluster(directory: Path, code: str, *options: str) -> str:
+    with nobody() as usual:
+        (directory / "usual.py").write_text(f"import os; os.environ['ASSENT_ENDPOINTS'] = {usual!r}")
+        run = start_pytest(directory, code, "-p", "usual", "-o", "assent_nodes=1", *options)
+        return run.communicate(timeout=RUN_SECONDS)[0].replace(usual, "usual")
+
+
+def test_a_client_that_was_made_at_import_is_named_before_a_test_uses_it(tmp_path: Path) -> None:
+    output = beside_a_usual_cluster(tmp_path, AT_IMPORT)
+    assert "1 passed, 1 error" in output and "uses tcp://usual and not assent_cluster" in output
+
+
+def test_a_client_that_a_test_makes_is_named_unless_the_test_chose_its_endpoints(tmp_path: Path) -> None:
+    output = beside_a_usual_cluster(tmp_path, IN_A_TEST)
+    assert "1 failed, 1 passed" in output and "uses tcp://usual and not assent_cluster" in output
+
+
+def test_a_setting_leads_a_client_that_is_made_at_import_to_the_cluster_of_the_tests(tmp_path: Path) -> None:
+    assert "2 passed" in beside_a_usual_cluster(tmp_path, AT_IMPORT, "-o", "assent_set_endpoints=true")

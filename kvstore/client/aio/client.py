@@ -155,7 +155,7 @@ class AsyncClient(AsyncRequester):
         """
         seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
         attempts = Attempts(function, seconds)
-        written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        written: asyncio.Future[None] = self._running_loop().create_future()
         written.set_result(None)
         while True:
             attempt: AsyncAttempt = Attempt(self.lowlevel.run, timeout_seconds, written)

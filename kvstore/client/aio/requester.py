@@ -97,7 +97,10 @@ class AsyncRequester:
         notice_fork()
         loop = _get_running_loop()
         if loop is None:
-            raise RuntimeError("an AsyncClient works in coroutines only: elsewhere, use Client")
+            raise RuntimeError(
+                "an AsyncClient works in coroutines only, and only with asyncio: elsewhere, as under trio, "
+                "use Client"
+            )
         if loop is not self._loop:
             self._move_to(loop)
         return loop

@@ -19,7 +19,7 @@ from kvstore.client.ops.call import (
     read_call,
     write_call,
 )
-from kvstore.default_endpoints import VARIABLE, default_endpoints
+from kvstore.default_endpoints import VARIABLE, default_endpoints, note_client
 from kvstore.errors import AssentError, EmptyKey, TooLarge
 from kvstore.protocol.endpoints import EXPECTED, parse_endpoint, with_scheme
 from kvstore.protocol_codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
@@ -332,6 +332,7 @@ def endpoint_list(endpoints: str | Sequence[str] | None, keys: ClientKeys | None
                 parse_endpoint(endpoint)
             except ValueError as error:
                 raise ValueError(f"{VARIABLE}: {endpoint!r} {error}; expected {EXPECTED}") from None
+    note_client(found, are_default=endpoints is None)
     return found
 
 

@@ -1,0 +1,28 @@
+"""An AsyncClient that is mocked, or awaited by something else than asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from kvstore.client import AsyncClient, Client
+from tests.nobody import nobody
+
+
+@pytest.mark.parametrize("method", ["get", "delete_tree"])
+@pytest.mark.parametrize("make", [mock.create_autospec, mock.MagicMock])
+def test_a_mock_is_awaited_where_the_client_is(make, method):
+    awaited, blocking = (getattr(make(kind), method) for kind in (AsyncClient, Client))
+    awaited.return_value = blocking.return_value = "result"
+    assert asyncio.run(awaited("/a")) == blocking("/a") == "result"
+
+
+def test_a_coroutine_of_another_library_is_told_of_asyncio():
+    with nobody() as address:
+        client = AsyncClient(address)
+        for coroutine in client.delete_tree("/a"), client.atomically(mock.AsyncMock()):
+            with pytest.raises(RuntimeError, match="only with asyncio"):
+                coroutine.send(None)  # as trio does
+        asyncio.run(client.close())
