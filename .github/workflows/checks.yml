@@ -15,6 +15,23 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  test:
+    name: make test on Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          python: ${{ matrix.python }}
+      - run: make test
+
   check:
     name: ${{ matrix.command }}
     runs-on: ubuntu-24.04
@@ -23,7 +40,6 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - make test # .ci/run has it, too, but this one answers sooner
           - make workflows
           - .ci/run
     steps:

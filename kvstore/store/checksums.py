@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from operator import add, mul
+from itertools import repeat
+from operator import add, and_, mul
 from typing import Final
 
 import msgpack
@@ -20,6 +21,8 @@ from raft.core.crc import crc32
 # The sum of a larger value is kept, in about 100 bytes. So a command that deletes thousands of values of a
 # megabyte reads none of them.
 LARGE_VALUE_BYTES: Final = 2048
+# A CRC uses only these bits of its start value, and Python 3.15 warns of any others.
+SEED_MASK: Final = 0xFFFFFFFF
 
 
 def record_sum(record: KeyValue) -> int:
@@ -33,12 +36,12 @@ def record_sum(record: KeyValue) -> int:
 
 def name_sum(record: KeyValue) -> int:
     key, _, create_revision, _, _, _ = record
-    return crc32(key, create_revision) * create_revision
+    return crc32(key, create_revision & SEED_MASK) * create_revision
 
 
 def content_sum(record: KeyValue) -> int:
     _, value, _, revision, version, lease = record
-    return crc32(value, revision + version + lease) * revision
+    return crc32(value, (revision + version + lease) & SEED_MASK) * revision
 
 
 def records_sum(records: Sequence[KeyValue]) -> int:
@@ -46,8 +49,9 @@ def records_sum(records: Sequence[KeyValue]) -> int:
     if not records:
         return 0
     keys, values, create_revisions, revisions, versions, leases = zip(*records)
-    seeds = map(add, map(add, revisions, versions), leases)
-    names: int = sum(map(mul, map(crc32, keys, create_revisions), create_revisions))
+    name_seeds = map(and_, create_revisions, repeat(SEED_MASK))
+    seeds = map(and_, map(add, map(add, revisions, versions), leases), repeat(SEED_MASK))
+    names: int = sum(map(mul, map(crc32, keys, name_seeds), create_revisions))
     contents: int = sum(map(mul, map(crc32, values, seeds), revisions))
     return names + contents
 
@@ -87,9 +91,9 @@ class LargeSums:
         total = 0
         for record in records:
             key, value, create_revision, revision, version, lease = record
-            total += crc32(key, create_revision) * create_revision
+            total += crc32(key, create_revision & SEED_MASK) * create_revision
             if len(value) <= LARGE_VALUE_BYTES:
-                total += crc32(value, revision + version + lease) * revision
+                total += crc32(value, (revision + version + lease) & SEED_MASK) * revision
             else:
                 total += self.remove(record)
         return total

@@ -20,7 +20,7 @@ from sortedcontainers import SortedList
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, MOD_REVISION, VALUE
 from kvstore.store.change_history import History, range_filter
-from kvstore.store.checksums import LARGE_VALUE_BYTES, LargeSums, store_fingerprint
+from kvstore.store.checksums import LARGE_VALUE_BYTES, SEED_MASK, LargeSums, store_fingerprint
 from kvstore.store.compaction import Compaction
 from kvstore.store.fast_sorted_inserts import add_key, add_keys, keys_between, remove_keys
 from kvstore.store.frozen_view import FrozenView
@@ -99,7 +99,7 @@ class Store:
                 add_key(self._keys, key)
                 version, old_lease, old_bytes = 1, 0, -len(key)
                 record = (key, value, revision, revision, 1, lease)
-                checksum += crc32(key, revision) * revision
+                checksum += crc32(key, revision & SEED_MASK) * revision
             else:
                 # The key object of the first put stays: index, table and history share it.
                 key, old_value, create_revision, old_revision, old_version, old_lease = previous
@@ -110,7 +110,9 @@ class Store:
                 else:
                     older[key] = [previous]
                 if old_bytes <= LARGE_VALUE_BYTES:
-                    checksum -= crc32(old_value, old_revision + old_version + old_lease) * old_revision
+                    checksum -= (
+                        crc32(old_value, (old_revision + old_version + old_lease) & SEED_MASK) * old_revision
+                    )
                 else:
                     checksum -= self._large_sums.remove(previous)
                 older_bytes += len(key) + old_bytes + VERSION_OVERHEAD_BYTES
@@ -118,7 +120,7 @@ class Store:
             if has_quotas:
                 self.quotas.count(key, size_bytes - old_bytes, previous is None)
             if size_bytes <= LARGE_VALUE_BYTES:
-                checksum += crc32(value, revision + version + lease) * revision
+                checksum += crc32(value, (revision + version + lease) & SEED_MASK) * revision
             else:
                 checksum += self._large_sums.add(record)
             if lease != old_lease:

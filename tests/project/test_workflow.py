@@ -83,3 +83,8 @@ def test_only_jobs_that_publish_may_write_and_they_run_no_code_of_the_repository
     for job in writers:
         assert job["environment"] == "release"
         assert not any("checkout" in step.get("uses", "") for step in job["steps"])
+
+
+def test_the_quick_tests_run_on_each_python_that_the_package_names() -> None:
+    job = yaml.safe_load(source(Path(".github/workflows/checks.yml")))["jobs"]["test"]
+    assert job["strategy"]["matrix"]["python"] == re.findall(r"Python :: (3\.\d+)", source(Path("setup.cfg")))

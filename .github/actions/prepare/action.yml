@@ -1,18 +1,23 @@
 name: Prepare
 description: Gives a runner what the Makefile needs.
 
+inputs:
+  python:
+    description: The version of Python.
+    default: "3.11"
+
 runs:
   using: composite
   steps:
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.11"
+        python-version: ${{ inputs.python }}
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     - name: Let make use this Python
       shell: bash
-      run: echo "PYTHON=$(command -v python3.11)" >> "$GITHUB_ENV"
+      run: echo "PYTHON=$(command -v python${{ inputs.python }})" >> "$GITHUB_ENV"
     - name: Allow the namespaces in which the lab runs its hosts
       shell: bash
       run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
