@@ -26,7 +26,7 @@ NAME   :=
 SECONDS ?= 30
 PICKS  ?= 24
 ROUNDS ?= 3
-PYTHONS ?= 3.12 3.13 3.14
+PYTHONS ?= 3.12 3.13 3.14 3.15
 FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections connection_storm \
   encrypted_watcher_storm feature_costs silent_dns archive
 # Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
@@ -275,13 +275,19 @@ campaign-servers: $(VENV)/.test $(BIN)/uwsgi
 campaign-fastapi: $(VENV)/.test
 	$(BIN)/python -m tests.web_servers.replicas --kills $(or $(KILLS),20)
 
+## [KILLS=10] The example for Django under gunicorn and uvicorn, and the manual's SQL, while leaders
+## are killed and holders are paused; five minutes; needs Debian's package postgresql
+campaign-django: $(VENV)/.test $(VENV)/.psycopg
+	$(BIN)/python -m tests.web_servers.bank --rounds $(or $(KILLS),10) \
+	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
+
 ## Test with the lowest versions of libraries that setup.cfg allows; needs Python 3.11
 # One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
 campaign-lowest: $(VENV)/lowest/.made
 	$(VENV)/lowest/bin/python -m pytest -n $(WORKERS) $(addprefix tests/,$(LIBRARY_TESTS)) \
 	  --deselect tests/recipes/test_celery_beat.py::test_a_departure_from_celery_is_logged
 
-## [PYTHONS=3.13] A short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.14;
+## [PYTHONS=3.13] A short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.15;
 ## needs micromamba
 campaign-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
 	for each in $(PYTHONS); do echo "Python $$each"; \
@@ -350,6 +356,10 @@ $(VENV)/redis/.made: | $(VENV)/.test
 
 $(BIN)/uwsgi: | $(VENV)/.test
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'uwsgi>=2.0.23'
+
+$(VENV)/.psycopg: | $(VENV)/.test
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'psycopg[binary,pool]>=3.2'
+	touch $@
 
 $(VENV)/suites/.made:
 	python3 -m venv $(VENV)/suites

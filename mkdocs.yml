@@ -68,6 +68,7 @@ nav:
       - docs/performance.md
   - Write programs:
       - docs/client.md
+      - docs/django.md
       - docs/fastapi.md
       - Recipes:
           - docs/recipes.md

@@ -53,6 +53,8 @@ jobs:
             packages: prometheus
           - command: make campaign NAME=model
             packages: spin
+          - command: make campaign NAME=django
+            packages: postgresql
           - command: make campaign NAME=patroni
             packages: patroni postgresql
     steps:
