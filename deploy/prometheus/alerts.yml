@@ -77,7 +77,7 @@ groups:
           runbook: docs/operations.md#one-program-floods-the-cluster
 
       - alert: AssentAlarm
-        expr: max by (job, name, subject) (assent_alarm{name!~"quorum_at_risk|limit_near"}) == 1
+        expr: max by (job, name, subject) (assent_alarm{name!~"quorum_at_risk|limit_near|member_behind"}) == 1
         labels: {severity: warning}
         annotations:
           summary: "Alarm {{ $labels.name }} {{ $labels.subject }}"
@@ -127,12 +127,11 @@ groups:
           runbook: docs/operations.md#slow-disks-networks-and-requests
 
       - alert: AssentMemberBehind
-        expr: max by (job, peer) (assent_peer_lag_entries) > 10000
-        for: 10m
+        expr: max by (job, subject) (assent_alarm{name="member_behind"}) == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.peer }} is {{ $value | humanize }} log entries behind"
-          runbook: docs/operations.md#slow-disks-networks-and-requests
+          summary: "{{ $labels.subject }} does not keep up with the leader"
+          runbook: docs/operations.md#member_behind
 
       - alert: AssentDiskNearlyFull
         expr: assent_disk_free_bytes < 2 * assent_disk_wanted_bytes

@@ -4,8 +4,8 @@ Pure: the time comes in as an argument. Most of what goes wrong fixes itself wit
 elected, or a process is started again. So a *cause* is an alarm only after it has lasted for the time in
 its row of `kvstore/remedies.py`. The alarm ends by itself soon after its cause. Nobody can disarm it.
 
-Each node judges by what it knows itself. So a node that is cut off reports that the others are silent, and
-the others report the same of it.
+Each node judges by what it knows itself. A node that hears nobody cannot tell whose fault that is, so it
+reports only that it has no leader.
 """
 
 from __future__ import annotations
@@ -58,15 +58,17 @@ class View(NamedTuple):
     is_disputed: bool = False  # these two are those of its fence mark
     is_displaced: bool = False
     behind: Collection[str] = ()  # members that run, and do not store what the leader sends
+    catching_up: Collection[str] = ()  # those of them whose snapshot advances
 
 
 def member_causes(view: View) -> Iterator[AlarmCause]:
     """Yields what is wrong with this node, and between the members."""
     node, now = view.node, view.configuration
     # What keeps the log from a node also keeps announcements from it, so such a node blames nobody else.
-    silent = set() if node in view.behind else set(view.silent)
+    is_alone = view.leader_id is None and bool(view.silent) and now.electorate <= {node, *view.silent}
+    silent = set() if is_alone or node in view.behind else set(view.silent)
     missed = silent - _left_to_spares(view)
-    for each in view.behind:
+    for each in sorted(set(view.behind).difference(view.catching_up)):
         if each not in view.differing and not (each == node and view.fenced):  # these alarms say more
             yield AlarmCause("member_behind", each, f"{each} {BEHIND_TEXT}")
     for each in missed:
@@ -78,7 +80,8 @@ def member_causes(view: View) -> Iterator[AlarmCause]:
     for each, cluster_id in view.strangers.items():
         yield AlarmCause("other_cluster", each, f"{each} has data of another cluster, {cluster_id:016x}")
     if view.leader_id is None and now.members:
-        yield AlarmCause("no_leader", node, f"{node} knows no leader, so it can serve no writes")
+        why = "hears no other voter" if is_alone else "knows no leader"
+        yield AlarmCause("no_leader", node, f"{node} {why}, so it can serve no writes")
     if (missed or view.behind) and (lone := _cannot_be_missed(now, {*silent, *view.behind})):
         yield AlarmCause(
             "quorum_at_risk", "", f"the cluster stops if one more voter fails: {', '.join(lone)}"

@@ -188,6 +188,7 @@ class Gossip:
             spares=[name for name, role in self._membership.members().items() if role == "spare"]
             + [name for name in extra if name not in self._peers.silent(now)],
             behind=[name for name in self._behind() if name not in extra],
+            catching_up=self._members_behind.catching_up(),
             waiting=self.member.waiting(),
             strangers=self.member.strangers(),
             spare_after_seconds=self._settings.spare_after_seconds,

@@ -21,6 +21,7 @@ class BehindNotice:
     """From the leader's gateway to all others. It is express, since the way of the log may be blocked."""
 
     names: list[str]
+    catching_up: list[str]  # those of them that need no operator
 
 
 class Stored(NamedTuple):
@@ -30,6 +31,7 @@ class Stored(NamedTuple):
     commit_index: int
     match_indexes: Mapping[str, int]
     unanswering: Container[str]  # those that do not even answer its heartbeats
+    snapshots: Mapping[str, tuple[int, int]] = {}  # that are being sent: the index, and the bytes received
 
 
 class MembersBehind:
@@ -40,7 +42,9 @@ class MembersBehind:
         self._commits: deque[tuple[float, int]] = deque()  # times and indexes; only the first may be overdue
         self._running_since: dict[str, float] = {}
         self._answered_at: dict[str, float] = {}
-        self._names: list[str] = []
+        # The first snapshot since a member fell behind: its index, the bytes received, and when these rose.
+        self._snapshots: dict[str, tuple[int, int, float]] = {}
+        self._notice = BehindNotice([], [])
         self._noted_at = 0.0
 
     def judge(self, stored: Stored, silent: Container[str], now: float) -> BehindNotice | None:
@@ -65,13 +69,27 @@ class MembersBehind:
             if self._running_since[name] <= long_ago
             and (stored.match_indexes[name] < commits[0][1] or self._answered_at[name] <= long_ago)
         ]
-        if not names and not self._names:
+        catching_up = self._follow_snapshots(names, stored, now)
+        if not names and not self._notice.names:
             return None
-        self.note(notice := BehindNotice(names), now)
+        self.note(notice := BehindNotice(names, catching_up), now)
         return notice
 
+    def _follow_snapshots(self, names: list[str], stored: Stored, now: float) -> list[str]:
+        """Returns the members whose snapshot advances. One that needs a second snapshot does not keep up."""
+        known = self._snapshots = {name: each for name, each in self._snapshots.items() if name in names}
+        for name in stored.snapshots.keys() & names:
+            index, size_bytes = stored.snapshots[name]
+            first_index, before_bytes, _ = known.get(name, (index, 0, now))
+            if index == first_index and size_bytes > before_bytes:
+                known[name] = index, size_bytes, now
+        return sorted(name for name, (_, _, rose_at) in known.items() if now - rose_at <= BEHIND_SECONDS)
+
     def note(self, notice: BehindNotice, now: float) -> None:
-        self._names, self._noted_at = notice.names, now
+        self._notice, self._noted_at = notice, now
 
     def names(self, now: float) -> list[str]:
-        return self._names if now - self._noted_at <= NOTICE_SECONDS else []
+        return self._notice.names if now - self._noted_at <= NOTICE_SECONDS else []
+
+    def catching_up(self) -> list[str]:
+        return self._notice.catching_up

@@ -321,7 +321,7 @@ def build_system(
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
-    applier.send_watchers_away_while(lambda: gateway.gossip.is_behind())
+    applier.send_watchers_away_while(settings.name, lambda: gateway.gossip.is_behind())
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)

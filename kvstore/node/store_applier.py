@@ -121,8 +121,8 @@ class StoreApplier(ApplierActor):
         self._processor_seconds = processor_seconds or (lambda: 0.0)
         self._usual_entries = self._most_entries
 
-    def send_watchers_away_while(self, is_behind: Callable[[], bool]) -> None:
-        self._hub.is_behind = is_behind
+    def send_watchers_away_while(self, node: str, is_behind: Callable[[], bool]) -> None:
+        self._hub.node, self._hub.is_behind = node, is_behind
 
     def _make_watch_parts(self, client_port: Port, watch_id: int) -> None:
         has_keys = self._judge_again is not None

@@ -23,6 +23,7 @@ from kvstore.gateway.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
 from kvstore.node.repairs import log_asked_rebuild, take_step, view_of
 from kvstore.node.spares import begin_takeover
+from kvstore.node.stuck_leader import StuckLeader
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.admin import MAX_MEMBERS, check_name, join_address, split_address, split_storage
 from kvstore.protocol.endpoints import parse_endpoint
@@ -33,7 +34,7 @@ from kvstore.seeds.autopilot import applicant_for, holds
 from kvstore.seeds.hello import storage_in
 from kvstore.seeds.member import Heard, Held
 from raft import Configuration
-from raft.actor_messages import ChangeConfiguration, ChangeRefused, Propose
+from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused, CheckQuorumDue, Propose
 from raft.changes import Verb
 from raft.core import Core, Role
 from raft.core.blank import QUESTION
@@ -82,6 +83,7 @@ class StoreReplication(ReplicationActor):
         super().__init__(core, storage, home=home._replace(**_REMEDIES), **others)
         self._local[ChangeVoters] = self._change_voters
         self._local[Heard] = self._note_heard
+        self._stuck = StuckLeader(core)
         self._news: tuple[Heard | None, float] = None, -inf
         self._quiet_timeouts = ceil(QUIET_SECONDS / home.connect_seconds)
         self._clocks = clocks
@@ -189,7 +191,23 @@ class StoreReplication(ReplicationActor):
         retired = retired_among(core.configuration.addresses)
         matches = {node: peer.match_index for node, peer in core.progress.items() if node not in retired}
         silent = [node for node, count in self._health.silent_timeouts.items() if count >= SILENT_TIMEOUTS]
-        return Stored(core.term, core.commit_index, matches, silent)
+        snapshots = {
+            node: (peer.sender.meta.index, peer.sender.received_bytes)
+            for node, peer in core.progress.items()
+            if peer.sender is not None
+        }
+        return Stored(core.term, core.commit_index, matches, silent, snapshots)
+
+    def _check_quorum_due(self, message: CheckQuorumDue) -> None:
+        super()._check_quorum_due(message)
+        if self._stuck.gives_up(self.now()):
+            remedy = "check the network from this node to the others, above all its MTU"
+            log.warning("event=leader_stuck reason='no member stores its entries' remedy=%r", remedy)
+            self._core.become_follower(self._core.term, None)
+
+    def _campaign(self, message: Campaign) -> None:
+        if not self._stuck.skips_campaign():
+            super()._campaign(message)
 
     def _check_health(self) -> None:
         super()._check_health()

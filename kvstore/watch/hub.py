@@ -107,6 +107,8 @@ class WatchHub:
         self._queued_bytes = 0
         self.clock: Callable[[], float] | None = None  # None: nobody calls due_at(), so nothing is held back
         self.is_behind: Callable[[], bool] = lambda: False  # this node, as its leader says
+        self.node = ""  # the name of this node
+        self._was_behind = False  # when heartbeats were last due
         self.connections: Callable[[], int] | None = None  # returns their number; None: not known
         self._holding: dict[Stream, None] = {}  # an ordered set: the streams that hold events back
         self._held_bytes = 0  # by all streams
@@ -216,6 +218,8 @@ class WatchHub:
 
     def _publish(self, stream: Stream, revision: int, events: bytes) -> None:
         stream.sequence += 1
+        if self._was_behind:
+            return  # late events would keep the watchers here. Those that stay find the gap
         header = watch.encode_stream_header(stream.epoch, stream.sequence, revision)
         self._queue([stream.topic, header, events])
 
@@ -401,6 +405,7 @@ class WatchHub:
         if now_seconds < self._next_heartbeats:
             return self.announcements()
         self._next_heartbeats = now_seconds + protocol.WATCH_HEARTBEAT_SECONDS
+        self._was_behind = self.is_behind()
         if self._is_left_alone(now_seconds):
             return self.announcements()
         if self.connections is not None:
@@ -414,17 +419,17 @@ class WatchHub:
         return beats
 
     def _is_left_alone(self, now_seconds: float) -> bool:
-        """Returns whether this node has had no leader for LEADERLESS_SECONDS, or is behind its leader.
+        """Returns whether this node is behind, or for LEADERLESS_SECONDS has had no leader that hears it.
 
         Other nodes may apply commands meanwhile, if the network is cut or this node was removed. Heartbeats
         would say forever that nothing happens. Silence sends the watchers to other nodes.
         """
-        if self._leader or self._cluster_frame is None:
+        if (self._leader and self.node not in self._unhealthy) or self._cluster_frame is None:
             self._leaderless_since = None
         elif self._leaderless_since is None:
             self._leaderless_since = now_seconds
         since = self._leaderless_since
-        return (since is not None and now_seconds - since >= LEADERLESS_SECONDS) or self.is_behind()
+        return (since is not None and now_seconds - since >= LEADERLESS_SECONDS) or self._was_behind
 
     def _take_unbeaten(self) -> list[Stream]:
         """Returns up to MAX_BEATS streams whose heartbeat is due, and publishes their held events first.

@@ -107,6 +107,10 @@ class SnapshotSender:
         self._is_answered = True
         self.question_due = False  # an empty chunk is due, to detect lost chunks
 
+    @property
+    def received_bytes(self) -> int:
+        return self._acknowledged_offset
+
     def wants_chunk(self) -> bool:
         if self._is_all_sent:
             return False

@@ -15,7 +15,7 @@ tests:
       - {series: 'assent_disk_wanted_bytes{job="assent", instance="n1"}', values: 100x120}
       - {series: 'assent_store_bytes{job="assent", instance="n1"}', values: 99x120}
       - {series: 'assent_store_quota_bytes{job="assent", instance="n1"}', values: 0x120}
-      - {series: 'assent_peer_lag_entries{job="assent", instance="n1", peer="n2"}', values: 20000x30 5x90}
+      - {series: 'assent_peer_lag_entries{job="assent", instance="n1", peer="n2"}', values: 20000x120}
     alert_rule_test:
       - {eval_time: 5m, alertname: AssentNoLeader}
       - {eval_time: 5m, alertname: AssentMemberDown}
@@ -168,7 +168,7 @@ tests:
       - {series: 'assent_client_request_seconds_bucket{job="assent", instance="n1", kind="write", le="+Inf"}', values: 0+10x120}
       - {series: 'assent_client_request_seconds_bucket{job="assent", instance="n1", kind="admin", le="0.2"}', values: 0x120}
       - {series: 'assent_client_request_seconds_bucket{job="assent", instance="n1", kind="admin", le="+Inf"}', values: 0+10x120}
-      - {series: 'assent_peer_lag_entries{job="assent", instance="n1", peer="n2"}', values: 20000x120}
+      - {series: 'assent_alarm{job="assent", instance="n1", name="member_behind", subject="n2"}', values: 1x120}
       - {series: 'assent_lost_frames_total{job="assent", instance="n1", reason="connection_refused"}', values: 0+1x120}
       - {series: 'assent_lost_frames_total{job="assent", instance="n1", reason="peer_unreachable"}', values: 0+9x120}
       - {series: 'assent_disk_free_bytes{job="assent", instance="n1"}', values: 104857600x120}
@@ -215,10 +215,11 @@ tests:
       - eval_time: 25m
         alertname: AssentMemberBehind
         exp_alerts:
-          - exp_labels: {job: assent, peer: n2, severity: warning}
+          - exp_labels: {job: assent, subject: n2, severity: warning}
             exp_annotations:
-              summary: n2 is 20k log entries behind
-              runbook: docs/operations.md#slow-disks-networks-and-requests
+              summary: n2 does not keep up with the leader
+              runbook: docs/operations.md#member_behind
+      - {eval_time: 25m, alertname: AssentAlarm}
       - eval_time: 25m
         alertname: AssentClientsRefused
         exp_alerts:

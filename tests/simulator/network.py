@@ -97,7 +97,7 @@ class FaultyNetwork:
         if link in self.cut or frame is self.doomed:
             self._trace.counts["frame cut off"] += 1
             return
-        is_express = frame.plane == "peer" and _is_express(frame.parts[0])
+        is_express = is_express_frame(frame)
         if frame.plane in ("reply", "publish") and frame.source in self.gagged:
             self._trace.counts["answer withheld"] += 1
             return
@@ -153,6 +153,9 @@ class FaultyNetwork:
             return
         if frame.plane == "peer" and self._restamp:
             frame = frame._replace(parts=(self._restamped(frame.parts[0]), *frame.parts[1:]))
+        self.deliver(frame)
+
+    def deliver(self, frame: MemoryFrame) -> None:
         self.memory.deliver(frame)
         self._landed(frame)
 
@@ -163,6 +166,10 @@ class FaultyNetwork:
         life = bytes(_INCARNATION.stop - _INCARNATION.start)
         constant = header[: _INCARNATION.start] + life + header[_INCARNATION.stop : -SEQUENCE_BYTES]
         return constant + stamp.to_bytes(SEQUENCE_BYTES, "big")
+
+
+def is_express_frame(frame: MemoryFrame) -> bool:
+    return frame.plane == "peer" and _is_express(frame.parts[0])
 
 
 def _is_express(header: bytes) -> bool:

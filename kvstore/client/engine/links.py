@@ -526,12 +526,16 @@ class Links:
             self.needs_leader and leader is not None and leader.node is None and not leader.connection.refused
         )
 
+    def learn_endpoints(self, now: float) -> None:
+        """Adds links to the members that this client was not given, because its own nodes do not serve it."""
+        stored = () if self.key_file is None else self.key_file.read_again(now)
+        for endpoint in (*self._member_endpoints.values(), *stored):
+            if self.is_usable(endpoint):
+                self.find(endpoint)
+
     def open_all(self, now: float) -> None:
         if self.search_at is not None and now - self._search_began_at > timeouts.LEARN_AFTER_SECONDS:
-            stored = () if self.key_file is None else self.key_file.read_again(now)
-            for endpoint in (*self._member_endpoints.values(), *stored):
-                if self.is_usable(endpoint):
-                    self.find(endpoint)
+            self.learn_endpoints(now)
         for link in self.all:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
                 self.open(link, now)

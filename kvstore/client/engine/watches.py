@@ -633,6 +633,8 @@ class Watches:
             for stream in list(subscriber.streams.values()):
                 if self._is_silent(subscriber, stream, now):
                     self.counters["watch_silences"] += 1
+                    if not was_silent:
+                        self._core.links.learn_endpoints(now)
                     was_silent = True
                     for watch in list(stream.watches):
                         self._move(watch, now)

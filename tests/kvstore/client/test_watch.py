@@ -253,6 +253,17 @@ def test_silence_leads_to_another_node() -> None:
     assert desk.core.counters["watch_silences"] == 1
 
 
+def test_silence_leads_to_a_member_that_the_client_was_not_given() -> None:
+    desk = WatchDesk("ab")
+    links, status = desk.core.links, desk.status
+    links.all, links.configured = links.all[:1], links.configured[:1]
+    desk.status = lambda name: status(name) | {"peers": {"b": "tcp://b:1"}}
+    watch = desk.established()
+    desk.mute = {"a"}
+    desk.run(protocol.WATCH_SILENCE_SECONDS + 1.0)
+    assert place(desk, watch) == "b"
+
+
 def test_a_lost_connection_leads_to_another_node_at_once() -> None:
     desk = WatchDesk()
     watch = desk.established()

@@ -254,3 +254,8 @@ def test_a_member_that_is_behind_counts_as_missing_and_blames_no_other() -> None
     assert names(behind=["n2"]) == [("member_behind", "n2")]
     assert ("quorum_at_risk", "") in names(behind=["n2"], silent=["n3"])
     assert names(behind=["n1"], silent=["n2"], leader_id="n2") == [("member_behind", "n1")]
+
+
+def test_a_member_that_is_catching_up_needs_no_operator_and_still_counts_as_missing() -> None:
+    assert names(behind=["n2"], catching_up=["n2"]) == []
+    assert ("quorum_at_risk", "") in names(behind=["n2"], catching_up=["n2"], silent=["n3"])

@@ -7,13 +7,16 @@ from kvstore.cli.admin.alarms import trouble_lines
 from kvstore.cli.admin.doctor_checks import check
 from kvstore.cli.admin.doctor_results import OK, AskedNode, SeenCluster
 from kvstore.client.results import decode_status
+from kvstore.gateway.alarm_list import ALARMS
 from kvstore.gateway.members_behind import MembersBehind, Stored
 from kvstore.http.health import readiness
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.problems import problems
 from kvstore.protocol.watch import stream_topic
+from kvstore.watch.hub import WatchHub
 from tests.harness import memory_cluster
 from tests.harness.memory_cluster import MemoryCluster
+from tests.simulator.network import is_express_frame
 
 
 def seconds_behind(match, *, term=lambda now: 1, silent=range(0), unanswering=range(0)):
@@ -41,6 +44,60 @@ def test_a_member_gets_time_after_its_return_and_from_a_new_leader():
 
 def test_a_member_that_answers_no_heartbeats_is_named_though_it_lacks_nothing():
     assert seconds_behind(lambda now: now, unanswering=range(5, 20)) == [*range(14, 20)]
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "last"),
+    [(lambda now: (7, now), 199), (lambda now: (7, min(now, 50)), 60), (lambda now: (now // 51, now), 60)],
+    ids=["advances", "stands still", "one after the other"],
+)
+def test_a_member_is_catching_up_while_its_first_snapshot_advances(snapshot, last):
+    behind = MembersBehind()
+    told = [behind.judge(Stored(1, 9, {"n2": 0}, (), {"n2": snapshot(now)}), (), now) for now in range(200)]
+    assert all(each.names == ["n2"] for each in told[10:])
+    assert [now for now in range(10, 200) if told[now].catching_up] == [*range(10, last + 1)]
+
+
+@pytest.mark.full
+def test_a_long_snapshot_raises_no_alarm_about_its_member(monkeypatch):
+    monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)
+    monkeypatch.setitem(ALARMS, "member_behind", 3.0)
+    cluster = MemoryCluster(seed=3, snapshot_interval_entries=10, trailing_entries=0)
+    leader, network, held = cluster.leader(), cluster.network, []
+    cluster.run(3.0)
+    cluster.crash(slow := next(name for name in cluster.names if name != leader))
+    cluster.run(3.0)
+    for key in range(1, 40):
+        body = protocol.put_body(0, 0, 0, b"/%d" % key, cluster.rng.randbytes(500_000))
+        cluster.client(leader).call(protocol.WRITE, [body])
+    cluster.run(3.0)
+
+    def route(frame):
+        is_log = (frame.plane, frame.destination) == ("peer", slow) and not is_express_frame(frame)
+        (held.append if is_log else network.deliver)(frame)
+
+    network.route = route
+    cluster.start(slow)
+    for _ in range(7):  # a chunk each time
+        cluster.run(3.0)
+        while held:
+            network.deliver(frame := held.pop(0))
+            if len(frame.parts[1]) > 10_000:
+                break
+    statuses = statuses_of(cluster)
+    assert unready(statuses) == [slow] and all(each.behind == (slow,) for each in statuses)
+    assert "member_behind" not in {alarm.name for each in statuses for alarm in each.alarms}
+
+
+def test_a_node_that_is_behind_sends_its_watches_no_late_events():
+    hub = WatchHub(1)
+    hub.subscribed([b"\x01" + stream_topic(b"/a", b"")])
+    for revision, is_behind in enumerate([False, True, False], 1):
+        hub.is_behind = lambda is_behind=is_behind: is_behind
+        hub.heartbeats(revision)
+        hub.feed([(b"/a", b"", 1, revision, revision, 0)], None)
+        assert bool(hub.announcements()) != is_behind
+    assert hub.position(b"/a", b"")[1] == 3, "a watch that stays must see the gap"
 
 
 def statuses_of(cluster):
@@ -88,10 +145,26 @@ def test_all_name_the_follower_that_gets_no_log_and_none_after_the_healing(monke
 
     cluster.run(60.0)
     for each in statuses_of(cluster):
-        if most_bytes or each.node != sick:
-            assert [alarm[:2] for alarm in each.alarms] == [("member_behind", sick), ("quorum_at_risk", "")]
+        is_deaf = each.node == sick and not most_bytes
+        wanted = [("no_leader", sick)] if is_deaf else [("member_behind", sick), ("quorum_at_risk", "")]
+        assert [alarm[:2] for alarm in each.alarms] == wanted
 
     network.route = network.deliver
     cluster.run(15.0)
     statuses = statuses_of(cluster)
     assert not unready(statuses) and not trouble_lines(statuses) and hears_heartbeats(cluster, subscriber)
+
+
+def test_a_follower_that_hears_its_leader_and_is_not_heard_sends_its_watchers_away(monkeypatch):
+    monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)
+    cluster = MemoryCluster(seed=3)
+    leader, network = cluster.leader(), cluster.network
+    cluster.run(1.0)
+    mute = next(name for name in cluster.names if name != leader)
+    subscriber = network.connect_subscriber(f"ipc:///memory/{mute}/watch")
+    subscriber.subscribe(stream_topic(b"/a", b""))
+    network.route = lambda frame: (frame.plane, frame.source) == ("peer", mute) or network.deliver(frame)
+    cluster.run(6.0)
+    assert not hears_heartbeats(cluster, subscriber)
+    network.route = network.deliver
+    assert hears_heartbeats(cluster, subscriber)

@@ -1,0 +1,50 @@
+"""Decides when a leader steps down whose heartbeats arrive and whose log does not, as behind a wrong MTU.
+
+Pure: reads the core, and is told the time. A transfer is no way out, since its target needs the whole log.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvstore.protocol_codes import BEHIND_SECONDS
+from raft.core import Core, Role
+
+SLOWEST_BYTES_PER_SECOND: Final = 70_000  # large appends get the time that such a link takes
+SKIPPED_CAMPAIGNS: Final = 2  # its log is the longest, so it would win again
+
+
+class StuckLeader:
+    """Owned by the replication actor."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._stored = 0, 0  # the term, and the sum of the match indexes, for which `_due_at` was set
+        self._due_at: float | None = None
+        # Doubles until this node commits as a leader: if all links are slow, a new leader only begins anew.
+        self._patience_seconds = BEHIND_SECONDS
+        self._skips: list[int] = []  # the term, once for each campaign that is left to the others
+
+    def gives_up(self, now: float) -> bool:
+        """To be called in each election timeout. True if entries wait, and nobody has stored any for long."""
+        core = self._core
+        if core.role is not Role.LEADER:
+            return False
+        peers = core.progress
+        if core.log.term_at(core.commit_index) == core.term:
+            self._patience_seconds = BEHIND_SECONDS
+        able = {name for name, peer in peers.items() if peer.is_live and peer.sender is None}
+        stored = core.term, sum(peer.match_index for peer in peers.values())
+        if core.commit_index == core.last_index or not core.configuration.has_quorum(able):
+            self._due_at = None  # nothing waits, or the others could do no better
+        elif self._due_at is None or stored != self._stored:
+            seconds = max(peer.inflights.bytes for peer in peers.values()) / SLOWEST_BYTES_PER_SECOND
+            self._stored, self._due_at = stored, now + self._patience_seconds + seconds
+        elif now >= self._due_at:
+            self._patience_seconds *= 2
+            self._skips = [core.term] * SKIPPED_CAMPAIGNS
+            return True
+        return False
+
+    def skips_campaign(self) -> bool:
+        return bool(self._skips) and self._skips.pop() == self._core.term
