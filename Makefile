@@ -168,6 +168,12 @@ campaign-faults: $(VENV)/.test
 campaign-chaos: $(VENV)/.test
 	$(BIN)/python -m tests.chaos --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLUSTER),--cluster)
 
+## [SEEDS=100] [FIRST=1] [MINUTES=15] One node hangs or limps: clients must be served, and doctor must
+## name it. In the simulator and then with real nodes; needs namespaces
+campaign-service: $(VENV)/.test
+	$(BIN)/python -m tests.simulator --shape service --seeds $(SEEDS) --first $(FIRST)
+	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST)
+
 ## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
 ## then with real nodes and names; 25 minutes; needs namespaces
 campaign-forming: $(VENV)/.test

@@ -18,6 +18,7 @@ from kvstore.client.results import WatchBatch
 from tests.harness.balancer import confine
 
 TIMEOUT_SECONDS = 4.0
+_USUAL = {"timeout_seconds": TIMEOUT_SECONDS}
 Instead = Callable[[str], str] | None  # where a client gets to when it connects to an advertised endpoint
 
 
@@ -44,8 +45,10 @@ class Face(ABC):
 
 
 class BlockingFace(Face):
-    def __init__(self, endpoints: Sequence[str], pool: ThreadPoolExecutor, instead: Instead = None) -> None:
-        self._client = _confined(Client(endpoints, timeout_seconds=TIMEOUT_SECONDS), instead)
+    def __init__(
+        self, endpoints: Sequence[str], pool: ThreadPoolExecutor, instead: Instead = None, **options: Any
+    ) -> None:
+        self._client = _confined(Client(endpoints, **_USUAL | options), instead)
         self._pool = pool
 
     async def ask(self, call: Callable[[Any], Any]) -> Any:
@@ -60,8 +63,8 @@ class BlockingFace(Face):
 
 
 class AsyncFace(Face):
-    def __init__(self, endpoints: Sequence[str], instead: Instead = None) -> None:
-        self._client = _confined(AsyncClient(endpoints, timeout_seconds=TIMEOUT_SECONDS), instead)
+    def __init__(self, endpoints: Sequence[str], instead: Instead = None, **options: Any) -> None:
+        self._client = _confined(AsyncClient(endpoints, **_USUAL | options), instead)
 
     async def ask(self, call: Callable[[Any], Any]) -> Any:
         return await call(self._client)

@@ -35,6 +35,8 @@ class Settings:
     bytes_per_second: float = 0.0  # 0 for any number
     # Answers each TCP segment with a reset, as a firewall does that forgot its connections.
     resets: bool = False
+    closed_port: int = 0  # packets to this port vanish
+    largest_bytes: int = LARGEST_PACKET  # larger packets vanish, as behind a wrong MTU
 
 
 USUAL = Settings()
@@ -158,7 +160,9 @@ class Forwarder:
         if settings.resets and (answer := reset_for(packet)):
             send(link.source, answer)
             return
-        if self._rng.random() < settings.loss:
+        if self._rng.random() < settings.loss or len(packet) > settings.largest_bytes:
+            return
+        if settings.closed_port and target_port(packet) == settings.closed_port:
             return
         if settings.bytes_per_second:
             if link.free_at > now + LONGEST_QUEUE_SECONDS:
@@ -177,6 +181,11 @@ def send(descriptor: int, packet: bytes) -> None:
         os.write(descriptor, packet)
     except OSError:
         pass
+
+
+def target_port(packet: bytes) -> int:
+    start = (packet[0] & 15) * 4 if packet[0] >> 4 == 4 else 40
+    return int.from_bytes(packet[start + 2 : start + 4])
 
 
 def reset_for(packet: bytes) -> bytes | None:

@@ -165,3 +165,14 @@ def test_malformed_packets_do_not_end_the_switch(wire, settings):
     wire.received("b")
     wire.send("a", good)
     assert wire.received("b") == [good]
+
+
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_link_may_drop_only_large_packets_and_those_for_one_port(wire, family):
+    closed, passing, large = (
+        packet("a", "b", struct.pack("!HH", *ports) + bytes(size), family=family)
+        for ports, size in (((9, 7101), 0), ((7101, 9), 1300), ((9, 9), 1400))
+    )
+    wire.forwarder.change("a", "b", {"closed_port": 7101, "largest_bytes": 1400})
+    wire.send("a", closed, passing, large)
+    assert wire.received("b") == [passing]

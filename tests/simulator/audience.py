@@ -9,7 +9,7 @@ what came at once or late, breaks off and goes on elsewhere, and begins again wh
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from random import Random
 from typing import Protocol
@@ -93,7 +93,7 @@ class SimulatedWire:
         if found is None:
             return
         node = found.node
-        if node is None or not node.runs:
+        if node is None or not self._is_accepted(found):
             self._cluster.schedule.after(RECONNECT_SECONDS, lambda: self._connect(number))
             if node is None or not node.alive:  # of a process that is stopped nothing at all is heard
                 self._sink.on_refused(number)
@@ -111,6 +111,9 @@ class SimulatedWire:
         for payload in waiting:
             self._pass_on(found, payload)
         self._sink.on_connected(number)
+
+    def _is_accepted(self, connection: Connection) -> bool:
+        return connection.node.runs
 
     def close(self, connection: int) -> None:
         found = self.connections.pop(connection)
@@ -169,12 +172,20 @@ class SimulatedWire:
 class Client:
     """Core, watches and wire: the library's engine without its sockets. Owned by a spectator."""
 
-    def __init__(self, cluster: Cluster, rng: Random, on_turn: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        rng: Random,
+        on_turn: Callable[[], None],
+        nodes: Iterable[str] = (),
+        wire: Callable[[Cluster, Sink], SimulatedWire] = SimulatedWire,
+    ) -> None:
         self._schedule = cluster.schedule
         self._on_turn = on_turn
-        self.wire = SimulatedWire(cluster, self)
-        endpoints = [cluster.client_endpoint(name) for name in sorted(cluster.nodes)]
-        rng.shuffle(endpoints)
+        self.wire = wire(cluster, self)
+        endpoints = [cluster.client_endpoint(name) for name in nodes or sorted(cluster.nodes)]
+        if not nodes:
+            rng.shuffle(endpoints)
         self.core = ClientCore(endpoints, self.wire, rng=Random(rng.getrandbits(64)), max_outstanding=64)
         self.core.links.reads_near = endpoints[0] < endpoints[-1]  # every second client
         self.watches = Watches(self.core, self.wire)

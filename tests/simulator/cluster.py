@@ -66,6 +66,7 @@ class SimulatedNode:
         self.died_at = -1.0
         self.paused = False
         self.busy_until = 0.0
+        self.extra_sync_seconds = 0.0
         self.wake_at: float | None = None  # when its next turn is scheduled
         self.slow_apply = 0.0  # so often the time of a turn of the applier is up when it is asked for
         self.applied_seconds = 0.0  # that commands have taken in the present turn
@@ -396,7 +397,7 @@ class Cluster:
         self._arrange(node)
 
     def _sync_takes_time(self, node: SimulatedNode) -> None:
-        node.clock.busy_seconds += 0.0002
+        node.clock.busy_seconds += 0.0002 + node.extra_sync_seconds
         if self.slow_sync and node.rng.random() < 0.3:
             self.trace.counts["slow sync"] += 1
             node.clock.busy_seconds += min(2.0, node.rng.expovariate(1.0 / self.slow_sync))

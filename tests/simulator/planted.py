@@ -1,7 +1,7 @@
 """Faults that seldom do harm, to be planted for a moment. Random runs must find each without a story.
 
 `python -m tests.simulator.planted [WORD]` plants those with WORD in their names, one at a time, and tries the
-seeds of `make sim` in order.
+seeds of `make sim` in order. For faults of service and diagnosis, the seeds have the shape `service`.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from dataclasses import replace
 
 import pytest
 
+from kvstore.client.engine.link import Link
+from kvstore.gateway.members_behind import MembersBehind
 from kvstore.state_machine.lease_expiry import LeaseExpiry
 from raft.core import Core, vote_granting
 from raft.core import messages as m
@@ -22,6 +24,7 @@ from raft.core.read_index import ReadRounds
 from raft.core.storages import Storages
 from tests.simulator.campaign import usual_shape
 from tests.simulator.run import run_seed
+from tests.simulator.shapes import SERVICE
 from tests.simulator.watched import WatchedStorage
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -123,6 +126,18 @@ def no_founding_is_foreign(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Founding, "is_foreign", lambda *_: False)
 
 
+def an_expired_call_takes_its_silence_with_it(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Link, "note_expired", lambda *_: None)
+
+
+def a_member_that_stores_nothing_counts_as_healthy(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(MembersBehind, "judge", lambda *_: None)
+
+
+OF_SERVICE: dict[Plant, str] = {
+    an_expired_call_takes_its_silence_with_it: "kind='hang'.*was served 0 of",
+    a_member_that_stores_nothing_counts_as_healthy: "doctor does not name",
+}
 # With the words of the rule that is broken. A run that fails for another reason has found nothing.
 PLANTS: dict[Plant, str] = {
     a_lease_ends_up_to_20_ms_early: "ms early",
@@ -136,6 +151,7 @@ PLANTS: dict[Plant, str] = {
     empty_founders_ask_nobody: "founds a cluster while",
     a_sole_founder_serves_on: "the twin .* serves",
     no_founding_is_foreign: "another founding|is fenced, and right",
+    **OF_SERVICE,
 }
 
 
@@ -144,7 +160,7 @@ def search(plant: Plant) -> str:
     with pytest.MonkeyPatch.context() as patch:
         plant(patch)
         for seed in range(1, SEEDS + 1):
-            failure = run_seed(seed, shape=usual_shape(seed)).failure
+            failure = run_seed(seed, shape=SERVICE if plant in OF_SERVICE else usual_shape(seed)).failure
             if failure and re.search(PLANTS[plant], failure):
                 return f"found by seed {seed}: {failure}"
     return ""

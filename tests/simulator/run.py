@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 from tests.simulator.beginnings.run import Beginnings
 from tests.simulator.seeded.run import SeededSimulation
-from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED
+from tests.simulator.service.run import ServiceSimulation
+from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED, SERVICE
 from tests.simulator.simulation import DEFAULT_SECONDS, Simulation, replay_command
 from tests.simulator.tracing import Violation
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 # Young garbage may grow as it may in production; but simulated nodes that died are cycles, and grow old.
 _COLLECT_AFTER = (10_000, 5, 2_000)
+_KINDS = {SEEDED: SeededSimulation, BEGINNINGS: Beginnings, SERVICE: ServiceSimulation}
 
 
 @dataclass(slots=True)
@@ -58,7 +60,7 @@ def run_seed(
     draws."""
     with _quiet():
         try:
-            kind = {SEEDED: SeededSimulation, BEGINNINGS: Beginnings}.get(shape, Simulation)
+            kind = _KINDS.get(shape, Simulation)
             simulation = kind(seed, seconds, keep_trace=keep_trace, shape=shape)
         except Exception as error:  # as below: a campaign goes on, and names the seed
             lines = traceback.format_exc().splitlines()

@@ -6,7 +6,7 @@ Each has a name here, by which a failure can be run again: `python -m tests.simu
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from tests.simulator.swarm import Swarm
 
@@ -261,8 +261,20 @@ def begun(swarm: Swarm) -> Swarm:
     )
 
 
+def ailing(swarm: Swarm) -> Swarm:
+    """Nodes with the default settings in a sound world, so that a healthy majority is truly healthy."""
+    return replace(
+        Swarm(**{each.name: 0 for each in fields(Swarm)}),
+        size=5 if swarm.size >= 5 else 3,
+        heartbeat_ms=50,
+        election_ms=400,
+        segment_bytes=32768,
+    )
+
+
 DRAWN = "drawn"  # as the seed has it
 SEEDED = "seeded"
+SERVICE = "service"
 BEGINNINGS = "beginnings"
 
 SHAPES: dict[str, Shape] = {
@@ -285,6 +297,7 @@ SHAPES: dict[str, Shape] = {
     "reshuffled": reshuffled,
     "restless": restless,
     SEEDED: seeded,
+    SERVICE: ailing,
     "together": all_together,
     "transacting": transacting,
     "upgrading": upgrading,

@@ -1,0 +1,33 @@
+"""Runs that judge service and diagnosis find their planted faults. The campaign `service` has many more."""
+
+import re
+
+import pytest
+
+from kvstore.cli.admin.doctor_results import WARNING, CheckResult
+from tests.harness.ailments import Ailment, misdiagnosed
+from tests.simulator.planted import OF_SERVICE
+from tests.simulator.run import first_failure, passed
+from tests.simulator.shapes import SERVICE
+
+HUNG_LEADER, WRONG_MTU = 18, 3  # seeds that draw these among three nodes
+
+
+@pytest.mark.full
+def test_clients_are_served_beside_a_hung_leader():
+    [outcome] = passed([HUNG_LEADER], 0.0, SERVICE)
+    assert outcome.counts["ailment hang"] and outcome.counts["spans of service"] > 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("plant", "seed"), [*zip(OF_SERVICE, [HUNG_LEADER, WRONG_MTU], strict=True)])
+def test_a_planted_fault_is_found(monkeypatch, plant, seed):
+    plant(monkeypatch)
+    assert re.search(OF_SERVICE[plant], first_failure([seed], 0.0, SERVICE))
+
+
+def test_doctor_may_blame_only_the_sick_node():
+    said = [CheckResult(WARNING, "alarm", "member_silent for 9 s: nothing is heard from n2 (says n1)")]
+    hang = Ailment("hang", "n2", (), "", False, 0.0, 0.0)
+    counts = [len([*misdiagnosed(said, each)]) for each in (hang, hang._replace(node="n1"), None)]
+    assert counts == [0, 2, 1]
