@@ -112,11 +112,11 @@ class Place:
         except LeaseNotFound:
             raise NotHeld(self.key) from None
         *pages, own = claimed.results
-        assert isinstance(own, KeyValue), f"{self.key!r} was put, and is {own}"
-        self.token, self.revision = own.create_revision, claimed.revision
-        self.former = None if claimed.succeeded else own
-        if pages := pages[:-1]:  # without the result of the put
-            self._seen = claimed._replace(results=[own, *pages])
+        self.former, self.revision = None if claimed.succeeded else own, claimed.revision
+        if claimed.succeeded:  # every node would have to read the key back
+            own = KeyValue(self.key, self._value, self.revision, self.revision, 1, self._lease.id)
+        self.token = own.create_revision
+        self._seen = claimed._replace(results=[own, *pages]) if pages else None
 
     def _claimed(self, seconds_left: Callable[[], float]) -> Steps[Any]:
         """A claim that was sent ahead may have overtaken its grant, or lacked time, so it is repeated."""
@@ -160,7 +160,7 @@ class Place:
         """The transaction that looks at the queue and joins it. If it is repeated, it finds its own key."""
         get = Operation.get(self.key)
         put = Operation.put(self.key, self._value, lease=self._lease.id)
-        return Tree((Compare.is_absent(self.key),), (*self._last_before(spans), put, get), (get,))
+        return Tree((Compare.is_absent(self.key),), (*self._last_before(spans), put), (get,))
 
     def _spans(self) -> tuple[Span, ...]:
         """The ranges in which the contenders are that this one has to wait for."""
