@@ -165,7 +165,7 @@ class BaseLock(OfOneProcess, ABC):
     def _acquire(self, origin: Origin, seconds_left: Callable[[], float]) -> Steps[Hold]:
         """The steps of acquire(), for the caller that has the turn."""
         holders = self._holders
-        holders.acquiring, turn = origin, holders.turn
+        holders.acquiring, turn, tenure = origin, holders.turn, None
         try:
             is_reused = self._own is not None and holders.reentrant is None
             if is_reused:
@@ -173,15 +173,19 @@ class BaseLock(OfOneProcess, ABC):
             tenure = self._tenure_type(holders.terms, holders.mutex)
             lost = tenure.event_type() if holders.lost.is_set() else holders.lost
             yield from tenure.acquire(seconds_left, lost)
-        except BaseException:
-            holders.acquiring = None
+            with holders.mutex:
+                holders.acquiring, holders.lost = None, lost
+                if is_reused:
+                    self._own = None  # an old program uses it as its lock object
+                return holders.begin(tenure, origin)
+        except BaseException:  # a signal's handler can raise at any line
+            if tenure is not None:
+                tenure.let_expire()
+            if turn is holders.turn:  # and not that of an earlier event loop
+                holders.acquiring = None
+                holders.open.clear()
             turn.release()
             raise
-        with holders.mutex:
-            holders.acquiring, holders.lost = None, lost
-            if is_reused:
-                self._own = None  # an old program uses it as its lock object
-            return holders.begin(tenure, origin)
 
     def _release(self, hold: Hold | None) -> Steps[None]:
         """The steps of release(). None stands for the present hold."""

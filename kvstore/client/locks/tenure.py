@@ -98,7 +98,6 @@ class Tenure(ABC):
                 yield from self.place.wait_for_turn(seconds_left)
                 self._begin(lost)
             except GeneratorExit:
-                self.lease.release()
                 raise
             except BaseException:
                 self.is_held = False
@@ -151,6 +150,12 @@ class Tenure(ABC):
             self.start_guard()
             assert self.lease._held is not None, "a lease was granted and is not held"
             self.lease._held.is_for_waiting = False
+
+    def let_expire(self) -> None:
+        """Ends the renewals of an attempt that has failed, wherever that was."""
+        self.is_held = False
+        if hasattr(self, "lease"):
+            self.lease.release()
 
     def stop(self) -> bool:
         """No loss is told from now on. Returns whether the lock was still held. Call it under the mutex."""

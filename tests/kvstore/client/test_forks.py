@@ -183,7 +183,7 @@ import os, sys
 from kvstore.client import Client
 client = Client(sys.argv[1])
 client.put("/a", "1")
-client.lock("/lock").acquire()
+held = client.lock("/lock").acquire()
 child = os.fork()
 if child:
     assert os.waitpid(child, 0)[1] == 0
