@@ -75,12 +75,12 @@ def test_a_lock_and_its_lease_go_on_in_the_next_run(cluster: FakeCluster) -> Non
     client = AsyncClient(cluster.endpoints)
     lock = client.lock("/lock", ttl_seconds=60)
 
-    async def acquire() -> None:
-        await lock.acquire()
+    async def acquire():
+        return await lock.acquire()
 
     async def work() -> None:
         assert lock.remaining() > 0.0
-        async with lock:  # it takes over what the task of the former run has acquired
+        async with held:  # it takes over what the task of the former run has acquired
             with pytest.raises(HeldByAnother):
                 await client.lock("/lock", wait_seconds=0).acquire()
             while client._lease_keeper._renewal.next_at() == due_at:  # type: ignore[union-attr]
@@ -91,7 +91,7 @@ def test_a_lock_and_its_lease_go_on_in_the_next_run(cluster: FakeCluster) -> Non
         assert (await client.leases()).ids == []
         await client.close()
 
-    asyncio.run(acquire())
+    held = asyncio.run(acquire())
     due_at = client._lease_keeper._renewal.next_at()  # type: ignore[union-attr]
     asyncio.run(asyncio.wait_for(work(), WAIT_SECONDS))
 
