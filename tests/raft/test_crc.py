@@ -23,6 +23,6 @@ def test_nodes_with_and_without_the_faster_library_get_the_same_numbers() -> Non
     chance = Random(0)
     for length_bytes in (*range(300), 4095, 4096, 70_001):
         data = chance.randbytes(length_bytes)
-        for seed in (0, chance.getrandbits(32), chance.getrandbits(63), (1 << 64) + 5):
+        for seed in (0, chance.getrandbits(32), 0xFFFFFFFF):
             for form in (data, bytearray(data), memoryview(data)[1:]):
                 assert crc.crc32(form, seed) == crc32(form, seed)

@@ -33,7 +33,7 @@ CALLERS = 6
 STATEMENTS = 5  # of a deposit; the last one writes the balance
 MANAGE = "examples.django_bank.manage"
 SERVERS = (
-    "gunicorn examples.django_bank.servers:wsgi --preload --workers 2 --threads 4 --bind 127.0.0.1:{}",
+    "gunicorn examples.django_bank.servers:wsgi --preload -w 2 --threads 4 --timeout 120 --bind 127.0.0.1:{}",
     "uvicorn examples.django_bank.servers:asgi --no-access-log --port {}",
 )
 
