@@ -39,7 +39,7 @@ class _Lease:
 
 def _claim_body() -> bytes:
     """How the client library takes its place in the queue of a lock."""
-    claim = transaction_call(Place(LOCK, b"me", _Lease(), 5.0)._claim()).encode
+    claim = transaction_call(Place(LOCK, b"me", _Lease(), 5.0)._claim(())).encode
     assert claim is not None, "to take a place is to write"
     return claim(9, 3, 3, flags=0)
 

@@ -12,7 +12,7 @@ import zmq
 
 from kvstore import errors
 from kvstore.client import AsyncClient, BlockingWatch, Client
-from kvstore.client.engine.sockets import MAX_UNSENT_FRAMES, Connections
+from kvstore.client.engine.sockets import _OPTIONS, MAX_UNSENT_FRAMES, Connections
 from kvstore.protocol import MAX_PUBLISHED_BYTES
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
@@ -243,8 +243,10 @@ def test_what_waits_in_the_watchers_process_is_bounded(cluster: FakeCluster) -> 
         assert isinstance(unread, int) and 0 < unread * MAX_PUBLISHED_BYTES <= 128 << 20  # 0 is no bound
 
 
-def test_thousands_of_watches_that_begin_and_end_at_once_all_reach_a_busy_node() -> None:
+def test_thousands_of_watches_that_begin_and_end_at_once_all_reach_a_busy_node(monkeypatch) -> None:
     """The node would keep the others for as long as the connection lasts, and count them for its limit."""
+    # Otherwise the kernel ends the connection if a slow machine keeps the node from reading for 3 s.
+    monkeypatch.setitem(_OPTIONS, zmq.TCP_MAXRT, 0)
     topics = [b"%04d" % number for number in range(3 * MAX_UNSENT_FRAMES)]
     connections = Connections(Mock())
     with zmq.Context() as context, context.socket(zmq.XPUB) as node:
