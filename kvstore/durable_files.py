@@ -52,13 +52,13 @@ def durable_file(
     finally:
         with suppress(OSError):
             os.unlink(draft)
-    _sync_name(path)
+    sync_name(path)
 
 
 def rename_durably(source: Place, target: Place) -> None:
     """Gives a durable file another name in the same directory."""
     os.replace(source, target)
-    _sync_name(target)
+    sync_name(target)
 
 
 def make_durable_directory(path: Place, mode: int = 0o777) -> None:
@@ -66,10 +66,11 @@ def make_durable_directory(path: Place, mode: int = 0o777) -> None:
     if path and not os.path.isdir(path):
         make_durable_directory(os.path.dirname(path))
         os.makedirs(path, mode, exist_ok=True)  # another process may have been quicker
-        _sync_name(path)
+        sync_name(path)
 
 
-def _sync_name(path: Place) -> None:
+def sync_name(path: Place) -> None:
+    """Makes the entry of `path` in its directory durable."""
     try:
         descriptor = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
     except PermissionError:  # this user may write to the directory, and not read it

@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 from kvstore.archive.catalog import Catalog
 from kvstore.archive.errors import AccessRefused, ArchiveUnavailable, FileMissing
-from kvstore.durable_files import DRAFT_SUFFIX, durable_file
+from kvstore.durable_files import DRAFT_SUFFIX, durable_file, sync_name
 from raft.disk.file_system import OsFiles
 
 S3: Final = "s3://"
@@ -261,7 +261,7 @@ class _Folder(Directory):
     def _store(self, name: str, blocks: Iterable[bytes]) -> None:
         with self._trying("write", name), suppress(FileExistsError):
             self._path.mkdir()
-            OsFiles().fsync_directory(self._path.parent)
+            sync_name(self._path)
         super()._store(name, blocks)
 
     def delete(self, name: str) -> None:

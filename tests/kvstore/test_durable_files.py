@@ -54,3 +54,5 @@ def test_a_share_that_syncs_no_directories_takes_files(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", only_files)
     write_encryption_key(tmp_path / "key", bytes(32))
     assert os.listdir(tmp_path) == ["key"]
+    Directory(tmp_path).below("next").write("file", b"content")
+    assert os.listdir(tmp_path / "next") == ["file"]
