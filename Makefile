@@ -266,6 +266,12 @@ campaign-chart: $(VENV)/.test $(VENV)/chart/bin/helm
 campaign-engines: $(VENV)/.test
 	$(BIN)/python -m tests.engines --cache $(VENV)/engines $(STORIES)
 
+## [STORIES=unit] A machine with its own kernel: the unit, and the chart under a real kubelet, lose
+## power and fill their memory; about 25 minutes; needs root on Debian for x86-64, qemu-system-x86,
+## mmdebstrap, iproute2, openssh-client, micromamba and 6 GB
+campaign-guest: $(VENV)/.test $(VENV)/chart/bin/helm
+	$(BIN)/python -m tests.guest --cache $(VENV)/engines --programs $(VENV)/chart/bin $(STORIES)
+
 ## Three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
 ## needs micromamba
 campaign-celery: $(VENV)/.test $(VENV)/redis/.made
@@ -352,7 +358,8 @@ $(VENV)/seaweed/bin/weed:
 
 $(VENV)/chart/bin/helm: | $(VENV)/.test
 	micromamba create --quiet --yes --prefix $(abspath $(VENV))/chart --override-channels --channel conda-forge \
-	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd openssl 'seaweedfs>=4.18'
+	  kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd openssl \
+	  'seaweedfs>=4.18'
 
 # Celery is installed already, and pip 23.0 cannot resolve its extra together with the constraints.
 $(VENV)/redis/.made: | $(VENV)/.test

@@ -1,5 +1,5 @@
 # The campaigns. Those that judge a speed are not here, because a shared runner has no steady one.
-# Nor are `make campaign NAME=move` and `make campaign NAME=engines`. They take etcd, Docker and systemd from the
+# Nor are the campaigns `move`, `engines` and `guest`. They take etcd, Docker, systemd and a kernel from the
 # machine's mirror of Debian, and a runner has none.
 name: Nightly
 

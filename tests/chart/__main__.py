@@ -12,10 +12,11 @@ import traceback
 from pathlib import Path
 
 from tests.chart import kubernetes_stories, placing_stories, platform_stories, upgrade_stories
-from tests.chart.control_plane import ControlPlane
-from tests.chart.engine import Engine
+from tests.chart.control_plane import ZONES, ControlPlane
+from tests.chart.engine import UNSHARE, Engine
 from tests.chart.installation import Installation
 from tests.chart.machines import Machines
+from tests.chart.services import Services
 from tests.etcd.steps import play
 
 STORIES = {
@@ -26,18 +27,19 @@ STORIES = {
     "life": kubernetes_stories.Life,
     "small": kubernetes_stories.small,
     "moment": kubernetes_stories.moment,
-    "upgrade": upgrade_stories.From04,
+    "upgrade": upgrade_stories.FromTheLastRelease,
     "old-to-helm": upgrade_stories.old_to_helm,
     "old-to-plain": upgrade_stories.old_to_plain,
     "plain": kubernetes_stories.plain,
 }
-# When the first process there ends, so do all others, with their networks and mounts.
-UNSHARE = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
 
 
 def play_all(stories, programs, directory):
     engine = Engine(directory, programs)
     plane = ControlPlane(programs, directory / "plane", engine.logs)
+    for machine, zone in ZONES.items():
+        plane.add_machine(machine, zone)
+    Services(plane).start()
     machines = Machines(engine, plane)
     for name in stories:
         print(name, flush=True)

@@ -3,6 +3,7 @@
 They run in the network of the engine, so their ports are free. etcd stores their objects.
 """
 
+import base64
 import json
 import shlex
 import subprocess
@@ -29,24 +30,24 @@ class ControlPlane:
                 "service-cluster-ip-range": "10.96.0.0/24",
                 "disable-admission-plugins": "TaintNodesByCondition",
                 "event-ttl": "1h",
+                "endpoint-reconciler-type": "lease",
+                "kubelet-preferred-address-types": "InternalIP",
             }
         )
         self.authority = directory / "certificates/apiserver.crt"
-        self._settings = directory / "kubeconfig"
+        self.settings = directory / "kubeconfig"
         self.use_namespace("default")
         self.kubectl = (
-            f"{self.server.program('kubectl')} --kubeconfig={self._settings} --cache-dir={directory}"
+            f"{self.server.program('kubectl')} --kubeconfig={self.settings} --cache-dir={directory}"
         )
-        shared = (f"--kubeconfig={self._settings}", "--leader-elect=false", "--secure-port=0")
-        # No kubelet reports that the machines are well, so nobody may look.
+        shared = (f"--kubeconfig={self.settings}", "--leader-elect=false", "--secure-port=0")
+        # The stand-in does not report that its machines are well, so nobody may look.
         self._start(
             "kube-controller-manager", *shared, "--controllers=*,-nodelifecycle",
             "--pvclaimbinder-sync-period=1s", f"--root-ca-file={self.authority}",
         )  # fmt: skip
         # The scheduler can miss that a claim got its volume, and would look again only after five minutes.
         self._start("kube-scheduler", *shared, "--pod-max-in-unschedulable-pods-duration=10s")
-        for machine, zone in ZONES.items():
-            self.add_machine(machine, zone)
 
     def add_machine(self, name, zone, cores=8, pool=""):
         """A machine of a pool takes only the pods that ask for that pool."""
@@ -65,7 +66,7 @@ class ControlPlane:
     def use_namespace(self, namespace):
         cluster = {
             "server": f"https://{GATEWAY}:{self.server.port}",
-            "certificate-authority": str(self.authority),
+            "certificate-authority-data": base64.b64encode(self.authority.read_bytes()).decode(),
         }
         settings = {
             "clusters": [{"name": "test", "cluster": cluster}],
@@ -75,8 +76,8 @@ class ControlPlane:
             ],
             "current-context": "test",
         }
-        self._settings.touch(0o600)
-        self._settings.write_text(json.dumps(settings))
+        self.settings.touch(0o600)
+        self.settings.write_text(json.dumps(settings))
 
     def call(self, method, path, body=None):
         """Returns None for an object that does not exist. Each thread has a connection of its own."""
@@ -92,10 +93,13 @@ class ControlPlane:
                 raise
         return None
 
+    def all(self, kind, group="api/v1"):
+        return self.call("GET", f"/{group}/{kind}")["items"]
+
     def attempt(self, line, text=""):
         """Runs a command of kubectl or Helm in the repository."""
         program, *words = shlex.split(line)
-        variables = {"KUBECONFIG": str(self._settings), "HOME": str(self.server.directory)}
+        variables = {"KUBECONFIG": str(self.settings), "HOME": str(self.server.directory)}
         return subprocess.run(
             [self.server.program(program), *words], cwd=ROOT, env=variables, input=text, text=True,
             capture_output=True, timeout=COMMAND_SECONDS,

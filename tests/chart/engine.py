@@ -1,4 +1,4 @@
-"""The stand-in for the container engine of a kubelet: images, a network with a name server, and ports.
+"""The stand-in for the container engine of a kubelet: images, a network, and ports.
 
 It must be root, in namespaces of its own for the network, mounts and processes. So nothing outlives it, and
 nothing that it starts reaches another machine. An image is the source of Assent at one commit, with the
@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -23,13 +24,14 @@ from dataclasses import dataclass, field
 from tests.chart.container import enter_network
 from tests.harness.waiting import wait_for
 from tests.lab import namespaces
-from tests.lab.name_server import NameTable
 from tests.project.tree import PACKAGES, ROOT
 
 GATEWAY = "10.244.0.1"  # the engine's own address, with the name server
 DOCKERFILE = "deploy/container/Dockerfile"
 SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
 COMMAND_SECONDS = 120
+# When the first process there ends, so do all others, with their networks and mounts.
+UNSHARE = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
 
 
 def ip(words):
@@ -40,14 +42,32 @@ def in_background(function, *arguments):
     threading.Thread(target=function, args=arguments, daemon=True).start()
 
 
+def or_end(function):
+    """A defect of the stand-in must not look like one of the product."""
+    try:
+        function()
+    except Exception:
+        traceback.print_exc()
+        os._exit(2)
+
+
+def keep_doing(*functions):
+    def repeat():
+        while True:
+            for function in functions:
+                function()
+            time.sleep(0.5)
+
+    in_background(or_end, repeat)
+
+
 class Image:
     def __init__(self, directory, commit=None):
         """Without a commit, it has the files as they are now."""
         source = directory / "source"
         source.mkdir(parents=True)
-        parts = [*PACKAGES, DOCKERFILE]
-        if commit:  # until 0.4, the package assentd was a module
-            parts[parts.index("assentd")] = "assentd.py"
+        # Until 0.4, the package assentd was a module.
+        parts = [*(f"{name}*" if commit else name for name in PACKAGES), DOCKERFILE]
         packing = ["git", "archive", commit, *parts] if commit else ["tar", "c", *parts]
         packed = subprocess.run(packing, cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "x"], cwd=source, input=packed, check=True)
@@ -162,8 +182,6 @@ class Engine:
         self.logs.mkdir()
         self.user_folder.mkdir()
         self.images = {"assent": Image(directory / "images/assent")}
-        self.addresses_of = lambda name: ()  # what the name server answers
-        self.cache_seconds = 0  # for which it repeats an answer, also "unknown"
         self._numbers = itertools.count(2)
         namespaces.mount("tmpfs", "/run", "tmpfs")
         ip("link set lo up")
@@ -172,23 +190,11 @@ class Engine:
         ip(f"address add {GATEWAY}/16 dev pods")
         # The user's machine reaches no container, as with Docker on macOS or a remote cluster.
         self.outside = Network("outside")
-        asked = socket.socket(type=socket.SOCK_DGRAM)
-        asked.bind((GATEWAY, 53))
-        in_background(self._serve_names, asked)
 
     def new_network(self):
         """No address is given twice."""
         number = next(self._numbers)
         return Network(f"net{number}", number)
-
-    def _serve_names(self, asked):
-        table = NameTable()
-        table.addresses = _Cache(self)
-        while True:
-            question, sender = asked.recvfrom(4096)
-            with suppress(OSError):
-                if answer := table.answer(question):
-                    asked.sendto(answer, sender)
 
     def on_own_machine(self, line):
         """Types a line into the user's shell, which has `assent` and the programs."""
@@ -207,16 +213,6 @@ class Engine:
         folder = self.directory / "volumes" / name
         folder.mkdir(parents=True)
         return folder
-
-
-class _Cache:
-    def __init__(self, engine):
-        self._engine, self._kept = engine, {}
-
-    def get(self, name):
-        if time.monotonic() >= self._kept.get(name, (0,))[0]:
-            self._kept[name] = time.monotonic() + self._engine.cache_seconds, self._engine.addresses_of(name)
-        return self._kept[name][1]
 
 
 class Forwarder:

@@ -6,14 +6,14 @@ import subprocess
 from tests.chart.bucket import ARCHIVE, MOMENT, bucket, export_moment
 from tests.chart.engine import Image, wait_long_for
 from tests.chart.installation import PAGE, REFERENCE, UPGRADE, UPGRADE_PAGE, example, writer_pod
-from tests.project.tree import ROOT
+from tests.project.tree import LAST_RELEASE, ROOT
 
 RELEASE_0_3 = "93b8ddf7"
 RELEASE_0_4 = "4855bba3"
 
 
-class From04:
-    """Chart and image of 0.4 with keys of the operator, then the upgrade, a rotation and a restore."""
+class FromTheLastRelease:
+    """Its chart and image with keys of the operator, then the upgrade, a rotation and a restore."""
 
     def __init__(self, own):
         self.own, self._keys = own, own.engine.user_folder / own.namespace
@@ -26,20 +26,20 @@ class From04:
             yield self.and_after_a_restore_from_before_their_user
 
     def an_upgrade_reuses_the_values(self):
-        own, old = self.own, self.own.engine.directory / "images/0.4"
-        _build_once(own.engine, "0.4", RELEASE_0_4)
+        own, old = self.own, self.own.engine.directory / "images/last"
+        _build_once(own.engine, "last", LAST_RELEASE)
         subprocess.run(
-            f"git archive {RELEASE_0_4} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
+            f"git archive {LAST_RELEASE} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
         )
         own.engine.on_own_machine(f"mkdir {self._keys} && cd {self._keys} && assent keys new")
         own.run(f"kubectl create secret generic own --from-file={self._keys}")
         own.run(
-            f"helm install assent {old}/deploy/helm --set image=assent:0.4,existingSecret=own "
+            f"helm install assent {old}/deploy/helm --set image=assent:last,existingSecret=own "
             f"--set archive.address={ARCHIVE},archive.secret=bucket,backups.enabled=true,backups.every=20s "
             "--set web.enabled=true,web.host=example.com,web.proxyNetworks={10.244.0.0/16} "
             "--set users.shop.write={/shop},spread.machines=required"
         )
-        own.start_writer(writer_pod(), "assent:0.4")
+        own.start_writer(writer_pod(), "assent:last")
         own.await_voters(3)
         export_moment(own, own.assent("put /state old").split()[1])
         own.run(f"{UPGRADE} --set image=assent --wait")
@@ -113,10 +113,11 @@ def _build_once(engine, version, commit):
 
 
 def _from_0_3(own, commands):
-    """The manifest of 0.3 is installed and has got the image of 0.4, and a client of 0.3 writes."""
+    """The manifest of 0.3 gets the image of each release since, while a client of 0.3 writes."""
     engine = own.engine
     _build_once(engine, "0.3", RELEASE_0_3)
     _build_once(engine, "0.4", RELEASE_0_4)
+    _build_once(engine, "last", LAST_RELEASE)
     endpoints = ",".join(f"tcp://assent-{number}.assent.{own.namespace}.svc:7001" for number in range(3))
     engine.on_own_machine(
         f"mkdir {own.namespace} && cd {own.namespace} && assent keys new --endpoints {endpoints}"
@@ -131,6 +132,8 @@ def _from_0_3(own, commands):
     spec["containers"][0]["env"][0]["value"] = "/keys/root.key"
     spec["volumes"][0]["secret"]["secretName"] = "assent-keys"
     own.start_writer(spec, "assent:0.3")
+    own.run("kubectl set image statefulset assent *=assent:last")
+    own.await_voters(3)
     own.type(commands)
     own.await_job("assent-finish")
     own.await_voters(3)

@@ -6,9 +6,8 @@ import time
 
 from tests.engines.reader import PAGE, reader, reader_with_image
 from tests.engines.shell import block
-from tests.project.tree import ROOT
+from tests.project.tree import LAST_RELEASE, ROOT
 
-RELEASE_0_4 = "4855bba30ec758f1ba7f45b8f97493ba98554930"
 COMPOSE = "docker compose --file deploy/compose.yaml"
 IDLE_SECONDS = 30
 BY_SIGTERM = "143"
@@ -184,13 +183,11 @@ class Compose:
 def from_the_last_release(lab):
     old = lab.shell()
 
-    def the_compose_file_of_0_4_runs_its_image():
+    def the_old_compose_file_runs_its_image():
         reader(lab)
-        lab.pipe(["git", "archive", RELEASE_0_4], "mkdir -p ~/0.4 && tar --extract --directory ~/0.4")
-        # That Dockerfile takes the newest libraries, and so would take the one that only looks like one.
-        old.run(f""". venv/bin/activate && cd 0.4 && export ASSENT_IMAGE=assent:0.4
-            sed --in-place 's/--no-cache-dir/& "json5<999"/' deploy/container/Dockerfile
-            docker build --tag assent:0.4 --file deploy/container/Dockerfile .
+        lab.pipe(["git", "archive", LAST_RELEASE], "mkdir -p ~/last && tar --extract --directory ~/last")
+        old.run(f""". venv/bin/activate && cd last && export ASSENT_IMAGE=assent:last
+            docker build --tag assent:last --file deploy/container/Dockerfile .
             {COMPOSE} up --wait && assent put /old yes""")
         return f"idle, {idle(old)[1]}"
 
@@ -204,7 +201,7 @@ def from_the_last_release(lab):
         return "the key is there"
 
     return (
-        the_compose_file_of_0_4_runs_its_image,
+        the_old_compose_file_runs_its_image,
         it_runs_the_new_image_on_its_volumes,
         so_does_the_new_compose_file,
     )

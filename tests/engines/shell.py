@@ -33,12 +33,9 @@ class Shell:
 
     def attempt(self, lines: str, *, given: bytes = b"") -> subprocess.CompletedProcess[str]:
         """Runs the lines up to the first that fails, with `given` as their input."""
-        script = f"""cd; [ ! -e {self._state} ] || . {self._state}
-            trap '{{ export -p; printf "cd %q\\n" "$PWD"; }} > {self._state}' EXIT
-            set -e\n{lines}"""
         # A program that goes on in the background would keep a pipe open, so the output goes to files.
         with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
-            command = [*self._entering, "bash", "-c", script]
+            command = self._command(lines)
             done = subprocess.run(command, input=given, stdout=stdout, stderr=stderr, timeout=COMMAND_SECONDS)
             return subprocess.CompletedProcess(lines, done.returncode, _text(stdout), _text(stderr))
 
@@ -65,6 +62,12 @@ class Shell:
 
     def write(self, path: str, text: str) -> None:
         self.run(f"cat > {shlex.quote(path)}", given=text.encode())
+
+    def _command(self, lines: str) -> list[str]:
+        script = f"""cd; [ ! -e {self._state} ] || . {self._state}
+            trap '{{ export -p; printf "cd %q\\n" "$PWD"; }} > {self._state}' EXIT
+            set -e\n{lines}"""
+        return [*self._entering, "bash", "-c", script]
 
     def _describe(self, done: subprocess.CompletedProcess[str]) -> str:
         return f"on {self.name}:\n{done.args}\nended with {done.returncode}:\n{done.stdout}{done.stderr}"

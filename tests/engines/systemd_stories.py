@@ -5,11 +5,10 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.docs.markdown import blocks
-from tests.engines.docker_stories import RELEASE_0_4
 from tests.engines.lab import REPOSITORY
 from tests.engines.machines import Machine, three_machines, workstation
 from tests.engines.shell import block
-from tests.project.tree import ROOT
+from tests.project.tree import LAST_RELEASE, ROOT
 
 GUIDE, PAGE = "docs/three-machines.md", "docs/deployment.md"
 DATA, ARCHIVE = "/var/lib/private/assent", "/mnt/backups/assent"
@@ -251,23 +250,19 @@ def from_the_last_release(root, lab):
         found = machine.run("cat docs/deployment.md").split("```")[1::2]
         return next(each.partition("\n")[2] for each in found if words in each)
 
-    def the_page_of_0_4_installs_its_units():
-        lab.pipe(["git", "archive", "--prefix=0.4/", RELEASE_0_4], "docker exec -i n1 tar -x -C /root")
-        machine.run("cd 0.4")
-        installing, _, rest = old_block("-m venv").partition("\ninstall ")
-        machine.run(installing)
+    def the_old_page_installs_its_units():
+        lab.pipe(["git", "archive", "--prefix=last/", LAST_RELEASE], "docker exec -i n1 tar -x -C /root")
+        machine.run("cd last")
+        machine.run(old_block("-m venv"))
         make_keys(machine)
-        machine.run(f"install {rest}")
         fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
-        machine.run(f"systemctl enable --now assent; assent --timeout 120 put /old {SECRET}")
-        machine.run(old_block("user add backup"))
-        machine.run(
-            f"mkdir {ARCHIVE}; sed --in-place 's|^ARCHIVE=.*|ARCHIVE={ARCHIVE}|' deploy/systemd/archive.env"
-        )
-        edit(machine, "assent-archive", f"[Service]\nReadWritePaths={ARCHIVE}")
-        machine.run(old_block("--now assent-archive").partition("\n")[2])  # without the library for buckets
-        machine.run(f"export ARCHIVE={ARCHIVE}")
-        wait_until_archived(machine, "/of-0.4")
+        machine.run(f"{old_block('s/true/false/')}\nassent --timeout 120 put /old {SECRET}")
+        for words in ("user add", "assent/backup.key", "--now assent-backup", "systemd/archive.env", "chown"):
+            machine.run(old_block(words))
+        fill_in(machine, "archive.env", ARCHIVE=ARCHIVE)
+        edit(machine, "assent-archive", old_block("ReadWritePaths"))
+        machine.run(f"{old_block('--now assent-archive')}\nexport ARCHIVE={ARCHIVE}")
+        wait_until_archived(machine, "/archived")
         return "a node, backups, and an archive in a directory"
 
     def the_new_units_go_on_with_their_data():
@@ -280,23 +275,18 @@ def from_the_last_release(root, lab):
         wait_until_archived(machine, "/upgraded")
         return machine.run("assent --version").strip()
 
-    def with_one_user_the_node_restores_that_archive():
-        [adding] = re.findall(r"^useradd .*", block(PAGE, "useradd"), re.MULTILINE)
-        machine.run(f"systemctl stop assent; {adding}; systemctl start assent; systemctl stop assent-archive")
-        machine.run(block(PAGE, "chown"))
-        edit(machine, "assent-archive", block(PAGE, "ReadWritePaths"))
-        machine.run(f"systemctl start assent-archive\n{block(PAGE, 'systemd/restore.env')}")
+    def the_node_restores_that_archive():
+        machine.run(block(PAGE, "systemd/restore.env"))
         fill_in(machine, "restore.env", ASSENT_RESTORE_FROM=ARCHIVE)
-        wait_until_archived(machine, "/one-user")
         lose_all_data([machine])
-        assert machine.run("assent --timeout 120 get /old; assent get /one-user").split() == [SECRET] * 2
+        assert machine.run("assent --timeout 120 get /old; assent get /upgraded").split() == [SECRET] * 2
         assert_that_systemd_took_every_line(machine)
         return "with the keys of both releases"
 
     return (
-        the_page_of_0_4_installs_its_units,
+        the_old_page_installs_its_units,
         the_new_units_go_on_with_their_data,
-        with_one_user_the_node_restores_that_archive,
+        the_node_restores_that_archive,
     )
 
 
