@@ -50,7 +50,8 @@ class MembersBehind:
     def judge(self, stored: Stored, silent: Container[str], now: float) -> BehindNotice | None:
         """To be called each second on the leader. Returns what to tell the others, if anything.
 
-        A `silent` member has an alarm of its own. When it is back, it gets the whole time to catch up.
+        A `silent` member has an alarm of its own. When it is back, it gets the whole time to catch up. But
+        one that answers heartbeats runs: what blocks the log also blocks its announcements.
         """
         if stored.term != self._term:
             self._term, self._commits, self._running_since, self._answered_at = stored.term, deque(), {}, {}
@@ -58,7 +59,9 @@ class MembersBehind:
         commits.append((now, stored.commit_index))
         while len(commits) > 1 and commits[1][0] <= long_ago:
             commits.popleft()
-        running = sorted(name for name in stored.match_indexes if name not in silent)
+        running = sorted(
+            name for name in stored.match_indexes if name not in silent or name not in stored.unanswering
+        )
         self._running_since = {name: self._running_since.get(name, now) for name in running}
         self._answered_at = {
             name: self._answered_at.get(name, now) if name in stored.unanswering else now for name in running

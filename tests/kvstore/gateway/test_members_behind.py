@@ -38,8 +38,12 @@ def test_lag_is_measured_in_time():
 
 
 def test_a_member_gets_time_after_its_return_and_from_a_new_leader():
-    assert seconds_behind(lambda now: 0, silent=range(25)) == [*range(35, 40)]
+    assert seconds_behind(lambda now: 0, silent=range(25), unanswering=range(25)) == [*range(35, 40)]
     assert seconds_behind(lambda now: 0, term=lambda now: 1 + now // 9) == []
+
+
+def test_a_member_that_answers_heartbeats_is_named_though_its_announcements_are_stuck():
+    assert seconds_behind(lambda now: 0, silent=range(25)) == [*range(11, 40)]
 
 
 def test_a_member_that_answers_no_heartbeats_is_named_though_it_lacks_nothing():
