@@ -86,7 +86,7 @@ def followers_that_answer_before_they_have_applied(patch: pytest.MonkeyPatch) ->
 
 
 def sessions_that_remember_nothing(patch: pytest.MonkeyPatch) -> None:
-    def admit(sessions: Any, session_id: int, sequence: int, acknowledged_below: int) -> Session | bytes:
+    def admit(sessions: Any, session_id: int, *_: int) -> Session | bytes:
         session: Session | None = sessions._sessions.get(session_id)
         return EXPIRED if session is None else session
 
