@@ -288,7 +288,7 @@ campaign-fastapi: $(VENV)/.test
 	$(BIN)/python -m tests.web_servers.replicas --kills $(or $(KILLS),20)
 
 ## [KILLS=10] The example for Django under gunicorn and uvicorn, and the manual's SQL, while leaders
-## are killed and holders are paused; five minutes; needs Debian's package postgresql
+## are killed and holders are paused; some minutes; needs Debian's package postgresql
 campaign-django: $(VENV)/.test $(VENV)/.psycopg
 	$(BIN)/python -m tests.web_servers.bank --rounds $(or $(KILLS),10) \
 	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)

@@ -265,7 +265,18 @@ def test_j12_a_poison_command_of_a_leader_has_a_result_like_any_other(command: o
 
 
 @pytest.mark.parametrize(
-    "read", [[], [34], [34, 1, 2], [34, 1, 2, "3"], [34, 1, -1, b""], [34, 1, 2, b"", 3], [33, 1, 2, b""], 34]
+    "read",
+    [
+        [],
+        [34],
+        [34, 1, 2],
+        [34, 1, 2, "3", 0],
+        [34, 1, -1, b"", 0],
+        [34, 1, 2, b"", "3"],
+        [34, 1, 2, b"", 3, 4],
+        [33, 1, 2, b"", 0],
+        34,
+    ],
 )
 def test_j12_a_poison_read_of_a_leader_has_a_result_like_any_other(read: object) -> None:
     assert Log().ask(protocol.INTERNAL_BYTE + msgpack.packb(read))[0] == protocol.BAD_REQUEST

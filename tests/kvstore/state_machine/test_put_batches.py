@@ -10,6 +10,7 @@ import pytest
 
 from kvstore import protocol, protocol_codes
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, put_body
+from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES, decode_write
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine import put_batches
@@ -45,7 +46,7 @@ def test_nothing_is_let_in_that_is_not_let_in_alone() -> None:
         if puts is not None:
             command = decode_write(body)
             assert isinstance(command, list)
-            assert [column[1] for column in puts] == [*command[:3], *command[4:6]]
+            assert [column[1] for column in puts] == [*command[:3], *command[4:6], command_checksum(body)]
             assert command[0] and command[3] == protocol.PUT and not any(command[6:])
             let_in += 1
     assert let_in > 20, "what is good is let in"

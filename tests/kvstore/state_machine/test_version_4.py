@@ -79,7 +79,7 @@ def test_below_version_4_a_new_command_changes_as_little_as_on_a_node_that_does_
 
 def test_the_version_never_falls_and_an_unknown_one_is_not_taken():
     log = Led()
-    log.apply(*version_bodies(3, DATE_MS), *version_bodies(5, DATE_MS))
+    log.apply(*version_bodies(3, DATE_MS), *version_bodies(codes.CLUSTER_VERSION + 1, DATE_MS))
     assert log.machine.cluster_version == 4
 
 
