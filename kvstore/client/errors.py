@@ -124,8 +124,8 @@ class NotHeld(NotApplied):
 
 
 class HeldByAnother(NotApplied):
-    """Other clients held the lock `name` for the whole time that this one waited. `holder` says who has it
-    now, in words, and is empty if the caller cannot see that."""
+    """Other clients held the lock `name` for the whole time that this one waited. `holder` describes the
+    current holder, and is empty if the caller cannot see it."""
 
     __slots__ = ("holder", "name")
 

@@ -93,7 +93,7 @@ class Kubelet:
         return f"{told}, and a list works"
 
     def _await_pod(self, restarts):
-        """Returns the node's address once it is ready, after exactly so many restarts."""
+        """Returns the node's address once it is ready, after exactly this many restarts."""
 
         def address():
             pod = self._plane.call("GET", "/api/v1/namespaces/default/pods/assent-0")["status"]

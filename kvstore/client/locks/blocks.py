@@ -27,7 +27,7 @@ _begun: ContextVar[tuple[ref[Origin], ...]] = ContextVar("assent_origins", defau
 
 
 class Origin:
-    """Who begins a block, or calls acquire(). Create it directly in the method that was called."""
+    """The caller of a block or of acquire(). Create it directly in the method that was called."""
 
     def __init__(self, caller: Any, *, is_block: bool) -> None:
         self.caller = caller  # the thread or task

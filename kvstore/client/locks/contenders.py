@@ -102,7 +102,7 @@ def find_first(name: bytes, timeout_seconds: float | None = None) -> Steps[Range
 
 
 def name_holder(name: bytes) -> Steps[str]:
-    """Returns who holds a lock, in words, as far as the caller may see that within a moment."""
+    """Describes the holder of a lock. The text is empty if the lookup is refused or times out."""
     from kvstore.client.history.stamps import stamps_call
 
     words = ""

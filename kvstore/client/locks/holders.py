@@ -1,4 +1,4 @@
-"""Who holds one lock object in this process, and whether the next caller nests or waits.
+"""Tracks the holders of one lock object, and decides whether the next caller nests or waits.
 
 May know: tenures, blocks and the guess; no request to the cluster, and no waiting. Each acquire() or block
 gets a hold. Nested holds share one tenure, which ends with the last of them. Until then, all other callers
@@ -180,7 +180,7 @@ class Holders:
         return True
 
     def holder(self) -> str:
-        """Returns who holds the lock in this process, in words, or nothing."""
+        """Names the thread or task that holds the lock in this process, if there is one."""
         if not (owners := [*self.open.values()]):
             return ""
         caller = owners[0].caller
