@@ -156,9 +156,12 @@ def test_a_fixed_raise_holds_by_the_flag_and_by_the_setting(site, tmp_path):
 
 def test_no_token_falls_after_a_restore_by_release_0_4(site, tmp_path):
     older, newer, exported, archive = (tmp_path / name for name in ("older", "newer", "exported", "archive"))
+    site.lose_disk()  # 0.4 cannot read the data of a later cluster version
+    site.program = unpack_program(tmp_path / "released", "0.4.0")
+    site.start("n1")
+    site.token()
     site.assent.run("snapshot", "save", older)
     first = site.archive(archive)
-    site.program = unpack_program(tmp_path / "released", "0.4.0")
     site.restore_from(archive)
     highest = site.token()
     assert highest > 10**15
