@@ -127,10 +127,10 @@ groups:
           runbook: docs/operations.md#slow-disks-networks-and-requests
 
       - alert: AssentMemberBehind
-        expr: max by (job, subject) (assent_alarm{name="member_behind"}) == 1
+        expr: max by (job, peer) (label_replace(assent_alarm{name="member_behind"}, "peer", "$1", "subject", "(.*)")) == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.subject }} does not keep up with the leader"
+          summary: "{{ $labels.peer }} does not keep up with the leader"
           runbook: docs/operations.md#member_behind
 
       - alert: AssentDiskNearlyFull

@@ -215,7 +215,7 @@ tests:
       - eval_time: 25m
         alertname: AssentMemberBehind
         exp_alerts:
-          - exp_labels: {job: assent, subject: n2, severity: warning}
+          - exp_labels: {job: assent, peer: n2, severity: warning}
             exp_annotations:
               summary: n2 does not keep up with the leader
               runbook: docs/operations.md#member_behind

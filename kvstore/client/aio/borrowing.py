@@ -1,14 +1,12 @@
 """How `AsyncClient` takes a method of `ops/methods.py` as its own.
 
 May know: functions. Nothing is wrapped, so a call costs no more. The same code runs with the `_ask()` of
-`AsyncClient`, and returns what that returns. The functions here tell this to type checkers, mocks and help().
+`AsyncClient`, and returns what that returns. The functions here tell this to type checkers and to help().
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from types import FunctionType, GenericAlias
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -21,14 +19,14 @@ def as_future(
     method: Callable[Concatenate[Any, Arguments], Result],
 ) -> Callable[Concatenate[Any, Arguments], asyncio.Future[Result]]:
     """For a method that begins its work at once, whether or not its result is awaited."""
-    return _awaited(_copy(method, GenericAlias(asyncio.Future, method.__annotations__["return"])))
+    return _copy(method, GenericAlias(asyncio.Future, method.__annotations__["return"]))
 
 
 def as_coroutine(
     method: Callable[Concatenate[Any, Arguments], Result],
 ) -> Callable[Concatenate[Any, Arguments], Coroutine[Any, Any, Result]]:
     """For a method that returns `lowlevel.run()`, which does nothing until it is awaited."""
-    return _awaited(_copy(method, GenericAlias(Coroutine, (Any, Any, method.__annotations__["return"]))))
+    return _copy(method, GenericAlias(Coroutine, (Any, Any, method.__annotations__["return"])))
 
 
 def as_async_iterator(
@@ -37,15 +35,6 @@ def as_async_iterator(
     """For a method that returns `_pages_of()`."""
     item = method.__annotations__["return"].removeprefix("Iterator[").removesuffix("]")
     return _copy(method, GenericAlias(AsyncIterator, item))
-
-
-def _awaited(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Marks a function whose result is awaited, so that `unittest.mock` replaces it with an AsyncMock."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return function
 
 
 def _copy(method: Callable[..., Any], returns: GenericAlias) -> Callable[..., Any]:

@@ -7,16 +7,20 @@ from unittest import mock
 
 import pytest
 
-from kvstore.client import AsyncClient, Client
+from kvstore.client import AsyncClient
 from tests.nobody import nobody
 
 
 @pytest.mark.parametrize("method", ["get", "delete_tree"])
 @pytest.mark.parametrize("make", [mock.create_autospec, mock.MagicMock])
-def test_a_mock_is_awaited_where_the_client_is(make, method):
-    awaited, blocking = (getattr(make(kind), method) for kind in (AsyncClient, Client))
-    awaited.return_value = blocking.return_value = "result"
-    assert asyncio.run(awaited("/a")) == blocking("/a") == "result"
+def test_a_mock_may_return_a_future_as_the_client_does(make, method):
+    async def use():
+        mocked = getattr(make(AsyncClient), method)
+        mocked.return_value = asyncio.Future()
+        mocked.return_value.set_result("result")
+        return await mocked("/a")
+
+    assert asyncio.run(use()) == "result"
 
 
 def test_a_coroutine_of_another_library_is_told_of_asyncio():
