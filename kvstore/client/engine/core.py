@@ -684,6 +684,7 @@ class ClientCore:
     def _judge(self, link: Link, now: float) -> None:
         verdict = self.links.judge(link, now)
         if verdict is Verdict.RECLAIM:
+            link.note_reclaimed()
             self._reclaim(link, is_connected=True)
         if verdict is Verdict.DROP:
             self.counters["silent_links"] += 1

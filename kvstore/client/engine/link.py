@@ -91,13 +91,20 @@ class Link:
         if call.sent_at >= self.heard_at:
             connection.unanswered_since = min(self._unanswered_since(), call.sent_at)
 
+    def note_reclaimed(self) -> None:
+        """The node's silence goes on when its calls are taken back, since it may get them again."""
+        self.connection.unanswered_since = self._silent_since()
+
     def unserved_seconds(self, now: float) -> float:
         """Returns for how long the node has owed a result, whatever the deadlines of the calls were."""
         return now - min(self._pending_since(), self.connection.unserved_since, now)
 
     def silent_seconds(self, now: float) -> float:
         """Returns for how long it has owed an answer, and sent nothing at all."""
-        return now - min(max(self._pending_since(), self.heard_at), self._unanswered_since(), now)
+        return now - min(self._silent_since(), now)
+
+    def _silent_since(self) -> float:
+        return min(max(self._pending_since(), self.heard_at), self._unanswered_since())
 
     def _pending_since(self) -> float:
         return next(iter(self.pending.values())).sent_at if self.pending else NEVER

@@ -55,6 +55,16 @@ def test_a_follower_that_answers_only_probes_is_left(reads_near):
     assert last_of_gets(desk, 0.05, stuck="a").error is None
 
 
+@pytest.mark.parametrize("reads_near", [False, True])
+def test_a_local_read_with_a_long_deadline_leaves_a_hung_follower(reads_near):
+    desk = Desk()
+    desk.leader, desk.core.links.reads_near = "b", reads_near
+    last_of_gets(desk, 0.05, is_local=True)
+    call = desk.get(seconds=60.0, is_local=True)
+    run(desk, 2.0, hung="a")
+    assert call.done and call.error is None
+
+
 @pytest.mark.parametrize("fault", ["hung", "refusing"])
 @pytest.mark.parametrize("deadline_seconds", [0.05, 1.0, 5.0])
 def test_an_outage_is_told_once(fault, deadline_seconds, caplog):
