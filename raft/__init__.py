@@ -30,6 +30,7 @@ from raft.core.errors import (
     NotApplied,
     NotLeader,
     OutcomeUnknown,
+    Outdated,
     Overloaded,
     RaftError,
     ShuttingDown,
@@ -38,6 +39,7 @@ from raft.core.errors import (
     TransferReason,
     TransferRefused,
     Transferring,
+    Unstorable,
 )
 from raft.core.membership import Configuration
 from raft.core.raft_config import RaftConfig
@@ -45,6 +47,7 @@ from raft.core.ready import Ready, Role, RoleChange
 from raft.proposer.commands_in_flight import Abandonment, Command, Query, Stage
 from raft.state_machine import (
     BaseStateMachine,
+    Durable,
     Fingerprinted,
     Housekeeper,
     Restorer,
@@ -65,6 +68,7 @@ __all__ = [
     "ConflictWithLeader",
     "Core",
     "CorruptEntries",
+    "Durable",
     "Entry",
     "EntryBatch",
     "EntryKind",
@@ -80,6 +84,7 @@ __all__ = [
     "NotApplied",
     "NotLeader",
     "OutcomeUnknown",
+    "Outdated",
     "Overloaded",
     "Query",
     "RaftConfig",
@@ -103,6 +108,7 @@ __all__ = [
     "TransferReason",
     "TransferRefused",
     "Transferring",
+    "Unstorable",
     "WholeRestorer",
 ]
 

@@ -1,7 +1,7 @@
 """Which messages exist on the wire, and their tags. A tag is never reused for another meaning.
 
-A node accepts the core's messages, StateReport and MemberHealth from other nodes. It never accepts the
-messages of its own actors from outside. Entries travel in the same bytes as the write-ahead log holds.
+A node accepts the core's messages, StateReport, MemberHealth and Forward from other nodes, and never the
+messages of its own actors. Entries travel in the same bytes as the write-ahead log holds.
 
 Messages about elections, heartbeats and read indexes use a separate express connection:
 they overtake entries and snapshots, and mean the same whatever arrives before them. TimeoutNow does not,
@@ -42,6 +42,7 @@ from raft.core.messages import (
     TimeoutNow,
     VoteResponse,
 )
+from raft.envelope import Forward
 from raft.snapshot_actor_messages import SNAPSHOT_MESSAGES
 
 FIRST_LOCAL_TAG = 64  # local messages never leave the process, so their tags may change at any time
@@ -67,6 +68,7 @@ _PEER_TAGS: dict[int, type] = {
     20: InstallSnapshot,
     21: FollowerAttended,
     22: BeyondLog,
+    23: Forward,
 }
 _APPEND_ENTRIES_TAG = 5
 _EXPRESS = frozenset(

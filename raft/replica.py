@@ -17,13 +17,14 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
 from actors import Clock, Codec, System, SystemClock, Transport, ZeroMqTransport
 from raft.actor_messages import Reason
-from raft.applier.applier_actor import ApplierActor
+from raft.applier.replica_applier import ReplicaApplier
 from raft.core import Core
 from raft.core.entries import NodeId
 from raft.core.errors import NotLeader, OutcomeUnknown, TooLarge
@@ -31,15 +32,16 @@ from raft.core.membership import Configuration
 from raft.core.ready import Right, Role, RoleChange
 from raft.disk.data_directory import DataDirectory
 from raft.election_timer_actor import ElectionActor
-from raft.fence_mark import Fence, FenceMark, MemoryFence, restored_unless_fenced, withdraw_behind
+from raft.fence_mark import Fence, FenceMark, MemoryFence, withdraw_behind
 from raft.message_tags import register_messages
 from raft.proposer.commands_in_flight import Abandonment, Command, Errand, Query, Question, Stage
+from raft.proposer.forwarding_proposer import ForwardingProposer
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES, Hooks, ReplicaSettings
 from raft.replication.meetings import Home
 from raft.replication.replication_actor import ReplicationActor
-from raft.state_machine import BaseStateMachine, Housekeeper, StateMachine, overridden
+from raft.state_machine import StateMachine
 from raft.storage import Storage
 
 __all__ = ["MOST_COMMAND_BYTES", "Hooks", "Replica", "ReplicaSettings"]
@@ -67,6 +69,7 @@ class Replica(OperatorApi):
         *,
         members: Mapping[NodeId, str],
         joins: bool = False,
+        forwards: bool = False,
         storage: Storage | DataDirectory | Path | str,
         transport: Transport | None = None,
         settings: ReplicaSettings | None = None,
@@ -79,6 +82,9 @@ class Replica(OperatorApi):
         A new cluster begins with these members. If the cluster exists already, its log has the members, and
         only this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
 
+        With `forwards`, this replica takes commands in any role, and repeats commands and queries until their
+        deadlines. Each command is applied once, in the order of the calls, and reports only its last stage.
+
         `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
         used, and EndpointUnusable if the endpoint cannot be bound.
         """
@@ -86,6 +92,7 @@ class Replica(OperatorApi):
         self.node_id = node_id
         self.settings = settings or ReplicaSettings()
         self.failure: BaseException | None = None  # what ended the loop, if it was not told to end
+        self._forwards = forwards
         self._hooks = hooks or Hooks()
         self._clock = clock or SystemClock()
         self._role = RoleChange(Role.FOLLOWER, 0, None)
@@ -138,30 +145,16 @@ class Replica(OperatorApi):
         recovered = self._storage.load()
         right = directory.right if directory else Right.BY_NAME
         core = Core(self.node_id, self._configuration, recovered, config, storage_id=storage_id, right=right)
-        system.add(
-            ProposerActor(
-                on_end=self._close_one,
-                on_role=self._change_role,
-                on_members=self._change_members,
-                on_fenced=self._note_fence,
-            )
-        )
         fence: Fence = directory.fence() if directory else MemoryFence()
+        # The time tells two runs apart even if the program gives both the same seed.
+        session_name = f"{self.node_id} {system.incarnation:x} {self._clock.now()}".encode()
+        applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
+        system.add(self._make_proposer(session_name, applier.version))
         withdraw_behind(fence, core)
         home = Home(settings.election_timeout_seconds, directory.keep_right) if directory else None
         system.add(ReplicationActor(core, self._storage, home=home))
-        has_chores = overridden(machine, BaseStateMachine.due_commands) is not None
-        housekeeper = machine if has_chores and isinstance(machine, Housekeeper) else None
-        applied_index = restored_unless_fenced(fence, machine, self._storage, recovered)
-        system.add(
-            ApplierActor(
-                machine,
-                housekeeper=housekeeper,
-                applied_index=applied_index,
-                fence=fence,
-                heartbeat_interval_seconds=settings.heartbeat_interval_seconds,
-            )
-        )
+        applier.load(self._storage, recovered)
+        system.add(applier)
         system.add(
             ElectionActor(
                 election_timeout_seconds=settings.election_timeout_seconds,
@@ -175,6 +168,18 @@ class Replica(OperatorApi):
             if node_id != self.node_id:
                 system.connect_peer(node_id, endpoint)
         return system
+
+    def _make_proposer(self, session_name: bytes, version: int) -> ProposerActor:
+        make: Callable[..., ProposerActor] = ProposerActor
+        if self._forwards:
+            make = partial(ForwardingProposer, session_name, self.settings.election_timeout_seconds)
+        return make(
+            on_end=self._close_one,
+            on_role=self._change_role,
+            on_members=self._change_members,
+            on_fenced=self._note_fence,
+            version=version,
+        )
 
     # -- running it ------------------------------------------------------------------------------------
 
@@ -269,7 +274,7 @@ class Replica(OperatorApi):
         on_applied: Callable[[Command], None] | None = None,
         on_abandoned: Callable[[Command], None] | None = None,
     ) -> Command:
-        """Submit a command for replication, and return at once. Only the leader can replicate it.
+        """Submit a command for replication, and return at once. Without `forwards`, this replica must lead.
 
         Either on_applied or on_abandoned is called, once, on the loop's thread. If the command is refused
         before it reaches the loop, on_abandoned is called within this call. Raises TooLarge at once.
@@ -284,6 +289,11 @@ class Replica(OperatorApi):
             )
             if callback is not None
         }
+        return self._propose(body, timeout_seconds, callbacks)
+
+    def _propose(
+        self, body: bytes, timeout_seconds: float, callbacks: dict[Stage, Callable[[Command], None]]
+    ) -> Command:
         if len(body) > self.settings.max_command_bytes:
             raise TooLarge(len(body), self.settings.max_command_bytes)
         command = Command(body, self._clock.now() + timeout_seconds, callbacks)
@@ -296,13 +306,13 @@ class Replica(OperatorApi):
         Raises a NotApplied (NotLeader, Overloaded, Transferring, TooLarge, Expired, Fenced or ShuttingDown)
         if the command was not applied and never will be, and otherwise OutcomeUnknown.
         """
-        done = self._event()
+        done = self._latch()
 
         def end(command: Command) -> None:
-            done.set()
+            done.release()
 
-        command = self.propose(body, timeout_seconds=timeout_seconds, on_applied=end, on_abandoned=end)
-        if not done.wait(timeout_seconds + GRACE_SECONDS):
+        command = self._propose(body, timeout_seconds, {Stage.APPLIED: end, Stage.ABANDONED: end})
+        if not done.acquire(timeout=max(0, timeout_seconds + GRACE_SECONDS)):
             # The loop is busy, and may yet propose the command.
             raise OutcomeUnknown(Reason.OUTCOME_UNKNOWN)
         return command.outcome()
@@ -346,17 +356,17 @@ class Replica(OperatorApi):
         return self._ask_and_wait(body, deadline, is_local=True).outcome()
 
     def _ask_and_wait(self, body: bytes, deadline: float, *, is_local: bool) -> Query:
-        done = self._event()
+        done = self._latch()
         timeout = deadline - self._clock.now()
-        query = self.ask(body, timeout_seconds=timeout, is_local=is_local, on_end=lambda _: done.set())
-        done.wait(timeout + GRACE_SECONDS)
+        query = self.ask(body, timeout_seconds=timeout, is_local=is_local, on_end=lambda _: done.release())
+        done.acquire(timeout=max(0, timeout + GRACE_SECONDS))
         return query
 
     # -- operators' requests: see OperatorApi ----------------------------------------------------------
 
     def wait_for(self, errand: Errand) -> Any:
         """Wait for an errand, and return its answer or raise its error. Needs start(); not for callbacks."""
-        self._event()
+        self._latch()
         with self._changed:
             until = errand.deadline + GRACE_SECONDS - self._clock.now()
             self._changed.wait_for(lambda: errand.is_over, until)
@@ -369,12 +379,15 @@ class Replica(OperatorApi):
         self._submit(errand)
         return errand
 
-    def _event(self) -> threading.Event:
+    def _latch(self) -> threading.Lock:
+        """Returns a held lock, for the loop to release. An Event would take three locks for that."""
         assert self._thread is not None, "nobody would run the loop meanwhile: start() comes first"
         assert threading.current_thread() is not self._thread, (
             "a callback must not wait for the loop that runs it"
         )
-        return threading.Event()
+        latch = threading.Lock()
+        latch.acquire()
+        return latch
 
     # -- between the threads ---------------------------------------------------------------------------
 

@@ -35,6 +35,14 @@ class SnapshotSlice:
     offset: int
     data: bytes
     is_last: bool
+    is_urgent: bool = False  # commands wait for the last slice
+
+
+@dataclass(slots=True)
+class SnapshotFailed:
+    """applier to replication and gateway, handed over: the machine cannot give a snapshot now."""
+
+    reason: str
 
 
 @dataclass(slots=True)

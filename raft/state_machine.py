@@ -6,6 +6,7 @@ Equal logs must give equal states and answers on every node, so a machine decide
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeAlias, TypeVar, runtime_checkable
 
@@ -59,9 +60,9 @@ class StateMachine(Protocol):
     def snapshot(self) -> Iterator[bytes]:
         """Return the state as of this call, in slices of any size.
 
-        The slices are read one by one while apply() goes on, so this call has to copy whatever apply()
-        changes in place. Equal states should give equal bytes on every node. An empty slice means that the
-        machine has worked long enough: the node does other work before it asks for the next one.
+        A Replica holds commands back until it has read the last slice, unless `snapshot_copies` is set. Equal
+        states should give equal bytes on every node. An empty slice means that the machine has worked long
+        enough: the node does other work before it asks for the next one.
         """
 
     def restorer(self) -> Restorer:
@@ -78,6 +79,12 @@ class BaseStateMachine(StateMachine):
     `overridden`). The applier calls no default method except status() and, if due_commands() is overridden,
     the methods of Timekeeper: begin_leading(), was_applied() and due_at().
     """
+
+    snapshot_copies: bool = False
+    """Set it if snapshot() copies, before it returns, all that apply() changes. Then no command waits."""
+
+    command_version: int = 0
+    """Raise it with each new kind of command. A replica applies no command of one with a higher version."""
 
     def status(self) -> dict[str, object]:
         """Return facts for operators."""
@@ -146,7 +153,7 @@ class BaseStateMachine(StateMachine):
     def fingerprint_version(self) -> int:
         """A class attribute that you raise when fingerprint() or the effect of a command changes.
 
-        Fingerprints of different versions are not compared.
+        Fingerprints of different versions are not compared. `command_version` keeps the states equal.
         """
         return 0
 
@@ -206,6 +213,29 @@ class Fingerprinted(Protocol):
 
     def fingerprint(self) -> int:
         """See BaseStateMachine."""
+
+
+class Scanned(BaseStateMachine):
+    """A state machine that reads its whole state for a fingerprint."""
+
+    steps = 0  # about how many the next scan takes
+
+    @abstractmethod
+    def scan(self) -> Iterator[int | None]:
+        """Yield None after each millisecond of work, and at last the fingerprint."""
+
+    def fingerprint(self) -> int:
+        return next(each for each in self.scan() if each is not None)
+
+
+class Durable(Protocol):
+    """A state machine that keeps its state on a disk of its own."""
+
+    def applied_index(self) -> int:
+        """Return the index of the last entry in the state, or 0. A Replica asks at its start, and skips them.
+
+        Store the index in the same transaction as the entries' effects, and put it into snapshots.
+        """
 
 
 class Tidying(Protocol):

@@ -8,7 +8,7 @@ fence goes up: from then on nothing is applied, answered or announced."""
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate, repeat
 from math import inf
@@ -194,7 +194,7 @@ class ApplierActor(Actor):
         has_more = self._tidy()
         self._tidy_at = self.now() + TIDY_PAUSE_SECONDS if has_more else inf
 
-    # A subclass may extend these three calls of the machine.
+    # A subclass may extend these four calls of the machine.
 
     def _tidy(self) -> bool:
         return self._tidy_machine is not None and bool(self._tidy_machine())
@@ -204,6 +204,9 @@ class ApplierActor(Actor):
 
     def _begin_query(self, bodies: list[bytes]) -> Sequence[bytes | LongAnswer]:
         return self._query(bodies)
+
+    def _snapshot(self) -> Iterator[bytes]:
+        return self._machine.snapshot()
 
     def _has_left(self) -> bool:
         """Tells whether earlier turns left entries, snapshots or reads that are due."""
@@ -260,7 +263,7 @@ class ApplierActor(Actor):
                 try:
                     handler(message)
                 except StateDamaged as damage:
-                    self._put_up_fence(self._state_check.judge_damage(self.applied_index, damage))
+                    self._fence_damaged(damage)
             elif type(message) is StateReport:
                 self._hear(sender.node, message)
         if not is_behind:
@@ -313,7 +316,7 @@ class ApplierActor(Actor):
                 if waiting and self._share.is_used_up():
                     break
         except StateDamaged as damage:
-            self._put_up_fence(self._state_check.judge_damage(self.applied_index, damage))
+            self._fence_damaged(damage)
 
     def _tell_behind(self) -> None:
         is_behind = bool(self._queue.waiting)
@@ -418,7 +421,7 @@ class ApplierActor(Actor):
     def _take_snapshot(self) -> None:
         """The snapshot has the state of this moment, though its slices are read while entries are applied."""
         if self._snapshots.restoring is None:
-            self._snapshots.begin_sending(self._machine.snapshot(), self.applied_index)
+            self._snapshots.begin_sending(self._snapshot(), self.applied_index)
 
     def _begin_restoring(self, message: RestoreSnapshot) -> None:
         assert message.index > self.applied_index, f"{message} while {self.applied_index} is applied"
@@ -440,6 +443,9 @@ class ApplierActor(Actor):
             self._state_check.hear(node, report)
             if self._state_check.verdict is not None:
                 self._put_up_fence(self._state_check.verdict)
+
+    def _fence_damaged(self, damage: StateDamaged) -> None:
+        self._put_up_fence(self._state_check.judge_damage(self.applied_index, damage))
 
     def _fence_forgetful(self, message: LogForgotten) -> None:
         """Put the fence up even if it is up: a node may vote with a wrong state, but not without its log."""

@@ -40,6 +40,7 @@ class StateCheck:
         self.next_check: Index = NEVER  # passed() is called when this entry is applied
         self.audience: list[NodeId] = []  # the nodes that get reports
         self.is_only_voter = False
+        self.least_index: Index = 0  # before it, a machine with a disk of its own is ahead of the applier
         self._seen_index: Index = 0  # applied at the last tick
         self._marked_index: Index = 0  # where the log last stood still
         self._repeat_at = 0.0
@@ -95,6 +96,8 @@ class StateCheck:
 
     def _note(self, index: Index) -> None:
         assert self._fingerprint is not None, "a state without fingerprint was noted"
+        if index < self.least_index:
+            return
         try:
             fingerprint = self._fingerprint()
         except StateDamaged as damage:

@@ -86,12 +86,21 @@ class SnapshotExchange:
         self._restorer_of = restorer_of
         self._slices: Slices | None = None  # of the snapshot that is being sent
         self._slices_index: Index = 0  # the applied index when it was taken
+        self.holds_commands = False  # True: the machine's slices are read from its live state
         self.restoring: RestoreSnapshot | None = None  # until it is restored, no entry is applied
         # For `restoring`, or for a snapshot that is still arriving. The old state stays in use until the end.
         self._restorer: Restorer | None = None
         self.fed_bytes = 0  # how much the last restorer was given
         # The incoming snapshot: its index and term, and the applied index when its first slice arrived.
         self._coming: tuple[Index, Term, Index] | None = None
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether commands have to wait for the rest of a snapshot."""
+        return self.holds_commands and self._slices is not None
+
+    def stop_sending(self) -> None:
+        self._slices = None
 
     def begin_sending(self, snapshot: Iterator[bytes], index: Index) -> None:
         """Send the first slice of a snapshot that was taken just now, at this applied index."""
@@ -107,7 +116,7 @@ class SnapshotExchange:
         data, is_last = slices.next_slices(message.count, lambda: self._now() >= until)
         if is_last:
             self._slices = None
-        self._send(SnapshotSlice(message.index, offset, data, is_last))
+        self._send(SnapshotSlice(message.index, offset, data, is_last, self.holds_commands))
 
     def give_up(self, message: SnapshotGivenUp) -> None:
         """Drop the rest of a snapshot, so that the machine need not keep its old state for it."""

@@ -174,3 +174,17 @@ class StateDamaged(Exception):
 
     It may raise this in apply(), in fingerprint(), or while it makes a snapshot. The node is then fenced.
     """
+
+
+class Outdated(StateDamaged):
+    """The log or a snapshot has something that only a later version of the machine understands.
+
+    The replica is fenced until its next start. A machine may raise this with the name of what it lacks.
+    """
+
+    def __str__(self) -> str:
+        return f"this replica does not know {super().__str__()}. Restart it with the version that does"
+
+
+class Unstorable(RaftError, TypeError):
+    """An argument, a result or a part of the state has a type that cannot be replicated."""

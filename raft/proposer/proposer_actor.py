@@ -33,13 +33,17 @@ from raft.actor_messages import (
     TransferLeadership,
 )
 from raft.core.entries import NodeId
+from raft.core.errors import Unstorable
 from raft.core.membership import Configuration
 from raft.core.ready import Role, RoleChange
+from raft.envelope import HEAD, Forward, stamped
 from raft.fence_mark import FenceMark
 from raft.proposer.commands_in_flight import Abandonment, Answer, Command, Errand, Query, Stage, error_of
+from raft.proposer.replica_settings import MOST_COMMAND_BYTES
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
     OpenSnapshot,
+    SnapshotFailed,
     SnapshotGone,
     SnapshotOpened,
     SnapshotPending,
@@ -74,8 +78,10 @@ class ProposerActor(Actor):
         on_role: Callable[[RoleChange], None],
         on_members: Callable[[Configuration], None],
         on_fenced: Callable[[FenceMark], None],
+        version: int = 0,
     ) -> None:
         super().__init__()
+        self._version = version  # the machine's command version
         self._on_end = on_end
         self._on_role = on_role
         self._on_members = on_members
@@ -109,6 +115,7 @@ class ProposerActor(Actor):
             SnapshotPending: self._on_snapshot_pending,
             SnapshotOpened: self._on_snapshot_opened,
             SnapshotGone: self._on_snapshot_gone,
+            SnapshotFailed: self._on_snapshot_failed,
             StatusReport: lambda message: self._answer_errand(message.ticket, message.fields),
             NodeFenced: self._fence,
         }
@@ -119,6 +126,8 @@ class ProposerActor(Actor):
         for sender, message in batch:
             if type(message) in (Command, Query, Errand):
                 posted.append(message)
+            elif type(message) is Forward:
+                self._take_forwarded(sender.node, message)
             elif sender.actor == "replication":
                 self._handle(message)  # replication ran before the applier, so its messages are older
             else:
@@ -165,7 +174,6 @@ class ProposerActor(Actor):
             elif message.deadline <= now:
                 self._end(message, Abandonment(Reason.EXPIRED, False))
             elif isinstance(message, Command):
-                message.is_proposed = True
                 commands[next(self._tickets)] = message
             elif isinstance(message, Errand):
                 message.question.ticket = next(self._tickets)
@@ -177,13 +185,25 @@ class ProposerActor(Actor):
         self._queries.update(queries)
         self._queries.update(local_queries)
         if commands:
-            notices = any(command.wants_notices for command in commands.values())
-            self.hand_over("replication", Propose(*_columns(commands), notices))
+            self._propose(commands)
         if queries:
             self.hand_over("replication", Read(*_columns(queries)))
         if local_queries:
             self.hand_over("applier", LocalRead(*_columns(local_queries)))
         self._schedule(now)
+
+    def _propose(self, commands: dict[int, Command]) -> None:
+        for command in commands.values():
+            command.is_proposed = True
+        notices = any(command.wants_notices for command in commands.values())
+        bodies = [stamped(command.body, self._version) for command in commands.values()]
+        self.hand_over("replication", Propose(list(commands), [1] * len(bodies), bodies, notices))
+
+    def _take_forwarded(self, node: NodeId, message: Forward) -> None:
+        """The sender repeats whatever is dropped here, or refused by replication."""
+        bodies = [body for body in message.bodies if len(body) <= MOST_COMMAND_BYTES + HEAD.size]
+        if bodies and self._is_leader and node in self._members:
+            self.hand_over("replication", Propose([], [], bodies))
 
     def _schedule(self, now: float) -> None:
         if self._commands or self._queries or self._errands:
@@ -314,6 +334,12 @@ class ProposerActor(Actor):
     def _on_snapshot_gone(self, message: SnapshotGone) -> None:
         self._abandon(message.ticket, Abandonment(Reason.OVERLOADED, False))
 
+    def _on_snapshot_failed(self, message: SnapshotFailed) -> None:
+        for ticket, errand in list(self._errands.items()):
+            if isinstance(errand.question, OpenSnapshot):
+                errand.error = Unstorable(message.reason)
+                self._end_errand(self._errands.pop(ticket))
+
     def _answer_errand(self, ticket: int, answer: Answer) -> None:
         errand = self._errands.pop(ticket, None)
         if errand is not None:
@@ -366,5 +392,5 @@ def call_back(callback: Callable[[Any], None], argument: object) -> None:
 
 
 def _columns(entries: dict[int, Any]) -> tuple[list[int], list[int], list[bytes]]:
-    """Tickets, counts and bodies, as Propose and Read have them: one body for each ticket."""
+    """Tickets, counts and bodies, as Read has them: one body for each ticket."""
     return list(entries), [1] * len(entries), [entry.body for entry in entries.values()]

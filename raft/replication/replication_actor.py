@@ -65,6 +65,7 @@ from raft.snapshot_actor_messages import (
     OpenSnapshot,
     ReadEntries,
     ReadSnapshot,
+    SnapshotFailed,
     SnapshotRestored,
     SnapshotSlice,
 )
@@ -130,6 +131,7 @@ class ReplicationActor(Actor):
             ChangeConfiguration: self._change_members,
             TransferLeadership: self._admin_requests.transfer,
             TransferOverdue: self._transfer_overdue,
+            SnapshotFailed: lambda _: self._snapshot_manager.note_failed(),
             SnapshotSlice: self._take_slice,
             InstalledSliceWanted: self._snapshot_manager.give_installed_slice,
             SnapshotRestored: self._snapshot_manager.note_restored,

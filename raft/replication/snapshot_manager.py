@@ -73,6 +73,7 @@ class SnapshotManager:
         self._is_taking = False  # True from the question to the applier until its last slice
         self._taking_index: Index = 0  # 0 until the first slice has come
         self._was_requested = False  # a client wants to read it
+        self._is_urgent = False  # commands wait for it
         self._written_bytes = 0
         self._is_slice_due = False  # the applier is asked for the next slice at `due_at`
         self._asked_at = 0.0  # when the applier was asked last
@@ -167,9 +168,9 @@ class SnapshotManager:
         self._send_local("applier", NextSlice(self._taking_index, count, seconds))
 
     def _is_hurried(self) -> bool:
-        """Whether a backup waits, and no write has come since the last slices."""
+        """Whether commands wait, or a backup waits and no write has come since the last slices."""
         log_bytes = self._core.snapshots.bytes_since_begun()
-        return log_bytes == self._log_bytes_when_asked and self.exports.is_awaited()
+        return self._is_urgent or (log_bytes == self._log_bytes_when_asked and self.exports.is_awaited())
 
     def _slices_due(self, now: float) -> int:
         """How many slices to take in this turn: one, unless the state is large or the log grows too fast."""
@@ -194,7 +195,7 @@ class SnapshotManager:
             # A leader's snapshot has come meanwhile. Even if it breaks off, the applier must drop its own.
             self._send_local("applier", SnapshotGivenUp(message.index))
             return None
-        is_durable = False
+        is_durable, self._is_urgent = False, message.is_urgent
         try:
             is_durable = self._write_slice(message, now)
         except DiskFull:
@@ -248,6 +249,14 @@ class SnapshotManager:
         self._is_taking = self._is_slice_due = False
         self._taking_index = 0
         self._storage.yield_room(False)
+
+    def note_failed(self) -> None:
+        """The machine gives no snapshot now. It is asked again after the next check_room()."""
+        if self._is_taking:
+            self._end()
+            self._storage.abandon_snapshot()
+            self._waits_for_room = True
+            self.exports.refuse_waiting()
 
     def fence(self) -> None:
         """The state has been wrong for an unknown time, so keep the log from the last snapshot on."""

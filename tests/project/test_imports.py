@@ -28,7 +28,7 @@ ANYTHING = frozenset(sys.stdlib_module_names)
 EFFECTS = frozenset({"open", "print"})
 
 # The interfaces that programs implement, and the messages between actors: files at the top of `raft`.
-RAFT_MESSAGES = ("raft.actor_messages", "raft.snapshot_actor_messages")
+RAFT_MESSAGES = ("raft.actor_messages", "raft.snapshot_actor_messages", "raft.envelope")
 RAFT_INTERFACES = ("raft.state_machine", "raft.storage", "raft.fence_mark", "raft.changes")
 SERVICE = (
     "kvstore.protocol_codes",
@@ -82,6 +82,9 @@ TABLE = {
         ("actors", "raft.core", "raft.replication", *RAFT_INTERFACES, *RAFT_MESSAGES), ACTOR
     ),
     "raft/applier": Room(("actors", "raft.core", "raft.applier", *RAFT_INTERFACES, *RAFT_MESSAGES), ACTOR),
+    "raft/applier/sessions.py": Room(
+        ("actors", "raft.core", *RAFT_INTERFACES, *RAFT_MESSAGES), PURE | {"msgpack"}
+    ),
     "raft/proposer": Room(
         ("actors", "raft.core", "raft.proposer", "raft.changes", "raft.fence_mark", *RAFT_MESSAGES), ACTOR
     ),
