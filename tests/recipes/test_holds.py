@@ -11,7 +11,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
 from kvstore.client.locks import tenure
-from kvstore.recipes import Queue, ReadLock
+from kvstore.recipes import Queue, ReadLock, WriteLock
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
 from tests.recipes.faces import WAIT_SECONDS
@@ -140,6 +140,23 @@ def test_who_waits_for_itself_through_another_object_is_told(client, caplog):
     with client.lock("/it") as held, pytest.raises(HeldByAnother) as raised:
         enter(client.lock("/it", wait_seconds=0.001))
     assert "event=lock_held_by_caller name=b'/it'" in caplog.text and raised.value.name in held.key
+
+
+def campaign(client, name, **options):
+    return client.election(name).campaign("me", **options)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner"),
+    [(ReadLock, WriteLock), (WriteLock, ReadLock), (Client.lock, WriteLock), (campaign, campaign)],
+)
+def test_a_reader_writer_or_leader_that_waits_for_itself_is_told(client, outer, inner, caplog):
+    with outer(client, "/it", reentrant=True):
+        enter(inner(client, "/it/other", reentrant=True))
+        assert "lock_held_by_caller" not in caplog.text
+        with pytest.raises(HeldByAnother):
+            enter(inner(client, "/it", reentrant=True, wait_seconds=0.001))
+    assert "event=lock_held_by_caller name=b'/it'" in caplog.text
 
 
 def test_the_error_names_the_holder(client, monkeypatch):

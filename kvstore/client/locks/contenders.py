@@ -38,7 +38,11 @@ def place_key(name: bytes, lease: int) -> bytes:
 
 def lock_of(key: bytes, lease: int) -> bytes:
     """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
-    queue = queue_of(key, lease) or b""
+    return lock_of_queue(queue_of(key, lease) or b"")
+
+
+def lock_of_queue(queue: bytes) -> bytes:
+    """Returns the name that the readers, the writers and the plain contenders of a lock have in common."""
     return queue.removesuffix(READERS if queue.endswith(READERS) else WRITERS) or queue
 
 

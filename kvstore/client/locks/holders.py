@@ -15,6 +15,7 @@ from weakref import ref
 from kvstore.client.errors import NotHeld
 from kvstore.client.fork import register
 from kvstore.client.locks.blocks import Block, Blocks, Origin
+from kvstore.client.locks.contenders import lock_of_queue
 from kvstore.client.locks.guess import Guess, Traced
 from kvstore.client.locks.tenure import Tenure, Terms
 from kvstore.client.logger import client_log
@@ -189,11 +190,18 @@ class Holders:
 
     def _tell_of_twin(self, origin: Origin) -> None:
         """Two objects never nest, so a caller that holds one of them would wait for itself."""
-        if self.terms.kind != "lock" or self._has_told_of_twin or not self.terms.wait_seconds:
+        terms = self.terms
+        if terms.kind not in ("lock", "leadership") or self._has_told_of_twin or not terms.wait_seconds:
             return
         for other in origin.holding():
-            if other.terms[:2] == self.terms[:2] and other.last.remaining() and other.last.place.is_exclusive:
+            name = lock_of_queue(other.terms.name)
+            is_same = other.terms.client is terms.client and name == lock_of_queue(terms.name)
+            both_read = other.terms.name == terms.name and not other.last.place.is_exclusive
+            if is_same and not both_read and other.last.remaining():
                 self._has_told_of_twin = True
-                reason = "the caller holds it through another object. To nest, share one with reentrant=True"
-                client_log().warning("event=lock_held_by_caller name=%r reason=%r", self.terms.name, reason)
+                reason = (
+                    "the caller holds it through another object. Release that first, or share one object "
+                    "with reentrant=True"
+                )
+                client_log().warning("event=lock_held_by_caller name=%r reason=%r", name, reason)
                 return
