@@ -84,7 +84,7 @@ else
 endif
 
 types: $(VENV)/.test
-	$(BIN)/mypy --strict $(SOURCE) tests/recipes/typed_recipes.py
+	$(BIN)/mypy --strict $(SOURCE) tests/recipes/typed_recipes.py tests/raft/replicated/stock.py
 
 fix: $(VENV)/.test
 	$(BIN)/ruff check --fix $(CODE)
@@ -213,7 +213,7 @@ campaign-fuzz: $(VENV)/.test
 	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
 	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py tests/kvstore/archive/test_formats.py \
-	  tests/kvstore/backup/test_bbolt.py
+	  tests/kvstore/backup/test_bbolt.py tests/raft/replicated/test_values.py
 
 ## Kill a node a hundred times while it receives snapshots; half a minute
 campaign-kills: $(VENV)/.test

@@ -151,3 +151,4 @@ nav:
           - docs/decisions/0028-the-version-of-etcd.md
           - docs/decisions/0029-subscriptions-in-a-thread.md
           - docs/decisions/0030-marks-and-labels.md
+          - docs/decisions/0031-envelopes-and-values.md

@@ -1,8 +1,8 @@
 """Raft as a library: the pure core, the interfaces of storage and state machine, and the errors.
 
-To replicate a state machine, begin with `raft.replica.Replica` and docs/library.md. Importing `raft` needs
-only Python. `raft.replica`, `raft.rehearsal` and the actors need the package `actors`, too. Nothing in `raft`
-may import `kvstore`.
+Begin with docs/library.md: `raft.replicated` replicates a class, and `raft.replica` a state machine of bytes.
+Importing `raft` needs only Python. Those two, `raft.rehearsal` and the actors need the package `actors`, too.
+Nothing in `raft` may import `kvstore`.
 """
 
 from __future__ import annotations

@@ -10,24 +10,33 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, Self, TypeVar, cast, overload
 
 from actors import ManualClock, MemoryFrame, MemoryNetwork
 from raft.core.entries import NodeId
 from raft.proposer.commands_in_flight import Command, Errand, Query
 from raft.replica import Hooks, Replica, ReplicaSettings
+from raft.replicated.audit import AuditedMachine, Ledger
+from raft.replicated.audit import NotDeterministic as NotDeterministic
+from raft.replicated.handle import Handle
+from raft.replicated.methods import Replicated
 from raft.state_machine import StateMachine
 from raft.storage import MemoryStorage
 
 STEP_SECONDS = 0.005
+SETTLE_SECONDS = 2.0  # until idle replicas have compared their fingerprints
 # The longest delay of a frame. Later frames overtake it.
 MAX_DELAY_SECONDS = 0.05
 
-Machine = TypeVar("Machine", bound=StateMachine)
+Machine = TypeVar("Machine", bound=StateMachine | Replicated)
 
 
 class Rehearsal(Generic[Machine]):
-    """A cluster of replicas n1, n2, …; owned by one test, which may change the public fields at any time."""
+    """A cluster of replicas n1, n2, …; owned by one test, which may change the public fields at any time.
+
+    `make_machine` returns a state machine, or an object of a Replicated class. For the latter, a step raises
+    NotDeterministic or Unstorable at the command that shows it. The end of a `with` block calls `check()`.
+    """
 
     def __init__(
         self,
@@ -37,6 +46,7 @@ class Rehearsal(Generic[Machine]):
         size: int = 3,
         settings: ReplicaSettings | None = None,
         hooks: Callable[[NodeId], Hooks] | None = None,
+        forwards: bool = False,
     ) -> None:
         self.rng = Random(seed)
         self.clock = ManualClock()
@@ -57,6 +67,9 @@ class Rehearsal(Generic[Machine]):
         self._make_machine = make_machine
         self._settings = settings
         self._hooks = hooks
+        self._forwards = forwards
+        self._audited: dict[NodeId, AuditedMachine] = {}
+        self._ledger: Ledger = {}
         self._late: list[tuple[float, MemoryFrame]] = []
         for name in self.members:
             self.start(name)
@@ -68,12 +81,18 @@ class Rehearsal(Generic[Machine]):
         """
         self.members.setdefault(name, f"memory://{name}")
         self.disks.setdefault(name, MemoryStorage())
+        machine: StateMachine | Replicated
         machine = self.machines[name] = self._make_machine()
+        if isinstance(machine, Replicated):
+            audited = AuditedMachine(machine, self._ledger, Random(self.rng.getrandbits(64)))
+            machine = self._audited[name] = audited
+            self.machines[name] = cast(Machine, audited.state)
         replica = self.replicas[name] = Replica(
             name,
             machine,
             members=self.members,
             joins=name not in self.founders,
+            forwards=self._forwards or name in self._audited,
             storage=self.disks[name],
             transport=self.network.transport(),
             settings=self._settings,
@@ -82,6 +101,33 @@ class Rehearsal(Generic[Machine]):
             rng=Random(self.rng.getrandbits(64)),
         )
         return replica
+
+    def at(self, name: NodeId, *, timeout_seconds: float = 10.0) -> Machine:
+        """Return the Replicated object at this replica. Each call of it steps until it has its answer."""
+        if not self._audited:
+            raise TypeError("at() is for a Replicated class. For bytes, use finish(replica.propose(…))")
+        return cast(Machine, Handle(self.replicas[name], self._audited[name], timeout_seconds, self.finish))
+
+    def check(self) -> None:
+        """Let the replicas catch up. Raise NotDeterministic if their fingerprints differ.
+
+        The commands of a Replicated class also run again in other processes, which have other hash seeds.
+        """
+        self.run(SETTLE_SECONDS)
+        for name, replica in self.replicas.items():
+            if replica.fenced is not None:
+                raise NotDeterministic(f"{name} is fenced: {replica.fenced.reason}")
+            if others := self.finish(replica.status())["divergence"]:
+                raise NotDeterministic(f"the state of {name} differs from that of {', '.join(others)}")
+        if self._audited:
+            self._audited["n1"].replay()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type is None:
+            self.check()
 
     def crash(self, name: NodeId) -> None:
         """End a replica as by a loss of power. What it had not synced is lost."""

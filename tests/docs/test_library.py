@@ -6,6 +6,8 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -25,15 +27,26 @@ TEXT = GUIDE.read_text(encoding="utf-8")
 @pytest.mark.full
 def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     ports = iter(free_ports(3))
+    first, *others = [block for block in blocks(GUIDE) if block.info == "python"]
+    program = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{next(ports)}", first.text)
+    (tmp_path / "stock.py").write_text(program, encoding="utf-8")
+    assert typed_into_three_processes(tmp_path, "tea") == ["1\n", "2\n", "3\n"]
     lines = [""] * TEXT.count("\n")  # so that an error has the line of the guide
-    found = [block for block in blocks(GUIDE) if block.info == "python"]
-    assert len(found) >= 6
-    for block in found:
-        code = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{next(ports)}", block.text).splitlines()
+    assert len(others) >= 5
+    for block in others:
+        code = block.text.splitlines()
         lines[block.line : block.line + len(code)] = code
     script = tmp_path / "library.py"
     script.write_text("\n".join(lines), encoding="utf-8")
-    assert run(script) == "leader: None\n"
+    assert run(script) == ""
+
+
+def typed_into_three_processes(directory: Path, line: str) -> list[str]:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    start = partial(subprocess.Popen, cwd=directory, env={**os.environ, "PYTHONPATH": str(ROOT)}, **pipes)
+    with ExitStack() as stack:
+        shells = [stack.enter_context(start([sys.executable, "stock.py", f"n{n}"])) for n in (1, 2, 3)]
+        return [print(line, file=shell.stdin, flush=True) or shell.stdout.readline() for shell in shells]
 
 
 def run(script: Path) -> str:

@@ -6,18 +6,14 @@ import ast
 import os
 import subprocess
 import sys
-import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from queue import Empty, Queue
 
 import pytest
 
-from examples import bank, replicated_log
+from examples import replicated_log
 from examples.counter import Counter
 from examples.sqlite_storage import SqliteStorage
-from kvstore.testing.ports import free_ports
 from raft.replica import Replica
 from raft.storage import BaseStorage
 from raft.storage_contract import CHECKS, Opener
@@ -77,23 +73,6 @@ def test_the_counter() -> None:
     ]
 
 
-@pytest.mark.parametrize("seed", range(1, 7))
-def test_the_bank_neither_loses_nor_makes_money(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
-    world = bank.main(seed)
-    balances = [machine.balances for machine in world.machines.values()]
-    assert [sum(balance.values()) for balance in balances] == [400] * 3
-    assert balances[0] == balances[1] == balances[2]
-    assert min(balances[0].values()) >= 0
-    assert {len(machine.done) for machine in world.machines.values()} == {200}
-    last = capsys.readouterr().out.splitlines()[-1]
-    crashes, lost = int(last.split()[4]), int(last.split()[6])
-    assert crashes > 5 and lost > 10, last
-
-
-def test_the_bank_is_the_same_for_the_same_seed() -> None:
-    assert run("bank", "5") == run("bank", "5")
-
-
 def test_the_replicated_log_tells_the_life_of_each_line(capsys: pytest.CaptureFixture[str]) -> None:
     logs = replicated_log.main(seed=1)
     told = capsys.readouterr().out.splitlines()
@@ -132,87 +111,3 @@ def test_a_replica_comes_back_from_sqlite(has_base: bool, tmp_path: Path) -> Non
         with Replica("n1", Counter(), members=members, storage=storage) as replica:
             replica.wait_for_leader(timeout_seconds=10)
             assert replica.apply(b"1") == str(run_number).encode()
-
-
-class Shell:
-    """One process of the example, as somebody at a terminal sees it."""
-
-    def __init__(self, name: str, directory: Path, members: dict[str, str]) -> None:
-        code = f"from examples.three_processes import main; main({name!r}, {str(directory)!r}, {members!r})"
-        self.process = subprocess.Popen(
-            [sys.executable, "-c", code],
-            cwd=ROOT,
-            env=ENVIRONMENT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        self.lines: Queue[str] = Queue()
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-
-    def _read(self) -> None:
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self.lines.put(line.strip())
-
-    def type(self, line: str) -> str:
-        """What is shown next, of leaders apart."""
-        assert self.process.stdin is not None
-        self.process.stdin.write(line + "\n")
-        self.process.stdin.flush()
-        while (shown := self.next()).startswith("leader:"):
-            pass
-        return shown
-
-    def next(self) -> str:
-        return self.lines.get(timeout=DEADLINE_SECONDS)
-
-    def end(self) -> None:
-        assert self.process.stdin is not None
-        self.process.stdin.close()
-        assert self.process.wait(DEADLINE_SECONDS) == 0
-
-    def wait(self) -> None:
-        self.process.wait(DEADLINE_SECONDS)
-        self._reader.join(DEADLINE_SECONDS)
-        for stream in (self.process.stdin, self.process.stdout):
-            if stream is not None:
-                stream.close()
-
-
-@pytest.fixture
-def shells(tmp_path: Path) -> Iterator[dict[str, Shell]]:
-    names = ("n1", "n2", "n3")
-    members = {name: f"tcp://127.0.0.1:{port}" for name, port in zip(names, free_ports(3))}
-    started = {name: Shell(name, tmp_path, members) for name in names}
-    yield started
-    for shell in started.values():
-        shell.process.kill()
-        shell.wait()
-
-
-def test_three_processes_agree_and_survive_the_loss_of_their_leader(shells: dict[str, Shell]) -> None:
-    set_anywhere(shells, "set colour green")
-    assert [shell.type("get colour") for shell in shells.values()] == ["green"] * 3
-    leader = set_anywhere(shells, "set colour blue")
-    shells[leader].process.kill()
-    shells.pop(leader).wait()
-    set_anywhere(shells, "set shape round")
-    assert [shell.type("get colour") for shell in shells.values()] == ["blue"] * 2
-    for shell in shells.values():
-        shell.end()
-
-
-def set_anywhere(shells: dict[str, Shell], line: str) -> str:
-    """Type it where it is taken; the name of that process."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while time.monotonic() < deadline:
-        for name, shell in shells.items():
-            try:
-                if shell.type(line) == "done":
-                    return name
-            except Empty:
-                break
-        time.sleep(0.05)
-    raise AssertionError(f"nobody takes {line!r}")

@@ -102,6 +102,7 @@ TABLE = {
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
     # Where all of raft meets: threads, chance and the machine's clock come in here, and nowhere else.
     "raft/replica.py": Room(("actors", "raft.*"), ACTOR | {"pathlib", "random", "threading"}),
+    "raft/replicated": Room(("actors", "raft.*"), ANYTHING | {"msgpack"}),
     "raft/rehearsal.py": Room(("actors", "raft.*"), PURE | {"random"}),
     "kvstore/protocol": Room(
         ("kvstore.protocol_codes", "kvstore.protocol"), PURE | {"ipaddress", "msgpack", "reprlib", "socket"}
@@ -433,7 +434,7 @@ def _is_allowed(module: str, room: Room) -> bool:
 def breaches(path: Path, code: str) -> list[str]:
     row = room_of(path)
     refused = {module for module in imported_modules(code) if not _is_allowed(module, TABLE[row])}
-    if row.startswith("raft"):
+    if row.startswith("raft") and row != "raft/replicated":  # that one looks up the user's modules
         tree = ast.parse(code)
         names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
         refused |= names & EFFECTS

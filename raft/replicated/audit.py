@@ -1,0 +1,127 @@
+"""Finds a class that is not deterministic, in a Rehearsal.
+
+The replicas are compared after each command. They share one process, so what differs in production is made
+to differ here: some go on from a snapshot, and their sets get another order. Only another process has
+another hash seed, so `replay` runs the same commands in some.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import warnings
+from collections.abc import Sequence
+from pkgutil import resolve_name
+from random import Random
+from typing import Any, Final
+
+import msgpack
+
+from raft.replicated.machine import ObjectMachine
+from raft.replicated.methods import Replicated
+from raft.state_machine import restore_all
+
+HASH_SEEDS: Final = ("1", "2", "3")
+REPLAY_SECONDS: Final = 300.0
+_REPLAY: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import _main; _main()"
+
+Ledger = dict[int, tuple[bytes, dict[str, int | None]]]
+"""For each index, the call and the fingerprints of its result and of the attributes after it."""
+
+
+class NotDeterministic(AssertionError):
+    """The same commands gave different states or results. The text names the method and the attribute."""
+
+
+class AuditedMachine(ObjectMachine):
+    """All machines of one rehearsal share the `ledger`."""
+
+    def __init__(self, first: Replicated, ledger: Ledger, rng: Random) -> None:
+        super().__init__(first)
+        self._ledger = ledger
+        self._rng = rng
+        self._shape = self.fingerprint_version  # a rehearsed upgrade has two
+        self._compare(0, b"", self._marks())
+
+    def run(self, index: int, body: bytes) -> bytes:
+        is_due = index % (1 << (4 * self.steps).bit_length()) == 0  # a large state is read less often
+        if is_due and index in self._ledger:
+            self._disturb()
+        _, answer = self.calls.run(self.state, body, is_command=True)
+        result = self.values.decode(answer)[:2]  # of an exception, only the type counts
+        self._compare(index, body, (self._marks() if is_due else {}) | {"its result": self._mark(result)})
+        return answer
+
+    def query(self, bodies: Sequence[bytes]) -> list[bytes]:
+        before, answers = self._marks(), []
+        for body in bodies:
+            answers += super().query([body])
+            if changed := dict(before.items() ^ self._marks().items()):
+                raise NotDeterministic(
+                    f"the query {self._name(body)} changed {min(changed)}. Make it a command"
+                )
+        return answers
+
+    def _mark(self, value: Any) -> int | None:
+        *_, mark = self.values.scan([value], "self")
+        return mark
+
+    def _marks(self) -> dict[str, int | None]:
+        marks = {f"self.{name}": self._mark({name: each}) for name, each in vars(self.state).items()}
+        return marks | {f"the state of shape {self._shape:x}": self.fingerprint()}
+
+    def _name(self, body: bytes) -> str:
+        _, name, *_ = self.values.decode(body) if body else (0, "__init__")
+        return f"{type(self.state).__name__}.{name}()"
+
+    def _compare(self, index: int, body: bytes, marks: dict[str, int | None]) -> None:
+        _, known = self._ledger.setdefault(index, (body, marks))
+        for what, mark in marks.items():
+            if known.get(what, mark) != mark:
+                raise NotDeterministic(
+                    f"after {self._name(body)}, {what} differs between replicas. Use no clock, random "
+                    "number, hash(), order of a set or object outside `self`: pass such values in"
+                )
+
+    def _disturb(self) -> None:
+        if self._rng.random() < 0.5:
+            restore_all(self, self.snapshot())
+        writer = self.writer()
+        list(writer.slices())
+        for value in (each for each in writer.found if type(each) is set):
+            items = self._rng.sample(list(value), len(value))
+            fillers = [complex(number, 1) for number in range(self._rng.randrange(100))]  # in no state
+            value.clear()
+            value.update(fillers, items)
+            for filler in fillers:
+                value.remove(filler)
+
+    def replay(self) -> None:
+        """Runs all commands again under other hash seeds. Raises NotDeterministic."""
+        module, name = type(self.state).__module__, type(self.state).__qualname__
+        if module == "__main__" or "<locals>" in name:
+            advice = "Define it at the top of a module that can be imported"
+            warnings.warn(f"{name} was not tried with other hash seeds. {advice}", stacklevel=3)
+            return
+        task = msgpack.packb([f"{module}:{name}", self.first, sorted(self._ledger.items())])
+        for seed in HASH_SEEDS:
+            done = subprocess.run(
+                [sys.executable, "-c", _REPLAY, *sys.path],
+                input=task,
+                capture_output=True,
+                env={**os.environ, "PYTHONHASHSEED": seed},
+                timeout=REPLAY_SECONDS,
+            )
+            if done.returncode:
+                _, found, text = done.stderr.decode(errors="replace").rpartition("NotDeterministic: ")
+                raise (NotDeterministic if found else RuntimeError)(f"in another process: {text.strip()}")
+
+
+def _main() -> None:
+    name, first, rows = msgpack.unpackb(sys.stdin.buffer.read())
+    state = object.__new__(resolve_name(name))
+    vars(state).update(*ObjectMachine(state).values.decode(first))
+    machine = AuditedMachine(state, dict(rows), Random(0))
+    for index, (body, _) in rows[1:]:
+        machine.run(index, body)

@@ -1,0 +1,113 @@
+"""The state machine that runs the methods of a Replicated object, and stores its attributes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+from zlib import crc32
+
+from raft.core.errors import Outdated, Unstorable
+from raft.replicated.calls import FORMAT, Calls
+from raft.replicated.methods import Replicated
+from raft.replicated.values import STEP_BYTES, Reader, Writer
+from raft.state_machine import Restorer, Scanned
+
+SNAPSHOT_HEAD: Final = b"ASSENTOB%c" % FORMAT
+TRIAL_STEPS: Final = 4  # of a snapshot, after the first call of each command
+
+
+class ObjectMachine(Scanned):
+    """Has a copy of the `first` state, so nobody else can reach its own."""
+
+    def __init__(self, first: Replicated) -> None:
+        if not isinstance(first, Replicated):
+            raise TypeError(f"{first!r} is no object of a class that is derived from Replicated")
+        self.calls = Calls(type(first))
+        self.values = self.calls.values
+        self.first = self.values.encode([vars(first)], "self")
+        self.state = object.__new__(type(first))
+        vars(self.state).update(*self.values.decode(self.first))
+        self.steps = len(self.first) // STEP_BYTES
+        self.command_version = getattr(type(first), "command_version", 0)
+        self.names = tuple(sorted(vars(first)))
+        self._tried: set[str] = {""}
+
+    @property
+    def fingerprint_version(self) -> int:
+        """During an upgrade, an attribute or a field more makes equal states look different."""
+        fields = sorted(
+            (str(kind.tag), *getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ())))
+            for cls, kind in self.values.by_type.items()
+        )
+        return crc32(repr((FORMAT, self.command_version, self.names, fields)).encode())
+
+    def apply(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
+        return self.apply_some(first_index, bodies, is_time_up=lambda: False)
+
+    def apply_some(
+        self, first_index: int, bodies: Sequence[bytes | None], *, is_time_up: Callable[[], bool]
+    ) -> list[bytes | None]:
+        answers = []
+        for index, body in enumerate(bodies, first_index):
+            answers.append(None if body is None else self.run(index, body))
+            if is_time_up():
+                break
+        return answers
+
+    def run(self, index: int, body: bytes) -> bytes:
+        name, answer = self.calls.run(self.state, body, is_command=True)
+        if name not in self._tried:
+            try:
+                deque(islice(self.writer().slices(), TRIAL_STEPS), maxlen=0)
+            except Unstorable as error:
+                return self.calls.failure(Unstorable(f"{name}() has run, but {error}"))
+            self._tried.add(name)
+        return answer
+
+    def query(self, bodies: Sequence[bytes]) -> list[bytes]:
+        outcomes = [self.calls.run(self.state, body, is_command=False) for body in bodies]
+        return [answer for _, answer in outcomes]
+
+    def _content(self) -> list[Any]:
+        return [dict(sorted(vars(self.state).items())), self.names]
+
+    def writer(self) -> Writer:
+        return Writer(self.values, self._content(), "self")
+
+    def scan(self) -> Iterator[int | None]:
+        for step, fingerprint in enumerate(self.values.scan(self._content(), "self")):
+            self.steps = max(self.steps, step) if fingerprint is None else step
+            yield fingerprint
+
+    def snapshot(self) -> Iterator[bytes]:
+        yield SNAPSHOT_HEAD
+        for data in self.writer().slices():
+            yield from (data, b"")
+
+    def restorer(self) -> Restorer:
+        return _Restorer(self)
+
+
+class _Restorer:
+    def __init__(self, machine: ObjectMachine) -> None:
+        self._machine = machine
+        self._reader = Reader(machine.values)
+        self._size_bytes = 0
+
+    def feed(self, data: bytes) -> None:
+        head = SNAPSHOT_HEAD[self._size_bytes : self._size_bytes + len(data)]
+        if not data.startswith(head):
+            raise Outdated("the format of this snapshot, which another machine or a later release wrote")
+        self._size_bytes += len(data)
+        self._reader.feed(data[len(head) :])
+
+    def finish(self) -> None:
+        """An attribute that the writer's __init__ did not know has its first value, as after a replay."""
+        machine = self._machine
+        attributes, known = self._reader.finish()
+        if added := set(machine.names).difference(known, attributes):
+            (first,) = machine.values.decode(machine.first)
+            attributes |= {name: first[name] for name in sorted(added)}
+        machine.state.__dict__, machine.steps = attributes, self._size_bytes // STEP_BYTES

@@ -1,0 +1,82 @@
+"""The base class and the two decorators. Without `replicate`, such a class behaves as any other."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Sequence
+from functools import lru_cache, update_wrapper
+from types import MethodType
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+
+if TYPE_CHECKING:
+    from raft.replica import Replica
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result", covariant=True)
+
+
+class Replicated:
+    """Derive your class from this one. The attributes of its object are the replicated state."""
+
+    stored_types: ClassVar[Sequence[type]] = ()
+    """Dataclasses, enumerations and named tuples of your values, if your module has no names for them."""
+
+    if TYPE_CHECKING:  # what replicate() returns has these, too
+
+        @property
+        def replica(self) -> Replica:
+            """The replica below, for its status, its members and `stop()`."""
+
+        def __enter__(self) -> Self: ...
+
+        def __exit__(self, *_: object) -> None: ...
+
+        async def __aenter__(self) -> Self: ...
+
+        async def __aexit__(self, *_: object) -> None: ...
+
+
+class Bound(Protocol[Arguments, Result]):
+    """A command or query of a replicated object: call it from a thread, or await its `aio`."""
+
+    def __call__(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result: ...
+
+    async def aio(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result: ...
+
+
+class Method(Generic[Arguments, Result]):
+    """A command or a query in its class."""
+
+    def __init__(self, function: Callable[Concatenate[Any, Arguments], Result], *, is_command: bool) -> None:
+        lazy = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+        if not inspect.isfunction(function) or any(is_lazy(function) for is_lazy in lazy):
+            name = getattr(function, "__name__", function)
+            raise TypeError(f"{name} must be a plain method, without async or yield. Callers await its `aio`")
+        update_wrapper(self, function)
+        self.function: Callable[..., Result] = function
+        self.is_command = is_command
+        self.mismatch = lru_cache(maxsize=64)(self._mismatch)
+
+    def _mismatch(self, count: int, *names: str) -> str:
+        """Says why a call with so many positional arguments and these keywords is wrong, if it is."""
+        try:
+            inspect.signature(self.function).bind(*range(count + 1), **dict.fromkeys(names))
+        except TypeError as error:
+            return str(error)
+        return ""
+
+    def __get__(self, state: object, owner: type | None = None) -> Bound[Arguments, Result]:
+        return self if state is None else MethodType(self.function, state)  # type: ignore[return-value]
+
+    def __call__(self, state: Any, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+        return self.function(state, *args, **kwargs)
+
+
+def command(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[Arguments, Result]:
+    """Marks a method that changes the state. Every replica runs each call once, in the same order."""
+    return Method(function, is_command=True)
+
+
+def query(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[Arguments, Result]:
+    """Marks a method that only reads. It runs at one replica, after all commands that have returned."""
+    return Method(function, is_command=False)

@@ -1,0 +1,73 @@
+"""A replicated class for the tests. `mypy --strict` checks that its callers see the signatures."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum, Flag
+from typing import Any, NamedTuple, assert_type
+
+from raft.rehearsal import Rehearsal
+from raft.replicated import Replicated, command, query, replicate
+
+
+class Size(Enum):
+    SMALL = 1
+
+
+class Mode(Flag):
+    READ = 1
+    WRITE = 2
+
+
+class Point(NamedTuple):
+    x: Any
+    y: Any = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Label:
+    text: Any
+
+
+@dataclass
+class Box:
+    content: Any
+    tags: list[str] = field(default_factory=list)
+
+
+class SoldOut(Exception):
+    def __init__(self, key: str, *, left: int) -> None:
+        super().__init__(f"only {left} of {key}")
+        self.left = left
+
+
+class Stock(Replicated):
+    def __init__(self) -> None:
+        self.items: dict[str, Any] = {}
+
+    @command
+    def add(self, key: str, number: int = 1) -> int:
+        left: int = self.get(key) or 0
+        if left + number < 0:
+            raise SoldOut(key, left=left)
+        self.items[key] = left + number
+        return left + number
+
+    @command
+    def put(self, key: str, value: Any) -> Any:
+        self.items[key] = value
+        return value
+
+    @query
+    def get(self, key: str) -> Any:
+        return self.items.get(key)
+
+
+async def typed() -> None:
+    with replicate(Stock(), "n1", members={}, storage="") as stock:
+        assert_type(stock.add("tea", number=1), int)
+        assert_type(await stock.add.aio("tea"), int)
+        assert_type(stock.replica.is_leader, bool)
+        stock.add(1)  # type: ignore[arg-type]
+        await stock.add.aio()  # type: ignore[call-arg]
+    assert_type(Rehearsal(Stock, seed=1).at("n1").add("tea"), int)

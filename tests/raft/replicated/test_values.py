@@ -1,0 +1,106 @@
+"""Values come back with their types and with what they share, or are refused by name."""
+
+from collections import Counter, OrderedDict, defaultdict, deque
+from contextlib import suppress
+from dataclasses import make_dataclass
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from os import environ
+from random import Random
+from uuid import UUID
+
+import pytest
+
+from raft import Outdated, Unstorable
+from raft.replicated.calls import Calls
+from raft.replicated.values import STEP_BYTES, Reader, Values, Writer
+from tests.raft.replicated.stock import Box, Label, Mode, Point, Size, Stock
+
+VALUES = Calls(Stock).values
+FIRST = int(environ.get("ASSENT_FUZZ_SEED", 0))
+SEEDS = range(FIRST, FIRST + 300 * int(environ.get("ASSENT_FUZZ_SECONDS", 1)))
+LEAVES = (
+    *(None, True, 1, 1.0, -0.0, float("inf"), -(2**70), 2**64, "é", "\udc80", b"\0", (), Size.SMALL),
+    *(Mode.READ | Mode.WRITE, Decimal("1.10"), UUID(int=5), date(2020, 2, 29), time(1, 2, fold=1)),
+    *(datetime(2020, 1, 1, 0, 0, 0, 5, UTC), timedelta(-1, 2, 3), timezone(timedelta(hours=1), "CET")),
+)
+
+
+def drawn(rng, depth=3):
+    if not depth or rng.random() < 0.2:
+        return rng.choice(LEAVES)
+    items, key = [drawn(rng, depth - 1) for _ in range(rng.randrange(4))], rng.choice(LEAVES)
+    pairs = {(number, key): item for number, item in enumerate(items)}
+    holders = items, tuple(items), deque(items, 5), pairs, OrderedDict(pairs), Box(items), Point(items, key)
+    others = {Label(key)}, frozenset([key]), Counter({key: -1}), bytearray(rng.randbytes(1500))
+    return rng.choice(holders + others)
+
+
+def test_drawn_values_come_back_wherever_they_are_cut():
+    for seed in SEEDS:
+        rng = Random(seed)
+        items = [drawn(rng), drawn(rng)]
+        data, reader, step = b"".join(Writer(VALUES, items, "x").slices()), Reader(VALUES), rng.randint(1, 40)
+        for start in range(0, len(data), step):
+            reader.feed(data[start : start + step])
+        copy = reader.finish()
+        assert repr(copy) == repr(items) == repr(VALUES.decode(VALUES.encode(items, "x"))), seed
+        assert list(VALUES.scan(copy, "x")) == list(VALUES.scan(items, "x")), seed
+
+
+def test_damaged_bytes_raise_only_the_two_stated_errors():
+    for seed in SEEDS:
+        rng = Random(seed)
+        data = bytearray(VALUES.encode([drawn(rng)], "x"))
+        with pytest.raises(ValueError):
+            VALUES.decode(bytes(data[: rng.randrange(len(data))]))
+        data[rng.randrange(min(60, len(data)))] = rng.randrange(256)
+        with suppress(ValueError, Outdated):
+            VALUES.decode(bytes(data))
+
+
+def test_shared_objects_cycles_and_long_chains_come_back():
+    first = last = Box(None)
+    for _ in range(5000):
+        last = Box(last)
+    first.content = last
+    by_id, (last,) = VALUES.decode(VALUES.encode([{1: first}, (last,)], "x"))
+    assert by_id[1].content is last
+
+
+@pytest.mark.parametrize(
+    "make", [lambda: set(range(20_000)), lambda: {n: [] for n in range(9000)}, lambda: bytearray(4 << 20)]
+)
+def test_a_large_value_takes_many_small_steps(make):
+    slices = list(Writer(VALUES, [make()], "x").slices())
+    assert len(slices) > 8 and max(map(len, slices)) <= STEP_BYTES
+    assert VALUES.decode(b"".join(slices)) == [make()]
+
+
+@pytest.mark.parametrize("kind", [set, frozenset])
+def test_a_fingerprint_has_the_elements_of_a_set_and_not_their_order(kind):
+    assert list(kind([0, 8])) != list(kind([8, 0]))
+    one, same, other = (list(VALUES.scan([kind(each)], "x")) for each in ([0, 8], [8, 0], [8, 1]))
+    assert one == same != other
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        ({"a": [1, Box(object())]}, r"self.items\['a'\]\[1\].content cannot .* type object"),
+        (defaultdict(int), "self.items cannot .*setdefault"),
+        (type("Name", (str,), {})(), "type Name"),
+        (make_dataclass("Box", [])(), "stored_types"),
+        (make_dataclass("Node", [], eq=False)(), "frozen"),
+    ],
+)
+def test_a_refusal_names_the_place_and_the_type(value, text):
+    with pytest.raises(Unstorable, match=text):
+        VALUES.encode([{"items": value}], "self")
+
+
+def test_a_new_field_gets_its_default_and_stops_an_older_reader():
+    old = make_dataclass("Box", ["content"])
+    assert VALUES.decode(Values([old]).encode([old(1)], "x")) == [Box(1, [])]
+    with pytest.raises(Outdated, match=r"Box\.tags"):
+        Values([old]).decode(VALUES.encode([Box(1)], "x"))
