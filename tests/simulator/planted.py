@@ -1,7 +1,8 @@
 """Faults that seldom do harm, to be planted for a moment. Random runs must find each without a story.
 
 `python -m tests.simulator.planted [WORD]` plants those with WORD in their names, one at a time, and tries the
-seeds of `make sim` in order. For faults of service and diagnosis, the seeds have the shape `service`.
+seeds of `make sim` in order. Faults of service and diagnosis get the shape `service`, and those of the
+library the shape `library`.
 """
 
 from __future__ import annotations
@@ -16,15 +17,21 @@ import pytest
 from kvstore.client.engine.link import Link
 from kvstore.gateway.members_behind import MembersBehind
 from kvstore.state_machine.lease_expiry import LeaseExpiry
+from raft.actor_messages import Reason
+from raft.applier.sessions import Sessions
+from raft.applier.snapshots import SnapshotExchange
 from raft.core import Core, vote_granting
 from raft.core import messages as m
 from raft.core.follower import Follower
 from raft.core.founding import Founding
 from raft.core.read_index import ReadRounds
 from raft.core.storages import Storages
+from raft.envelope import HEAD, MARK
+from raft.proposer.commands_in_flight import Abandonment
+from raft.proposer.forwarding_proposer import ForwardingProposer
 from tests.simulator.campaign import usual_shape
 from tests.simulator.run import run_seed
-from tests.simulator.shapes import SERVICE
+from tests.simulator.shapes import LIBRARY, SERVICE
 from tests.simulator.watched import WatchedStorage
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -134,6 +141,38 @@ def a_member_that_stores_nothing_counts_as_healthy(patch: pytest.MonkeyPatch) ->
     patch.setattr(MembersBehind, "judge", lambda *_: None)
 
 
+def a_repeated_command_is_applied_again(patch: pytest.MonkeyPatch) -> None:
+    unwrap = Sessions.unwrap
+
+    def forgetful(sessions, index, body):
+        if body is not None and body.startswith(MARK):
+            *_, session_id, number, _, _ = HEAD.unpack_from(body)
+            if (session := sessions.by_id.get(session_id)) is not None:
+                session.last = min(session.last, number - 1)
+        return unwrap(sessions, index, body)
+
+    patch.setattr(Sessions, "unwrap", forgetful)
+
+
+def a_snapshot_lacks_the_sessions(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Sessions, "encode", lambda _: b"")
+
+
+def commands_go_on_during_a_lazy_snapshot(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SnapshotExchange, "is_holding", False)
+
+
+def a_sent_command_ends_as_not_applied(patch: pytest.MonkeyPatch) -> None:
+    abandon, expired = ForwardingProposer._abandon, Abandonment(Reason.EXPIRED, False)
+    patch.setattr(ForwardingProposer, "_abandon", lambda it, ticket, _: abandon(it, ticket, expired))
+
+
+OF_LIBRARY: dict[Plant, str] = {
+    a_repeated_command_is_applied_again: "applies command .* (twice|after its command)",
+    a_snapshot_lacks_the_sessions: "applies something else|given up before its deadline",
+    commands_go_on_during_a_lazy_snapshot: "has restored another state",
+    a_sent_command_ends_as_not_applied: "a NotApplied",
+}
 OF_SERVICE: dict[Plant, str] = {
     an_expired_call_takes_its_silence_with_it: "kind='hang'.*was served 0 of",
     a_member_that_stores_nothing_counts_as_healthy: "doctor does not name",
@@ -151,16 +190,18 @@ PLANTS: dict[Plant, str] = {
     empty_founders_ask_nobody: "founds a cluster while",
     a_sole_founder_serves_on: "the twin .* serves",
     no_founding_is_foreign: "another founding|is fenced, and right",
+    **OF_LIBRARY,
     **OF_SERVICE,
 }
 
 
 def search(plant: Plant) -> str:
     """Says which seed is the first to find the fault, or nothing."""
+    shape = SERVICE if plant in OF_SERVICE else LIBRARY if plant in OF_LIBRARY else None
     with pytest.MonkeyPatch.context() as patch:
         plant(patch)
         for seed in range(1, SEEDS + 1):
-            failure = run_seed(seed, shape=SERVICE if plant in OF_SERVICE else usual_shape(seed)).failure
+            failure = run_seed(seed, shape=shape or usual_shape(seed)).failure
             if failure and re.search(PLANTS[plant], failure):
                 return f"found by seed {seed}: {failure}"
     return ""

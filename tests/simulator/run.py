@@ -11,10 +11,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from tests.simulator.beginnings.run import Beginnings
+from tests.simulator.beginnings.run import Beginnings, LibraryBeginnings
 from tests.simulator.seeded.run import SeededSimulation
 from tests.simulator.service.run import ServiceSimulation
-from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED, SERVICE
+from tests.simulator.shapes import BEGINNINGS, DRAWN, LIBRARY, SEEDED, SERVICE
 from tests.simulator.simulation import DEFAULT_SECONDS, Simulation, replay_command
 from tests.simulator.tracing import Violation
 
@@ -23,7 +23,12 @@ if TYPE_CHECKING:
 
 # Young garbage may grow as it may in production; but simulated nodes that died are cycles, and grow old.
 _COLLECT_AFTER = (10_000, 5, 2_000)
-_KINDS = {SEEDED: SeededSimulation, BEGINNINGS: Beginnings, SERVICE: ServiceSimulation}
+_KINDS = {
+    SEEDED: SeededSimulation,
+    BEGINNINGS: Beginnings,
+    LIBRARY: LibraryBeginnings,
+    SERVICE: ServiceSimulation,
+}
 
 
 @dataclass(slots=True)

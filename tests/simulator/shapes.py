@@ -261,6 +261,16 @@ def begun(swarm: Swarm) -> Swarm:
     )
 
 
+def embedded(swarm: Swarm) -> Swarm:
+    """For short lives of replicas. No other run has the library, so these have all kinds of faults."""
+    kept = ("loss", "restamp", "disk_errors", "jumps", "drift", "busy_apply")
+    return replace(
+        begun(swarm),
+        **{name: getattr(swarm, name) for name in kept},
+        snapshot_interval=swarm.snapshot_interval or 50,
+    )
+
+
 def ailing(swarm: Swarm) -> Swarm:
     """Nodes with the default settings in a sound world, so that a healthy majority is truly healthy."""
     return replace(
@@ -276,6 +286,7 @@ DRAWN = "drawn"  # as the seed has it
 SEEDED = "seeded"
 SERVICE = "service"
 BEGINNINGS = "beginnings"
+LIBRARY = "library"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
@@ -292,6 +303,7 @@ SHAPES: dict[str, Shape] = {
     "forgetful": forgetful,
     "keeping": keeping,
     "leasing": leasing,
+    LIBRARY: embedded,
     "peaceful": peaceful,
     "plain": plain,
     "reshuffled": reshuffled,

@@ -7,6 +7,7 @@ witnesses of their cores, and the rules for meetings in meetings.py.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -132,6 +133,20 @@ class ListedCluster(Cluster):
         self.leaving(frame, message)
 
     # -- the state -------------------------------------------------------------------------------------
+
+    def bounded(self) -> AbstractContextManager[None]:
+        """Sets the bounds that are constants in production."""
+        return nullcontext()
+
+    def use(self, node: SimulatedNode, rng: Random) -> None:
+        """Clients write at whoever leads, in whichever cluster, and read everywhere."""
+        if node.leads and rng.random() < 0.5:
+            self.write(node, b"k%d" % rng.randrange(5), rng.randbytes(4))
+        if rng.random() < 0.3:
+            self.read(node)
+
+    def check_service(self) -> None:
+        """Judges what clients get from the healed cluster. Those of the service are judged in other runs."""
 
     def write(self, node: SimulatedNode, key: bytes, value: bytes) -> None:
         self._request(node, protocol.WRITE, protocol.put_body(0, 0, 0, key, value))

@@ -47,6 +47,10 @@ class Meetings:
             if node.data.holds(index, founding.term_at(index)) and index > founding.root.index + 1:
                 raise Violation(f"{node.data} has lost the committed entry {index}")
 
+    def synced(self, node: SimulatedNode) -> None:
+        if unsynced := node.disk.unsynced_log():
+            raise Violation(f"{node.data} has synced, and a loss of power would take a part of {unsynced}")
+
     def turned(self, node: SimulatedNode) -> None:
         founding = node.data.founding
         if node.data in self._fenced and node.applier._state_check.fence.mark is None:

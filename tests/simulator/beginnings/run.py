@@ -11,14 +11,14 @@ from math import ceil
 from random import Random
 
 from tests.simulator.beginnings.cluster import ListedCluster
-from tests.simulator.beginnings.library import LibraryCluster
 from tests.simulator.beginnings.nemesis import YoungNemesis
 from tests.simulator.beginnings.offline import leave_old_data
 from tests.simulator.beginnings.operator import Operator
+from tests.simulator.beginnings.replicas import LibraryCluster
 from tests.simulator.clocks import Schedule
 from tests.simulator.cluster import SimulatedNode
 from tests.simulator.rules.ledger import are_majority, counts
-from tests.simulator.shapes import begun
+from tests.simulator.shapes import begun, embedded
 from tests.simulator.simulation import Simulation
 from tests.simulator.swarm import Swarm, draw
 from tests.simulator.tracing import Trace, Violation
@@ -37,24 +37,32 @@ LOOK_SECONDS = 0.2
 class Beginnings(Simulation):
     """Its swarm is that of the present life."""
 
+    library_share = 0.3  # of the lives
+
     def _assemble(self, rng: Random) -> None:
         self._rng = rng
 
     def _run(self) -> None:
         for _ in range(ceil(self.seconds * LIVES_PER_SECOND)):
             rng = Random(self._rng.getrandbits(64))
-            self.swarm = begun(draw(rng))
-            Life(self.schedule, rng, self.swarm, self.trace).run()
+            drawn, is_library = draw(rng), rng.random() < self.library_share
+            self.swarm = embedded(drawn) if is_library else begun(drawn)
+            Life(self.schedule, rng, self.swarm, self.trace, is_library=is_library).run()
             self.schedule.clear()
         self.trace.counts["runs with writes after"] += 1
+
+
+class LibraryBeginnings(Beginnings):
+    library_share = 1.0
 
 
 class Life:
     """Of one set of machines."""
 
-    def __init__(self, schedule: Schedule, rng: Random, swarm: Swarm, trace: Trace) -> None:
+    def __init__(
+        self, schedule: Schedule, rng: Random, swarm: Swarm, trace: Trace, *, is_library: bool
+    ) -> None:
         self._schedule, self._rng, self._trace = schedule, rng, trace
-        is_library = rng.random() < 0.3
         self._how = rng.choice(OF_THE_LIBRARY if is_library else OF_THE_SERVICE)
         trace.heard = lambda node, what: None
         trace.say("*", f"{'library' if is_library else 'service'} from {self._how}", swarm.describe())
@@ -68,6 +76,12 @@ class Life:
         self._is_healed = False
 
     def run(self) -> None:
+        with self._cluster.bounded():
+            self._suffer()
+            self._repair()
+            self._cluster.check_service()
+
+    def _suffer(self) -> None:
         self._operator.stand_by()
         self._use()
         self._begin()
@@ -78,7 +92,6 @@ class Life:
         elif self._rng.random() < 0.3:
             self._schedule.after(self._rng.uniform(0.3, 0.7) * LIFE_SECONDS, self._nemesis.lose_most)
         self._schedule.run_until(self._schedule.now + LIFE_SECONDS)
-        self._repair()
 
     def _begin(self) -> None:
         cluster, how, rng = self._cluster, self._how, self._rng
@@ -114,13 +127,9 @@ class Life:
         return self._rng.choice(found) if found and self._cluster.can_recover else None
 
     def _use(self) -> None:
-        """Clients write at whoever leads, in whichever cluster, and read everywhere."""
         rng = self._rng
         for node in self._cluster.living():
-            if node.leads and rng.random() < 0.5:
-                self._cluster.write(node, b"k%d" % rng.randrange(5), rng.randbytes(4))
-            if rng.random() < 0.3:
-                self._cluster.read(node)
+            self._cluster.use(node, rng)
         if not self._is_healed:
             self._schedule.after(rng.expovariate(1 / self._think_seconds), self._use)
 

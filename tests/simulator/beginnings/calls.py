@@ -1,0 +1,116 @@
+"""What a replica promises to the program that calls it.
+
+All machines of a cluster must pass through one line of states, and each answer names a state. So no search is
+needed to see that the calls are linearizable. A command must get the state that it has made. A query must get
+a state of the line, and none before the newest one at its call.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from raft.core.errors import NotApplied
+from raft.proposer.commands_in_flight import Command, Query
+from tests.simulator.cluster import SimulatedNode
+from tests.simulator.rules.ledger import Founding
+from tests.simulator.tracing import Trace, Violation
+
+Sender = tuple[str, int]  # a node, and its life
+
+
+class State(NamedTuple):
+    numbers: tuple[int, ...]  # of the commands that have led to it
+    last: dict[Sender, int]  # the highest of each sender
+
+
+@dataclass(slots=True)
+class Line:
+    """The states of one cluster."""
+
+    chains: dict[int, bytes] = field(default_factory=dict)  # by index
+    numbers: tuple[int, ...] = ()  # of the newest one
+
+
+@dataclass(slots=True)
+class Call:
+    number: int
+    sender: Sender
+    lengths: dict[Founding, int]  # of the lines, when it began
+    is_patient: bool  # nothing but its deadline or a fence may make it fail
+    applied_in: Founding | None = None
+    is_denied: bool = False  # its error is a NotApplied
+    is_over: bool = False
+
+
+class Calls:
+    """Owned by one LibraryCluster."""
+
+    def __init__(self, trace: Trace) -> None:
+        self._trace = trace
+        self._calls: list[Call] = []  # by number
+        self._states = {b"": State((), {})}  # by chain
+        self._lines: dict[Founding, Line] = defaultdict(Line)
+
+    def begin(self, node: SimulatedNode, *, is_patient: bool) -> Call:
+        lengths = {founding: len(line.numbers) for founding, line in self._lines.items()}
+        self._calls.append(Call(len(self._calls), (node.name, node.life), lengths, is_patient))
+        return self._calls[-1]
+
+    def open_at(self, node: SimulatedNode) -> list[int]:
+        return [it.number for it in self._calls if it.sender == (node.name, node.life) and not it.is_over]
+
+    def applied(
+        self, node: SimulatedNode, index: int, number: int | None, before: bytes, after: bytes
+    ) -> None:
+        line = self._lines[node.data.founding]
+        if line.chains.setdefault(index - 1, before) != before:
+            raise Violation(f"{node.data} has restored another state than others had at {index - 1}")
+        if line.chains.setdefault(index, after) != after:
+            raise Violation(f"{node.data} applies something else at {index} than others did")
+        if after not in self._states:
+            self._states[after] = self._next_state(node, self._states[before], self._calls[number])
+        line.numbers = max(line.numbers, self._states[after].numbers, key=len)
+
+    def _next_state(self, node: SimulatedNode, state: State, call: Call) -> State:
+        what = f"{node.data} applies command {call.number} of {call.sender[0]}"
+        if call.number in state.numbers:
+            raise Violation(f"{what} twice")
+        if call.number < state.last.get(call.sender, 0):
+            raise Violation(f"{what} after its command {state.last[call.sender]}")
+        if call.is_denied:
+            raise Violation(f"{what}, whose error was a NotApplied")
+        if call.applied_in is not None:
+            raise Violation(f"{what}, which another cluster has applied")
+        call.applied_in = node.data.founding
+        self._trace.counts["command applied after its error"] += call.is_over
+        return State((*state.numbers, call.number), state.last | {call.sender: call.number})
+
+    def ended(self, node: SimulatedNode, call: Call, request: Command | Query) -> None:
+        kind = type(request).__name__.lower()
+        what = f"{kind} {call.number} at {node.data}"
+        if call.is_over:
+            raise Violation(f"{what} ends twice")
+        call.is_over = True
+        if request.abandonment is None:
+            self._trace.say(node.name, f"{kind} answered", str(call.number))
+            self._check_answer(what, node.data.founding, call, request)
+            return
+        error = request.abandonment.error()
+        self._trace.say(node.name, f"{kind} {type(error).__name__}", str(call.number))
+        call.is_denied = isinstance(error, NotApplied)
+        if call.is_denied and call.applied_in is not None:
+            raise Violation(f"{what} was applied, and its error is a NotApplied")
+        is_fenced = node.applier._state_check.fence.mark is not None
+        if call.is_patient and node.clock.now() < request.deadline and not is_fenced:
+            raise Violation(f"{what} is given up before its deadline: {error!r}")
+
+    def _check_answer(self, what: str, founding: Founding, call: Call, request: Command | Query) -> None:
+        numbers = self._states[request.outcome()].numbers
+        if numbers != self._lines[founding].numbers[: len(numbers)]:
+            raise Violation(f"{what} gets a state that its cluster never had")
+        if isinstance(request, Command) and numbers[-1:] != (call.number,):
+            raise Violation(f"{what} gets the answer of {numbers[-1:]}")
+        if len(numbers) < (least := call.lengths.get(founding, 0)):
+            raise Violation(f"{what} sees {len(numbers)} commands, and {least} were applied before it began")
