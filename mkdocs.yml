@@ -83,6 +83,7 @@ nav:
       - docs/etcd.md
       - docs/move.md
       - docs/library.md
+      - docs/library-deployment.md
       - docs/actors.md
       - examples/README.md
   - Run a cluster:

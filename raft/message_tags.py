@@ -1,7 +1,7 @@
 """Which messages exist on the wire, and their tags. A tag is never reused for another meaning.
 
-A node accepts the core's messages, StateReport, MemberHealth and Forward from other nodes, and never the
-messages of its own actors. Entries travel in the same bytes as the write-ahead log holds.
+A node accepts the messages with a peer's tag from other nodes, and never the messages of its own actors.
+Entries travel in the same bytes as the write-ahead log holds.
 
 Messages about elections, heartbeats and read indexes use a separate express connection:
 they overtake entries and snapshots, and mean the same whatever arrives before them. TimeoutNow does not,
@@ -43,6 +43,7 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.envelope import Forward
+from raft.replica_messages import ChangeOutcome, ForwardedChange, Introduction
 from raft.snapshot_actor_messages import SNAPSHOT_MESSAGES
 
 FIRST_LOCAL_TAG = 64  # local messages never leave the process, so their tags may change at any time
@@ -69,6 +70,9 @@ _PEER_TAGS: dict[int, type] = {
     21: FollowerAttended,
     22: BeyondLog,
     23: Forward,
+    24: Introduction,
+    25: ForwardedChange,
+    26: ChangeOutcome,
 }
 _APPEND_ENTRIES_TAG = 5
 _EXPRESS = frozenset(

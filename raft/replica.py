@@ -13,6 +13,7 @@ one turn at a time.
 from __future__ import annotations
 
 import logging
+import os
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -21,30 +22,37 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
+from weakref import WeakSet
 
 from actors import Clock, Codec, System, SystemClock, Transport, ZeroMqTransport
+from actors.own_port import drop_inherited, without_wildcard
+from actors.shared_key import SharedKey, make_key_file
+from actors.transport import PEER_PORT
 from raft.actor_messages import Reason
 from raft.applier.replica_applier import ReplicaApplier
+from raft.changes import check_names
 from raft.core import Core
 from raft.core.entries import NodeId
 from raft.core.errors import NotLeader, OutcomeUnknown, TooLarge
 from raft.core.membership import Configuration
 from raft.core.ready import Right, Role, RoleChange
 from raft.disk.data_directory import DataDirectory
+from raft.disk.file_system import OsFiles
+from raft.disk.refounding import refound
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, FenceMark, MemoryFence, withdraw_behind
 from raft.message_tags import register_messages
-from raft.proposer.commands_in_flight import Abandonment, Command, Errand, Query, Question, Stage
-from raft.proposer.forwarding_proposer import ForwardingProposer
+from raft.proposer.commands_in_flight import Abandonment, Command, Errand, Query, Question, Stage, explained
+from raft.proposer.forwarded_changes import ChangeForwarder
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES, Hooks, ReplicaSettings
+from raft.replication.introductions import IntroducingReplication
 from raft.replication.meetings import Home
-from raft.replication.replication_actor import ReplicationActor
 from raft.state_machine import StateMachine
 from raft.storage import Storage
 
-__all__ = ["MOST_COMMAND_BYTES", "Hooks", "Replica", "ReplicaSettings"]
+__all__ = ["MOST_COMMAND_BYTES", "Hooks", "Replica", "ReplicaSettings", "make_key_file", "recover"]
 
 log = logging.getLogger("assent.replica")
 
@@ -53,6 +61,11 @@ GRACE_SECONDS = 0.25
 # How long read() waits before it asks again, when no leader is known.
 READ_PAUSE_SECONDS = 0.02
 _FINAL = (Reason.EXPIRED, Reason.SHUTTING_DOWN, Reason.FENCED)  # read() does not ask again after these
+_FORKED = explained(
+    Abandonment(Reason.SHUTTING_DOWN, False),
+    "this process was forked, and the replica runs only in the parent. Make replicas after the fork",
+)
+_lost_in_a_fork: WeakSet[Replica] = WeakSet()  # those with threads, of their own or of libzmq
 
 
 class Replica(OperatorApi):
@@ -71,13 +84,15 @@ class Replica(OperatorApi):
         joins: bool = False,
         forwards: bool = False,
         storage: Storage | DataDirectory | Path | str,
+        listen: str | None = None,
+        keys: Path | str | None = None,
         transport: Transport | None = None,
         settings: ReplicaSettings | None = None,
         hooks: Hooks | None = None,
         clock: Clock | None = None,
         rng: Random | None = None,
     ) -> None:
-        """`members` has the peer endpoint of every replica. This one listens at its own.
+        """`members` has the peer endpoint of every replica. This one listens at its own, or at `listen`.
 
         A new cluster begins with these members. If the cluster exists already, its log has the members, and
         only this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
@@ -85,10 +100,14 @@ class Replica(OperatorApi):
         With `forwards`, this replica takes commands in any role, and repeats commands and queries until their
         deadlines. Each command is applied once, in the order of the calls, and reports only its last stage.
 
+        `keys` is a file from make_key_file(). Then peers must have the same, and all traffic is encrypted.
         `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
         used, and EndpointUnusable if the endpoint cannot be bound.
         """
         assert node_id in members, f"{node_id} is not among the members {sorted(members)}"
+        if keys is not None and transport is not None:
+            raise ValueError("`keys` cannot encrypt a transport of your own: leave one of the two out")
+        guard = None if keys is None else SharedKey(keys)
         self.node_id = node_id
         self.settings = settings or ReplicaSettings()
         self.failure: BaseException | None = None  # what ended the loop, if it was not told to end
@@ -96,36 +115,47 @@ class Replica(OperatorApi):
         self._hooks = hooks or Hooks()
         self._clock = clock or SystemClock()
         self._role = RoleChange(Role.FOLLOWER, 0, None)
-        self._configuration = Configuration() if joins else Configuration(members, addresses=members)
-        self._lock = threading.Lock()  # guards the four below
+        self._lock = threading.Lock()  # guards the fields below
         self._open: dict[int, Request] = {}  # under way, by identity
         self._open_bytes = 0  # the sum of their bodies
-        self._is_over = False
+        self._is_over = self._is_forked = False
         self.fenced: FenceMark | None = None  # why this replica is fenced; None: it is not
         self._changed = threading.Condition(self._lock)  # the role, or _is_over
         self._thread: threading.Thread | None = None
-        self._directory: DataDirectory | None = None
-        if isinstance(storage, Path | str):
-            storage = DataDirectory(
-                Path(storage),
-                f"{self.settings.cluster_id:016x}",
-                node_id,
-                storage_id=f"{Random().getrandbits(63) or 1:016x}",  # kept, if there is one already
-            )
-        if isinstance(storage, DataDirectory):
-            self._directory, storage = storage, storage.open_log(drops_bodies=True)
-        self._storage: Storage = storage
-        transport = transport or ZeroMqTransport()
+        self._open_storage(storage)
+        transport = transport or ZeroMqTransport(guard=guard)
         try:
-            self._system = self._build(machine, members, transport, rng or Random())
+            self._system = self._build(machine, members, joins, listen, transport, rng or Random())
         except BaseException:
             transport.close()
             self._close_storage()
             self._close_directory()
             raise
+        self._port = transport.endpoint(PEER_PORT) if isinstance(transport, ZeroMqTransport) else ""
+        if self._port:
+            _lost_in_a_fork.add(self)
+
+    def _open_storage(self, storage: Storage | DataDirectory | Path | str) -> None:
+        self._directory: DataDirectory | None = None
+        if isinstance(storage, Path | str):
+            storage = DataDirectory(
+                Path(storage),
+                f"{self.settings.cluster_id:016x}",
+                self.node_id,
+                storage_id=f"{Random().getrandbits(63) or 1:016x}",  # kept, if there is one already
+            )
+        if isinstance(storage, DataDirectory):
+            self._directory, storage = storage, storage.open_log(drops_bodies=True)
+        self._storage: Storage = storage
 
     def _build(
-        self, machine: StateMachine, members: Mapping[NodeId, str], transport: Transport, rng: Random
+        self,
+        machine: StateMachine,
+        members: Mapping[NodeId, str],
+        joins: bool,
+        listen: str | None,
+        transport: Transport,
+        rng: Random,
     ) -> System:
         settings, directory = self.settings, self._directory
         storage_id = int(directory.founding.storage_id or "0", 16) if directory else 0
@@ -144,6 +174,11 @@ class Replica(OperatorApi):
         config = replace(settings.raft, incarnation=rng.getrandbits(31))
         recovered = self._storage.load()
         right = directory.right if directory else Right.BY_NAME
+        joins = joins or (right is Right.JOINED and len(members) == 1)  # it is no sole founder
+        listen = listen or members[self.node_id]
+        peers = () if joins or recovered.last_index else members.values()  # only a founder's list is logged
+        members = {node_id: without_wildcard(endpoint, peers) for node_id, endpoint in members.items()}
+        self._configuration = Configuration() if joins else Configuration(members, addresses=members)
         core = Core(self.node_id, self._configuration, recovered, config, storage_id=storage_id, right=right)
         fence: Fence = directory.fence() if directory else MemoryFence()
         # The time tells two runs apart even if the program gives both the same seed.
@@ -152,7 +187,7 @@ class Replica(OperatorApi):
         system.add(self._make_proposer(session_name, applier.version))
         withdraw_behind(fence, core)
         home = Home(settings.election_timeout_seconds, directory.keep_right) if directory else None
-        system.add(ReplicationActor(core, self._storage, home=home))
+        system.add(IntroducingReplication(core, self._storage, home=home))
         applier.load(self._storage, recovered)
         system.add(applier)
         system.add(
@@ -163,7 +198,7 @@ class Replica(OperatorApi):
                 priority=config.priority,
             )
         )
-        system.open_peer_port(members[self.node_id])
+        system.open_peer_port(listen)
         for node_id, endpoint in members.items():
             if node_id != self.node_id:
                 system.connect_peer(node_id, endpoint)
@@ -172,7 +207,7 @@ class Replica(OperatorApi):
     def _make_proposer(self, session_name: bytes, version: int) -> ProposerActor:
         make: Callable[..., ProposerActor] = ProposerActor
         if self._forwards:
-            make = partial(ForwardingProposer, session_name, self.settings.election_timeout_seconds)
+            make = partial(ChangeForwarder, session_name, self.settings.election_timeout_seconds)
         return make(
             on_end=self._close_one,
             on_role=self._change_role,
@@ -185,7 +220,9 @@ class Replica(OperatorApi):
 
     def start(self) -> Replica:
         """Run the replica on a thread of its own."""
+        self._refuse_if_forked()
         assert self._thread is None, f"replica {self.node_id} was started twice"
+        _lost_in_a_fork.add(self)
         self._thread = threading.Thread(target=self._run, name=f"replica-{self.node_id}", daemon=True)
         self._thread.start()
         return self
@@ -196,6 +233,8 @@ class Replica(OperatorApi):
         Requests under way are abandoned as SHUTTING_DOWN; what is in the log stays there. Returns when
         everything is closed. If a callback calls it, everything is closed soon after.
         """
+        if self._is_forked:
+            return
         if self._thread is None:
             if not self._is_over:
                 self._system.close()
@@ -207,6 +246,7 @@ class Replica(OperatorApi):
 
     def turn(self, timeout_seconds: float = 0.0) -> None:
         """Run one turn of the loop, after a wait of at most `timeout_seconds`. For use without start()."""
+        self._refuse_if_forked()
         assert self._thread is None, f"replica {self.node_id} runs on a thread"
         try:
             self._system.turn(timeout_seconds)
@@ -256,6 +296,7 @@ class Replica(OperatorApi):
 
     def wait_for_leader(self, timeout_seconds: float) -> NodeId:
         """Wait until this replica knows a leader, and return it. Raises NotLeader(None) when time is up."""
+        self._refuse_if_forked()
         with self._changed:
             self._changed.wait_for(lambda: self._is_over or self._role.leader_id, timeout_seconds)
             if self._is_over or self._role.leader_id is None:
@@ -381,6 +422,7 @@ class Replica(OperatorApi):
 
     def _latch(self) -> threading.Lock:
         """Returns a held lock, for the loop to release. An Event would take three locks for that."""
+        self._refuse_if_forked()
         assert self._thread is not None, "nobody would run the loop meanwhile: start() comes first"
         assert threading.current_thread() is not self._thread, (
             "a callback must not wait for the loop that runs it"
@@ -406,7 +448,15 @@ class Replica(OperatorApi):
                 self._open_bytes = open_bytes
                 self._system.post(ProposerActor.name, request)  # under the lock, so that none follows the end
         if refusal is not None:
-            _abandon(request, Abandonment(refusal, False))
+            _abandon(request, self._explain(Abandonment(refusal, False)))
+
+    def _explain(self, abandonment: Abandonment) -> Abandonment:
+        if self._is_forked:
+            return _FORKED
+        failure = self.failure
+        return (
+            abandonment if failure is None else explained(abandonment, f"{type(failure).__name__}: {failure}")
+        )
 
     def _close_one(self, request: Request) -> None:
         with self._lock:
@@ -429,6 +479,22 @@ class Replica(OperatorApi):
 
     def _note_fence(self, mark: FenceMark) -> None:
         self.fenced = mark
+        if self._hooks.on_fenced is not None:
+            call_back(self._hooks.on_fenced, mark)
+
+    def _leave_to_parent(self) -> None:
+        """Runs in a forked child, which must write nothing: files and sockets are still the parent's."""
+        was_over, self._is_over, self._is_forked = self._is_over, True, True
+        self._lock = threading.Lock()  # a thread that is gone may hold the old one
+        self._changed = threading.Condition(self._lock)
+        self._role = RoleChange(Role.FOLLOWER, self._role.term, None)
+        self._close_directory()
+        if self._port and not was_over:
+            drop_inherited(self._port)
+
+    def _refuse_if_forked(self) -> None:
+        if self._is_forked:
+            raise _FORKED.error()
 
     def _run(self) -> None:
         failure: BaseException | None = None
@@ -453,7 +519,7 @@ class Replica(OperatorApi):
             self._close_storage()  # without a failure, the replication actor has closed it
         self._close_directory()
         for request in left:
-            _abandon(request, Abandonment(Reason.SHUTTING_DOWN, request.is_proposed))
+            _abandon(request, self._explain(Abandonment(Reason.SHUTTING_DOWN, request.is_proposed)))
         with self._changed:
             self._changed.notify_all()
         if self._hooks.on_stop is not None:
@@ -466,6 +532,25 @@ class Replica(OperatorApi):
     def _close_directory(self) -> None:
         if self._directory is not None:
             self._directory.close()
+
+
+def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
+    """Make the stopped replica of `directory` the only voter of a new cluster, with all that its log has.
+
+    `members` has its endpoint. Any others in it start empty, and vote once they have caught up. Members of
+    the old cluster are refused from then on. Raises StorageError. After an interruption, call it again.
+    """
+    check_names(members, members)
+    members = {node_id: without_wildcard(endpoint, members.values()) for node_id, endpoint in members.items()}
+    refound(Path(directory), members, OsFiles())
+
+
+def _after_fork() -> None:
+    for replica in _lost_in_a_fork:
+        replica._leave_to_parent()
+
+
+os.register_at_fork(after_in_child=_after_fork)
 
 
 def _abandon(request: Request, abandonment: Abandonment) -> None:

@@ -31,6 +31,7 @@ from raft.disk.data_directory import (
     LOCK_NAME,
     LOG_NAME,
     RECOVERING_NAME,
+    is_of_library,
     read_founding,
     read_identity,
     read_owner,
@@ -108,6 +109,8 @@ class Recovery:
             if {IDENTITY_NAME, LOG_NAME, RECOVERING_NAME}.isdisjoint(_FILES.list_directory(path)):
                 remedy = "Name the directory that the node has as --data-dir."
                 raise WrongDirectory(path, "content", expected="a node's data", found=None, remedy=remedy)
+            if is_of_library(path, _FILES):
+                raise _not_a_store(path)
             log = path / LOG_NAME
             if log.is_symlink() or log.is_mount():
                 remedy = f"It cannot be moved aside. {_BY_HAND}"
@@ -129,6 +132,8 @@ class Recovery:
     def look(self) -> Survivor:
         """Read everything that is intact, and change nothing. Raises what a salvage raises."""
         with closing(Inspection(self._path, makes_do=True, is_locked=True)) as inspection:
+            if inspection.identity.cluster_id == f"{0:016x}":  # the library's default; the log has it, too
+                raise _not_a_store(self._path)
             self._remains = remains = Remains(inspection)
             has_identity = inspection.identity_damage is None
         node = remains.found.node
@@ -234,6 +239,11 @@ class Recovery:
             raise snapshot.damage
         assert snapshot.meta is not None, f"{snapshot.file} is neither damaged nor whole"
         return endpoints_of(Configuration.decode(snapshot.meta.configuration).addresses)[node]
+
+
+def _not_a_store(path: Path) -> WrongDirectory:
+    remedy = "Nothing was changed. For the library, call raft.replica.recover(directory, members)."
+    return WrongDirectory(path, "content", expected="a store's", found="a replica's", remedy=remedy)
 
 
 def _owner_of(path: Path) -> tuple[int, int] | None:

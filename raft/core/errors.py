@@ -15,6 +15,13 @@ class RaftError(Exception):
     """A refusal that every caller must expect."""
 
     __slots__ = ()
+    explanation = ""  # what else the replica knows about the cause
+
+    def __str__(self) -> str:
+        return f"{self._text()}. The cause: {self.explanation}" if self.explanation else self._text()
+
+    def _text(self) -> str:
+        return super().__str__()
 
 
 class NotApplied(RaftError):
@@ -34,6 +41,9 @@ class OutcomeUnknown(RaftError):
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
         self.reason = reason
+
+    def _text(self) -> str:
+        return f"the request may have been applied, or may yet be ({self.reason}). Look before you repeat it"
 
 
 class ConflictWithLeader(OutcomeUnknown):
@@ -55,6 +65,11 @@ class NotLeader(NotApplied):
         super().__init__(leader_id)
         self.leader_id = leader_id
 
+    def _text(self) -> str:
+        if self.leader_id is None:
+            return "no leader is known. Try again, and check that a majority of the voters is in reach"
+        return f"this replica does not lead, so nothing was done. Ask the leader, {self.leader_id}"
+
 
 class Overloaded(NotApplied):
     """`amount` (bytes or requests) would exceed `limit`. Try again when some of them are done.
@@ -69,6 +84,10 @@ class Overloaded(NotApplied):
         self.amount = amount
         self.limit = limit
 
+    def _text(self) -> str:
+        figures = f" ({self.amount}, with a limit of {self.limit})" if self.limit else ""
+        return f"too much is under way{figures}, so nothing was done. Try again later"
+
 
 class TooLarge(NotApplied):
     """The command has `amount` bytes, and this replica takes no more than `limit`."""
@@ -80,11 +99,17 @@ class TooLarge(NotApplied):
         self.amount = amount
         self.limit = limit
 
+    def _text(self) -> str:
+        return f"the command has {self.amount} bytes, and max_command_bytes is {self.limit}. Split it"
+
 
 class Expired(NotApplied):
     """The deadline passed before the command was proposed, or before a read was answered."""
 
     __slots__ = ()
+
+    def _text(self) -> str:
+        return "time ran out, and nothing was applied. Check that a majority of the voters is in reach"
 
 
 class ShuttingDown(NotApplied):
@@ -92,12 +117,18 @@ class ShuttingDown(NotApplied):
 
     __slots__ = ()
 
+    def _text(self) -> str:
+        return "this replica is stopping or does not run, so nothing was done. Ask another one"
+
 
 class Fenced(NotApplied):
     """This node's state differs from that of a majority, so it serves no requests. Go to another node,
     and replace this one."""
 
     __slots__ = ()
+
+    def _text(self) -> str:
+        return "this replica is fenced, so nothing was done. Ask another one"
 
 
 class Transferring(NotApplied):
@@ -111,6 +142,9 @@ class Transferring(NotApplied):
     def __init__(self, target: NodeId | None = None) -> None:
         super().__init__(target)
         self.target = target
+
+    def _text(self) -> str:
+        return f"{self.target or 'another replica'} is taking the lead, so nothing was done. Try again soon"
 
 
 class ConfigurationReason(StrEnum):
@@ -141,6 +175,9 @@ class ConfigurationRefused(RaftError):
         self.reason = reason
         self.detail = detail
 
+    def _text(self) -> str:
+        return f"the change of members was refused ({self.reason}): {self.detail}"
+
 
 class TransferReason(StrEnum):
     """Why leadership is not handed over."""
@@ -162,6 +199,9 @@ class TransferRefused(RaftError):
         super().__init__(reason, detail)
         self.reason = reason
         self.detail = detail
+
+    def _text(self) -> str:
+        return f"the leader stays ({self.reason}): {self.detail}"
 
 
 class InvariantBroken(AssertionError):

@@ -22,6 +22,7 @@ _STORAGE_ID = re.compile(r"#(?!0{16})([0-9a-f]{16})\Z")
 _MARK = re.compile(r"#founding:(pending|[0-9a-f]{16})|#storage:[0-9a-f]{16}:(?!0{16})[0-9a-f]{16}")
 _FOUNDING = "#founding"
 PENDING = "pending"  # the founding of a restored snapshot, whose members have had no leader yet
+RECOVERED = "5a1ba9ed"  # begins the founding of a recovered replica, which has kept its old cluster id
 
 
 class CorruptConfiguration(ValueError):

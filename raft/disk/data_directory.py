@@ -51,6 +51,7 @@ NO_DATA_NAMES = frozenset(
 OWN_NAMES = NO_DATA_NAMES | {DRAFT_NAME, LOG_NAME}  # with those that an interrupted start may leave
 LONGEST_PID_DIGITS = 10
 _FIELDS = ("format", "cluster_id", "node_id", "right", "storage_id", "members")  # the last two are optional
+_REFOUND_AGAIN = "A recovery of it was interrupted: call raft.replica.recover() again."
 _STORAGE_ID = re.compile("[0-9a-f]{1,32}")
 
 
@@ -73,10 +74,18 @@ def read_founding(path: Path, files: Files | None = None) -> Founding | None:
         names = used.list_directory(path)
     except FileNotFoundError:
         return None
-    _refuse_half_recovered(path, names)
+    _refuse_half_recovered(path, names, used)
     if IDENTITY_NAME not in names:
         return None
     return _read(path, disk).founding
+
+
+def is_of_library(path: Path, files: Files) -> bool:
+    """Does an intact identity show that a Replica has made the directory? A store writes members there."""
+    try:
+        return _read(path, FailStop(files)).founding.members is None
+    except StorageError:
+        return False
 
 
 class _Identity(NamedTuple):
@@ -192,7 +201,7 @@ class DataDirectory:
 
     def _check(self, names: Collection[str]) -> None:
         """Refuse the directory of another node or program, and change nothing."""
-        _refuse_half_recovered(self.path, names)
+        _refuse_half_recovered(self.path, names, self._files)
         if IDENTITY_NAME in names:
             self._compare()
             return
@@ -248,10 +257,11 @@ def refuse_strangers(path: Path, names: Collection[str]) -> None:
         raise WrongDirectory(path, "content", expected="an empty directory", found=strangers[0])
 
 
-def _refuse_half_recovered(path: Path, names: Collection[str]) -> None:
+def _refuse_half_recovered(path: Path, names: Collection[str], files: Files) -> None:
     if RECOVERING_NAME in names:
+        remedy = _REFOUND_AGAIN if is_of_library(path, files) else RECOVER_AGAIN
         raise WrongDirectory(
-            path, "content", expected="a finished recovery", found=RECOVERING_NAME, remedy=RECOVER_AGAIN
+            path, "content", expected="a finished recovery", found=RECOVERING_NAME, remedy=remedy
         )
 
 

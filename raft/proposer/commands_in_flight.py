@@ -72,6 +72,24 @@ class Abandonment(NamedTuple):
         return NotLeader(self.leader_id)
 
 
+class _Explained(Abandonment):
+    """Programs unpack and compare an Abandonment, so the explanation is no field of the tuple."""
+
+    explanation = ""
+
+    def error(self) -> RaftError:
+        error = super().error()
+        error.explanation = self.explanation
+        return error
+
+
+def explained(abandonment: Abandonment, explanation: str) -> Abandonment:
+    """Returns an equal abandonment, whose error has this explanation."""
+    made = _Explained(*abandonment)
+    made.explanation = explanation
+    return made
+
+
 class Command:
     """One command on its way. Replica.propose() makes it, and only the replica's loop changes it.
 

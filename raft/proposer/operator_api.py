@@ -9,9 +9,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from itertools import count
 
+from actors import EndpointUnusable
+from actors.own_port import without_wildcard
 from raft.actor_messages import ChangeConfiguration, QueryStatus, TransferLeadership
 from raft.changes import Verb, check_names
 from raft.core.entries import NodeId
+from raft.core.errors import ConfigurationReason, ConfigurationRefused
+from raft.core.membership import Configuration
 from raft.proposer.commands_in_flight import Errand, Question
 from raft.snapshot_actor_messages import OpenSnapshot
 
@@ -34,7 +38,7 @@ class OperatorApi(ABC):
         timeout_seconds: float = 60.0,
         on_end: OnEnd | None = None,
     ) -> Errand:
-        """Change the membership; this replica must lead. The verbs are in raft/changes.py.
+        """Change the membership. Without `forwards`, this replica must lead. raft/changes.py has the verbs.
 
         The answer comes when the last step is committed; new voters have caught up by then. `addresses` are
         peer endpoints. The leader refuses a change if it does not hear a majority of the new voters, unless
@@ -42,6 +46,11 @@ class OperatorApi(ABC):
         """
         addresses = dict(addresses or {})
         check_names(nodes, addresses)
+        peers = {**self.members.addresses, **addresses}.values()
+        try:
+            addresses = {node: without_wildcard(endpoint, peers) for node, endpoint in addresses.items()}
+        except EndpointUnusable as error:
+            raise ConfigurationRefused(ConfigurationReason.BAD_REQUEST, str(error)) from None
         question = ChangeConfiguration(0, verb, list(nodes), addresses, force)
         return self._send_on(question, timeout_seconds, on_end)
 
@@ -64,6 +73,10 @@ class OperatorApi(ABC):
         """Report on this replica. The answer is a dict: role, term, leader, indexes, log, newest snapshot,
         disk space, and the state machine's own status()."""
         return self._send_on(QueryStatus(0, {}), timeout_seconds, on_end)
+
+    @property
+    @abstractmethod
+    def members(self) -> Configuration: ...
 
     @abstractmethod
     def _send_on(self, question: Question, timeout_seconds: float, on_end: OnEnd | None) -> Errand: ...

@@ -38,7 +38,16 @@ from raft.core.membership import Configuration
 from raft.core.ready import Role, RoleChange
 from raft.envelope import HEAD, Forward, stamped
 from raft.fence_mark import FenceMark
-from raft.proposer.commands_in_flight import Abandonment, Answer, Command, Errand, Query, Stage, error_of
+from raft.proposer.commands_in_flight import (
+    Abandonment,
+    Answer,
+    Command,
+    Errand,
+    Query,
+    Stage,
+    error_of,
+    explained,
+)
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
@@ -87,6 +96,7 @@ class ProposerActor(Actor):
         self._on_members = on_members
         self._on_fenced = on_fenced
         self._is_fenced = False
+        self._fence_reason = ""
         self._is_leader = False
         self._members: frozenset[NodeId] = frozenset()  # the others in the configuration in force
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
@@ -262,7 +272,7 @@ class ProposerActor(Actor):
 
     def _fence(self, message: NodeFenced) -> None:
         """The applier answers no more. Other nodes will apply the commands that are in the log."""
-        self._is_fenced = True
+        self._is_fenced, self._fence_reason = True, message.mark.reason
         for ticket in (*self._commands, *self._errands):
             self._abandon(ticket, Abandonment(Reason.OUTCOME_UNKNOWN, True))
         for ticket in list(self._queries):
@@ -360,6 +370,8 @@ class ProposerActor(Actor):
             self._end(found, abandonment)
 
     def _end(self, ended: Request, abandonment: Abandonment) -> None:
+        if self._is_fenced:
+            abandonment = explained(abandonment, self._fence_reason)
         if isinstance(ended, Errand):
             ended.error = abandonment.error()
             self._end_errand(ended)

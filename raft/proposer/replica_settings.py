@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from raft.core.membership import Configuration
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import RoleChange
+from raft.fence_mark import FenceMark
 
 # A frame between nodes and a record of the log hold 8 MiB. The rest is for what surrounds the command.
 MOST_COMMAND_BYTES = 7 << 20
@@ -41,3 +42,4 @@ class Hooks:
     on_role: Callable[[RoleChange], None] | None = None  # role, term or known leader changed
     on_members: Callable[[Configuration], None] | None = None  # another configuration is in force
     on_stop: Callable[[BaseException | None], None] | None = None  # the loop ended; None without a failure
+    on_fenced: Callable[[FenceMark], None] | None = None  # it serves no more; also at a start behind a fence

@@ -15,6 +15,7 @@ from actors.address import Sender
 from raft.core import Core
 from raft.core.blank import QUESTION, note_refused
 from raft.core.label import Label, decode_label
+from raft.core.membership import RECOVERED
 from raft.core.messages import FROM_LEADERS, Heartbeat
 from raft.core.ready import Right
 
@@ -76,9 +77,11 @@ class Meetings:
         own, ids = core.founding.label(), core.configuration.storage_ids
         if core.storages.records and (own, ids) != self._told:
             self._told = own, ids
+            # Only labels tell such a cluster from the old one, and release 0.5 sends none.
+            needs_label = core.configuration.founding.startswith(RECOVERED)
             self._host.label_frames(
                 lambda node: own._replace(receiver_id=ids.get(node, 0)).encode(),
-                lambda text: core.founding.is_foreign(decode_label(text)),
+                lambda text: core.founding.is_foreign(decode_label(text)) if text else needs_label,
             )
 
     @property

@@ -28,7 +28,12 @@ ANYTHING = frozenset(sys.stdlib_module_names)
 EFFECTS = frozenset({"open", "print"})
 
 # The interfaces that programs implement, and the messages between actors: files at the top of `raft`.
-RAFT_MESSAGES = ("raft.actor_messages", "raft.snapshot_actor_messages", "raft.envelope")
+RAFT_MESSAGES = (
+    "raft.actor_messages",
+    "raft.snapshot_actor_messages",
+    "raft.envelope",
+    "raft.replica_messages",
+)
 RAFT_INTERFACES = ("raft.state_machine", "raft.storage", "raft.fence_mark", "raft.changes")
 SERVICE = (
     "kvstore.protocol_codes",
@@ -101,7 +106,7 @@ TABLE = {
     "raft/message_tags.py": Room(("actors", "raft.core", *RAFT_MESSAGES)),
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
     # Where all of raft meets: threads, chance and the machine's clock come in here, and nowhere else.
-    "raft/replica.py": Room(("actors", "raft.*"), ACTOR | {"pathlib", "random", "threading"}),
+    "raft/replica.py": Room(("actors", "raft.*"), ACTOR | {"os", "pathlib", "random", "threading"}),
     "raft/replicated": Room(("actors", "raft.*"), ANYTHING | {"msgpack"}),
     "raft/rehearsal.py": Room(("actors", "raft.*"), PURE | {"random"}),
     "kvstore/protocol": Room(

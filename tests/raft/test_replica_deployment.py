@@ -1,0 +1,221 @@
+"""Keys, listening addresses, joining, wiped disks, forks, and what errors say."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+import raft
+from actors import EndpointUnusable, MemoryNetwork
+from actors.shared_key import SharedKey
+from raft.changes import Verb
+from raft.replica import Hooks, make_key_file
+from tests.project.tree import ROOT
+from tests.raft.deployment import Deployment, add, change, total, until
+from tests.raft.replicas import Adder, HandCluster
+
+
+@pytest.fixture
+def site(tmp_path):
+    with Deployment(tmp_path) as site:
+        yield site
+
+
+def use_keys(site):
+    site.options["keys"] = site.path / "key"
+    make_key_file(site.path / "key")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_new_and_wiped_replicas_need_not_know_the_leader(site, has_keys, caplog):
+    if has_keys:
+        use_keys(site)
+    follower = next(each for each in site.found("n1", "n2", "n3") if not each.is_leader)
+    new = site.start("n4", follower.node_id, joins=True)
+    assert "n4" in change(follower, Verb.ADD_VOTER, "n4", addresses=site.members("n4")).voters
+    assert add(new, 1) == 6
+    new.stop()
+    shutil.rmtree(site.path / "n4")
+    new = site.start("n4", follower.node_id, joins=True)
+    until(lambda: "event=disk_lost" in caplog.text)
+    assert "n4" in change(follower, Verb.RENEW, "n4").voters
+    assert add(new, 1) == 7
+    with pytest.raises(raft.ConfigurationRefused, match="not among the members: n9"):
+        change(follower, Verb.REMOVE, "n9")
+    assert "n4" in change(new, Verb.REMOVE, "n4").removed
+
+
+@pytest.mark.full
+def test_a_wiped_leader_is_renewed_with_its_first_settings(site):
+    use_keys(site)
+    other, _, leader = sorted(site.found("n1", "n2", "n3"), key=lambda each: each.is_leader)
+    leader.stop()
+    shutil.rmtree(site.path / leader.node_id)
+    assert add(other, 1) == 6
+    wiped = site.start(leader.node_id, "n1", "n2", "n3")
+    assert len(change(other, Verb.RENEW, wiped.node_id).voters) == 3
+    assert add(wiped, 1) == 7
+
+
+def test_a_long_absent_voter_elects_a_member_that_it_has_never_heard_of():
+    world = HandCluster()
+    world.finish(world.leader().propose(b"5"))
+    world.run(1)
+    world.cut_off.add("n3")
+    world.run(3)
+    world.start("n4")
+    world.finish(world.leader().change(Verb.REPLACE, "n2", "n4", addresses={"n4": world.members["n4"]}))
+    world.run(1)
+    world.crash("n1")
+    world.crash("n2")
+    world.run(3)
+    world.cut_off.clear()
+    assert world.finish(world.leader().propose(b"1")) == b"6"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_replica_without_the_right_key_gets_nothing(site, has_key, caplog):
+    use_keys(site)
+    make_key_file(site.path / "other")
+    outsider = site.start("n3", "n1", "n2", keys=site.path / "other" if has_key else None)
+    first, _ = site.start("n1", "n2", "n3"), site.start("n2", "n1", "n3")
+    assert add(first, 5) == 5
+    until(lambda: "peer=n3 reason='it has another key, or none" in caplog.text)
+    assert (outsider.leader_id, outsider.read_local(b"")) == (None, b"0")
+    assert "n3" not in first.members.storage_ids
+
+
+def test_a_key_file_is_private_and_never_replaced(tmp_path):
+    make_key_file(path := tmp_path / "key")
+    guard = SharedKey(path)
+    with pytest.raises(FileExistsError):
+        make_key_file(path)
+    assert (path.stat().st_mode & 0o777, list(tmp_path.iterdir())) == (0o600, [path])
+    assert SharedKey(path).pair == guard.pair
+    assert guard.admit("peer", bytes(32), 0.0) is None
+
+
+def test_a_key_file_of_format_1_keeps_its_meaning(tmp_path):
+    secret = "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a"
+    (tmp_path / "key").write_text(f"assent-replica-key-1:{secret}\n")
+    assert SharedKey(tmp_path / "key").pair.public.hex().startswith("8520f0098930a754")
+
+
+def test_keys_that_would_not_encrypt_are_refused(site):
+    with pytest.raises(FileNotFoundError, match="make_key_file"):
+        site.start("n1", keys=site.path / "key")
+    (site.path / "key").write_text("password")
+    with pytest.raises(ValueError, match="not a key file"):
+        site.start("n1", keys=site.path / "key")
+    with pytest.raises(ValueError, match="transport"):
+        site.start("n1", keys=site.path / "key", transport=MemoryNetwork().transport())
+    assert not (site.path / "n1").exists()
+
+
+def test_a_replica_listens_at_one_address_and_logs_another(site):
+    replica = site.start("n1", listen=site.at["n2"])
+    assert (add(replica, 1), replica.members.addresses) == (1, site.members("n1"))
+    with pytest.raises(EndpointUnusable):
+        site.start("n2")
+
+
+def test_a_wildcard_means_loopback_on_one_machine_and_is_refused_among_several(site, monkeypatch):
+    wild = {name: at.replace("127.0.0.1", "0.0.0.0") for name, at in site.at.items()}
+    replica = site.start("n1", members={"n1": wild["n1"]})
+    assert (add(replica, 1), replica.members.addresses) == (1, site.members("n1"))
+    monkeypatch.setattr("actors.own_port.is_own_address", lambda host: False)
+    with pytest.raises(raft.ConfigurationRefused, match="listen="):
+        replica.change(Verb.ADD_VOTER, "n2", addresses={"n2": wild["n2"]})
+    members = {"n1": site.at["n1"], "n2": wild["n2"]}
+    with pytest.raises(EndpointUnusable, match="listen="):
+        site.start("n2", members=members)
+    site.start("n2", members=members, joins=True)  # its list never enters a log
+
+
+FORKS = """
+import os, socket, sys
+import pytest
+from raft import ShuttingDown
+from raft.replica import Replica
+from tests.raft.replicas import Adder
+
+def make():
+    return Replica("n1", Adder(), members={"n1": sys.argv[1]}, storage=sys.argv[2], forwards=True,
+                   keys=sys.argv[3] or None)
+
+parent, child = socket.socketpair()
+with make() as replica:
+    if is_tcp := sys.argv[1].startswith("tcp"):
+        peer = socket.create_connection(("127.0.0.1", int(sys.argv[1].rpartition(":")[2])), 30)
+        assert peer.recv(1)
+    replica.apply(b"5")
+    if pid := os.fork():
+        child.close()
+        assert parent.recv(1) and replica.apply(b"1") == b"6"
+if not pid:
+    parent.close()
+    assert not replica.is_leader
+    for call in (lambda: replica.apply(b"1"), lambda: replica.read(b""), replica.propose(b"1").outcome):
+        pytest.raises(ShuttingDown, call).match("forked")
+    child.send(b".")
+    child.recv(1)
+    sys.exit()
+while is_tcp and peer.recv(100):
+    pass
+with make() as replica:
+    assert replica.read(b"") == b"6"
+parent.close()
+assert os.waitpid(pid, 0)[1] == 0
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", ["tcp", "keys", "wildcard", "ipc"])
+def test_a_forked_child_holds_no_lock_port_or_connection(site, kind):
+    at = site.at["n1"]
+    at = {"ipc": f"ipc://{site.path}/peer", "wildcard": at.replace("127.0.0.1", "*")}.get(kind, at)
+    if kind == "keys":
+        use_keys(site)
+    command = [sys.executable, "-c", FORKS, at, site.path / "n1", site.options.get("keys", "")]
+    subprocess.run(command, cwd=ROOT, check=True, timeout=60)
+
+
+def test_an_outdated_replica_tells_its_callers_and_its_hook_why(site):
+    class Old(Adder):
+        def _add(self, body):
+            raise raft.Outdated("the command tea")
+
+    marks = []
+    site.start("n2", "n1")
+    replica = site.start("n1", "n2", machine=Old(), hooks=Hooks(on_fenced=marks.append))
+    with pytest.raises(raft.OutcomeUnknown, match=r"may have been applied.*the command tea"):
+        add(replica, 1)
+    with pytest.raises(raft.Fenced, match="the command tea") as caught:
+        total(replica)
+    assert (caught.value.args, marks) == ((), [replica.fenced])
+
+
+def test_a_failed_replica_tells_its_callers_why(site):
+    replica = site.start("n1")
+    for kind in (raft.OutcomeUnknown, raft.ShuttingDown):
+        with pytest.raises(kind, match="the machine broke"):
+            replica.apply(b"boom")
+
+
+@pytest.mark.parametrize(
+    ("kind", "arguments", "words"),
+    [
+        (raft.NotLeader, ("n2",), "the leader, n2"),
+        (raft.NotLeader, (None,), "no leader"),
+        (raft.Expired, (), "nothing was applied"),
+        (raft.Overloaded, (3, 2), "limit of 2"),
+        (raft.TooLarge, (3, 2), "max_command_bytes is 2"),
+        (raft.Transferring, ("n2",), "n2 is taking"),
+    ],
+)
+def test_an_error_has_a_text_beside_its_arguments(kind, arguments, words):
+    assert words in str(kind(*arguments))
+    assert kind(*arguments).args == arguments
