@@ -76,6 +76,7 @@ from kvstore.process.memory import (
     keep_freed_memory,
     slow_collector,
     stop_collecting,
+    use_large_pages,
 )
 from kvstore.process.memory_limit import MemoryGauge
 from kvstore.process.open_files import MIN_CONNECTIONS, raise_open_files, warn_of_few
@@ -234,6 +235,7 @@ class _Process(NamedTuple):
     def _run(self, settings: NodeSettings, system: System, transport: Transport) -> None:
         self.stopping.watch_over(system)
         freeze()
+        use_large_pages()
         log.info(
             "started pid=%d client=%s watch=%s peer=%s",
             os.getpid(),

@@ -1,8 +1,14 @@
-"""Tunes the memory of a node's process: what the C library keeps, and when the garbage collector runs.
+"""Tunes the memory of a node's process: large pages, and when Python's garbage collector runs.
 
-Knows the collector, but not nodes.
+Knows system calls and the collector, but not nodes.
 
-A collection stops the whole node while it goes through the objects. It finds almost nothing,
+**Large pages.** A node with a single client wakes once for each request, and other processes have used the
+processor's caches in between. It then spends much time on looking up its own memory addresses, above all in
+virtual machines. Large pages save up to an eighth of the processor time of gets. They cost some milliseconds
+at the start, and up to 2 MiB for each partly used region of memory. Only Linux has these calls; other systems
+are left as they are.
+
+**Garbage.** A collection stops the whole node while it goes through the objects. It finds almost nothing,
 because no object that a node drops may be part of a cycle. So young objects are collected often and in small
 numbers. The others are never collected: with a million keys that would take a quarter of a second, in which
 a leader would send no heartbeat. Python itself starts a collection when many more objects were made than
@@ -12,7 +18,10 @@ hundred thousand objects at once, which took 60 ms.
 
 from __future__ import annotations
 
+import ctypes
 import gc
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 # Larger than any frame or slice of a snapshot.
@@ -27,6 +36,51 @@ def keep_freed_memory() -> None:
     allocated here is never written, so it takes no memory.
     """
     bytes(LARGE_BLOCK_BYTES)
+
+
+PAGE_BYTES: Final = 2 << 20
+# Pages that are collapsed at once in each region. Each takes a millisecond or two. The first ones matter
+# most, because the program is there. The system collapses the others when it has time.
+MAX_AT_ONCE: Final = 16
+_HUGEPAGE: Final = 14  # MADV_HUGEPAGE
+_COLLAPSE: Final = 25  # MADV_COLLAPSE, since Linux 6.1
+# The administrator's choice, in brackets: "always [madvise] never".
+CHOICE: Final = Path("/sys/kernel/mm/transparent_hugepage/enabled")
+
+
+def use_large_pages() -> int:
+    """Asks for large pages for the present memory of this process. Returns how many were made at once."""
+    try:
+        if "[never]" in CHOICE.read_text():  # MADV_COLLAPSE would make them all the same
+            return 0
+        maps = Path("/proc/self/maps").read_text(errors="replace")  # it has names of files
+        madvise = ctypes.CDLL(None).madvise
+    except (OSError, AttributeError):
+        return 0
+    madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
+    made = 0
+    for region in regions(maps):
+        madvise(min(region), len(region) * PAGE_BYTES, _HUGEPAGE)
+        for at in region[:MAX_AT_ONCE]:
+            made += madvise(at, PAGE_BYTES, _COLLAPSE) == 0
+    return made
+
+
+def regions(maps: str) -> Iterator[range]:
+    """Yields each region of memory that has room for large pages, as the addresses of its pages.
+
+    `maps` is the text of /proc/self/maps. The heap grows upwards, all other regions downwards. A mapping
+    without permissions guards the stack of a thread. Stacks are left out: they are large and hardly used.
+    """
+    is_guarded = False
+    for line in maps.splitlines():
+        addresses, permissions, _, _, _, *name = line.split()
+        if permissions == "rw-p" and name in ([], ["[heap]"]) and not is_guarded:
+            first, end = (int(address, 16) for address in addresses.split("-"))
+            pages = range(-(-first // PAGE_BYTES) * PAGE_BYTES, end - PAGE_BYTES + 1, PAGE_BYTES)
+            if pages:
+                yield pages if name else pages[::-1]
+        is_guarded = permissions == "---p"
 
 
 # Python's own thresholds. It collects the youngest objects when there are 10,000 more than before, and

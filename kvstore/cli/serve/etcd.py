@@ -93,7 +93,7 @@ def etcd(
     beside: str | None,
     door: socket.socket | None,
 ) -> None:
-    """Serve clients of etcd 3: etcdctl, Kubernetes, Patroni and others.
+    """Serve etcd 3 clients: etcdctl, Kubernetes, Patroni and others.
 
     They read and write the keys of the cluster at --endpoints. This program stores nothing, so any number of
     them can serve one cluster.
@@ -232,7 +232,7 @@ async def _start(proxy: Proxy, server: Server, endpoints: tuple[str, ...]) -> No
     A proxy beside a node listens only once that node has answered. While the node loads its store, clients
     are better off at another address that they know.
     """
-    from kvstore.process.memory import collect_and_freeze, keep_freed_memory
+    from kvstore.process.memory import collect_and_freeze, keep_freed_memory, use_large_pages
 
     async def listen() -> None:
         await server.start()
@@ -251,3 +251,4 @@ async def _start(proxy: Proxy, server: Server, endpoints: tuple[str, ...]) -> No
         await listen()
     collect_and_freeze()
     keep_freed_memory()
+    use_large_pages()

@@ -22,7 +22,8 @@ from tests.kvstore.etcd.real_server import status_of
 
 @pytest.fixture
 def silent_cluster(monkeypatch):
-    monkeypatch.setattr("kvstore.process.memory.collect_and_freeze", lambda: None)  # for a process of its own
+    for tuning in ("collect_and_freeze", "use_large_pages"):  # they are for a process of its own
+        monkeypatch.setattr(f"kvstore.process.memory.{tuning}", lambda: None)
     monkeypatch.setattr("kvstore.etcd.server.health.HEALTH_SECONDS", 0.1)
     with FakeCluster(1) as cluster:
         cluster.nodes["n1"].cluster_id = "7"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import mmap
 import os
 import resource
 import signal
@@ -17,6 +18,7 @@ import pytest
 
 from kvstore.cli import exit_codes
 from kvstore.client import Client
+from kvstore.process.memory import use_large_pages
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, OsFiles
 from raft.storage import FileTooLarge
@@ -142,3 +144,12 @@ def test_a_limit_of_the_size_of_files_is_not_blamed_on_the_disk(tmp_path: Path) 
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
         os.close(descriptor)
+
+
+def test_a_file_whose_name_is_no_text_may_be_mapped(tmp_path: Path) -> None:
+    path = os.fsencode(tmp_path) + b"/caf\xe9"
+    with open(path, "w+b") as file:
+        file.write(bytes(mmap.PAGESIZE))
+        file.flush()
+        with mmap.mmap(file.fileno(), 0):
+            assert use_large_pages() >= 0
