@@ -12,6 +12,7 @@ The files are loaded when one of the exported names is first used: a short comma
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -70,14 +71,34 @@ __all__ = [
     "read_subscription",
 ]
 
+# The same names as for type checkers above, by their modules.
+# These are relative, because the package has another name beside a project's own `actors`.
+_LAZY = {
+    ".actor": ("Actor",),
+    ".address": ("Address", "address_of"),
+    ".clock": ("Clock", "ManualClock", "SystemClock"),
+    ".codec": ("Codec",),
+    ".drop_counters": ("Counters",),
+    ".errors": ("EndpointUnusable", "MalformedFrame", "UnusableLibrary"),
+    ".memory_transport": (
+        "MemoryClient",
+        "MemoryFrame",
+        "MemoryNetwork",
+        "MemorySubscriber",
+        "MemoryTransport",
+    ),
+    ".sockets": ("bind_listener", "library_version"),
+    ".system": ("System",),
+    ".transport": ("Subscription", "Transport", "TransportLimits", "read_subscription"),
+    ".worker_transport": ("HomeTransport", "OutpostTransport", "StandIn", "WorkerTransport"),
+    ".zeromq_transport": ("ZeroMqTransport",),
+}
+
 
 def __getattr__(name: str) -> object:
-    if name in __all__:
-        from actors import clock, memory_transport, sockets, system, transport, worker_transport
-
-        # These define or import all the names.
-        files = (clock, memory_transport, sockets, system, transport, worker_transport)
-        return next(vars(file)[name] for file in files if name in vars(file))
+    for module, names in _LAZY.items():
+        if name in names:
+            return getattr(import_module(module, __name__), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -20,6 +20,7 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from kvstore.client.errors import (
@@ -280,91 +281,53 @@ __all__ = [
     "WatchRangeEmpty",
 ]
 
+# The same names as for type checkers above, by their modules.
+_LAZY = {
+    "kvstore.backup.backup_file": ("BackupRefused",),
+    "kvstore.client.aio.client": ("AsyncClient",),
+    "kvstore.client.aio.leases": ("AsyncLease",),
+    "kvstore.client.aio.locks": ("AsyncElection", "AsyncLeadership", "AsyncLock"),
+    "kvstore.client.aio.watch": ("AsyncClusterWatch", "AsyncWatch"),
+    "kvstore.client.blocking.client": ("Client",),
+    "kvstore.client.blocking.leases": ("Lease",),
+    "kvstore.client.blocking.locks": ("Election", "Leadership", "Lock"),
+    "kvstore.client.blocking.watch": ("BlockingClusterWatch", "BlockingWatch"),
+    "kvstore.client.history.methods": ("History",),
+    "kvstore.client.history.past": ("Past",),
+    "kvstore.client.history_results": (
+        "Applied",
+        "KeptPath",
+        "KeyChange",
+        "Log",
+        "LogEntry",
+        "Plan",
+        "Purged",
+        "Skipped",
+        "Stamp",
+    ),
+    "kvstore.client.ops.atomic": ("Attempt",),
+    "kvstore.client.ops.cluster": ("Cluster",),
+    "kvstore.client.ops.paths": ("AmbiguousPath",),
+    "kvstore.client.ops.quotas": ("ChildUsage", "Quota", "Quotas", "Usage"),
+    "kvstore.client.ops.txn": ("Compare", "Operation", "Txn", "TxnResult"),
+    "kvstore.client.ops.users": ("UserChange", "UserList", "Users"),
+    "kvstore.client.range_results": ("Child", "ChildrenResult", "RangeResult"),
+    "kvstore.key_files": ("KeyFileUnusable",),
+    "kvstore.protocol.admin": ("Member", "Membership"),
+    "kvstore.protocol.clients": ("ClientLoad", "NodeClients", "PathLoad", "UserLoad"),
+    "kvstore.protocol.users": ("Limits", "Right", "User", "UserKey"),
+    "kvstore.protocol.watch": ("ClusterEvent",),
+}
+
 
 def __getattr__(name: str) -> object:
-    found = globals()[name] = _import(name)  # so that the next use is as quick as that of any other name
-    return found
+    defined = "BlockingWatch" if name == "Watch" else name
+    for module, names in _LAZY.items():
+        if defined in names:
+            found = globals()[name] = getattr(import_module(module), defined)  # the next use finds it there
+            return found
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
-
-
-def _import(name: str) -> object:
-    if name in ("BlockingClusterWatch", "BlockingWatch", "Client", "Lease", "Watch"):
-        from kvstore.client.blocking import client as blocking
-
-        return getattr(blocking, "BlockingWatch" if name == "Watch" else name)
-    if name in ("Child", "ChildrenResult", "RangeResult"):
-        from kvstore.client import range_results
-
-        return getattr(range_results, name)
-    if name in ("AsyncClient", "AsyncClusterWatch", "AsyncLease", "AsyncWatch"):
-        from kvstore.client.aio import client, leases
-
-        return leases.AsyncLease if name == "AsyncLease" else getattr(client, name)
-    if name in ("AsyncElection", "AsyncLeadership", "AsyncLock"):
-        from kvstore.client.aio import locks as aio_locks
-
-        return getattr(aio_locks, name)
-    if name in ("Election", "Leadership", "Lock"):
-        from kvstore.client.blocking import locks
-
-        return getattr(locks, name)
-    if name in ("Compare", "Operation", "Txn", "TxnResult"):
-        from kvstore.client.ops import txn
-
-        return getattr(txn, name)
-    if name in ("History", "Past"):
-        from kvstore.client.history import methods
-
-        return getattr(methods, name)
-    if name in ("Applied", "KeptPath", "KeyChange", "Log", "LogEntry", "Plan", "Purged", "Skipped", "Stamp"):
-        from kvstore.client import history_results
-
-        return getattr(history_results, name)
-    if name == "Attempt":
-        from kvstore.client.ops import atomic
-
-        return atomic.Attempt
-    if name == "AmbiguousPath":
-        from kvstore.client.ops import paths
-
-        return paths.AmbiguousPath
-    if name == "ClusterEvent":
-        from kvstore.protocol import watch
-
-        return watch.ClusterEvent
-    return _import_for_operators(name)
-
-
-def _import_for_operators(name: str) -> object:
-    if name == "Cluster":
-        from kvstore.client.ops import cluster
-
-        return cluster.Cluster
-    if name in ("Member", "Membership"):
-        from kvstore.protocol import admin
-
-        return getattr(admin, name)
-    if name in ("ClientLoad", "NodeClients", "PathLoad", "UserLoad"):
-        from kvstore.protocol import clients
-
-        return getattr(clients, name)
-    if name in ("ChildUsage", "Quota", "Quotas", "Usage"):
-        from kvstore.client.ops import quotas
-
-        return getattr(quotas, name)
-    if name in ("Limits", "Right", "User", "UserChange", "UserKey", "UserList", "Users"):
-        from kvstore.client.ops import users
-
-        return getattr(users, name)
-    if name == "KeyFileUnusable":
-        from kvstore import key_files
-
-        return key_files.KeyFileUnusable
-    if name == "BackupRefused":
-        from kvstore.backup import backup_file
-
-        return getattr(backup_file, name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -4,6 +4,8 @@ May know: what `results.py` may. These classes are dataclasses, and that library
 imports this module when it first lists something.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

@@ -2,9 +2,9 @@
 
 May know: the results of the protocol; nothing of sockets, sessions or time. Each decoder takes one result
 whose code is OK. It checks all of it, and raises MalformedFrame if something is not as the protocol says.
-
-Annotations are not postponed here, because a named tuple would compile each of them at every start.
 """
+
+from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import Enum
@@ -95,7 +95,7 @@ class Event(NamedTuple):
     previous: KeyValue | None = None
 
     @property
-    def stamp(self) -> "Stamp | None":
+    def stamp(self) -> Stamp | None:
         """The time and the author of the change, if the watch asked for `stamps` and they are known."""
         return None
 

@@ -5,6 +5,8 @@ counts as reachable unless it is certainly loopback. The command line parses end
 modules that only a node needs are imported inside functions.
 """
 
+from __future__ import annotations
+
 import re
 from typing import NamedTuple
 

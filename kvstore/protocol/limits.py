@@ -3,6 +3,8 @@
 Knows msgpack and the numbers of the protocol; nothing of the state. Encoders trust their caller.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

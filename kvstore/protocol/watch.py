@@ -4,6 +4,8 @@ Knows msgpack and the numbers of the protocol, but no sockets, streams or store.
 file. Encoders trust their caller, decoders trust nobody.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -9,6 +9,8 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from importlib import import_module
+from importlib.util import resolve_name
 from pathlib import Path
 from typing import NamedTuple
 
@@ -575,7 +577,7 @@ def test_an_actor_of_raft_is_handed_its_chance(path):
 
 
 @pytest.mark.full
-def test_modules_are_loaded_by_name_in_two_places_only():
+def test_modules_are_loaded_by_name_in_few_places():
     """Whatever is loaded by a computed name would pass by the walk above."""
     users = []
     for path in python_files(*PACKAGES):
@@ -583,7 +585,21 @@ def test_modules_are_loaded_by_name_in_two_places_only():
             name = getattr(node, "attr", None) or getattr(node, "id", None)
             if isinstance(node, (ast.Attribute, ast.Name)) and name in ("import_module", "__import__"):
                 users.append(str(path))
-    assert sorted(set(users)) == ["assentd/namesakes.py", "kvstore/cli/__init__.py"]
+    assert sorted(set(users)) == [
+        "actors/__init__.py",
+        "assentd/namesakes.py",
+        "kvstore/cli/__init__.py",
+        "kvstore/client/__init__.py",
+    ]
+
+
+@pytest.mark.parametrize("package", ["actors", "kvstore.client"])
+def test_a_table_of_lazy_names_equals_the_imports_that_are_checked(package):
+    body = ast.parse(source(Path(*package.split("."), "__init__.py"))).body
+    [for_types] = [node.body for node in body if isinstance(node, ast.If)]
+    imports = [node for node in for_types if isinstance(node, ast.ImportFrom)]
+    table = {resolve_name(module, package): names for module, names in import_module(package)._LAZY.items()}
+    assert table == {node.module: tuple(alias.name for alias in node.names) for node in imports}
 
 
 @pytest.mark.full

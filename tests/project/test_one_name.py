@@ -62,7 +62,7 @@ def test_the_classes_of_schedules_are_found_in_their_released_modules(module, na
 
 
 @pytest.mark.full
-def test_a_client_that_gets_and_puts_loads_nothing_for_lists_operators_or_the_history():
+def test_a_client_that_gets_and_puts_loads_nothing_for_lists_or_operators():
     code = """
 import sys
 import kvstore.client
@@ -77,8 +77,7 @@ print(*sys.modules)
 """
     at_first, in_the_end = printed(code).splitlines()
     assert at_first == "['kvstore.client.errors', 'kvstore.client.results']"
-    unneeded = {"dataclasses", "inspect", "kvstore.client.ops.cluster", "kvstore.client.ops.quotas"}
-    unneeded |= {f"kvstore.protocol.{name}" for name in ("admin", "history", "transaction_encoding")}
+    unneeded = {"dataclasses", "inspect", "kvstore.client.ops.cluster", "kvstore.protocol.admin"}
     assert not unneeded & set(in_the_end.split())
 
 

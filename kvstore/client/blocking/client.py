@@ -32,6 +32,7 @@ from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.messages import noted_steps, noting
 from kvstore.client.ops.methods import SharedMethods
 from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.quotas import Quota, Quotas
 from kvstore.client.results import (
     KeyValue,
     LeaseGranted,
@@ -48,7 +49,6 @@ if TYPE_CHECKING:
     from kvstore.client.history.methods import BlockingHistory
     from kvstore.client.ops.atomic import Attempt
     from kvstore.client.ops.cluster import BlockingCluster
-    from kvstore.client.ops.quotas import Quota, Quotas
     from kvstore.client.ops.txn import Txn, TxnResult
     from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.protocol.users import User
@@ -395,8 +395,6 @@ class Client(Requester, SharedMethods):
     @property
     def quotas(self) -> Quotas[bool, list[Quota]]:
         """The commands that limit how much a path may hold."""
-        from kvstore.client.ops.quotas import Quotas
-
         return Quotas(self.lowlevel.run)
 
     @property

@@ -15,6 +15,7 @@ from kvstore.client.ops.call import Call, each_call
 from kvstore.client.ops.upgrades import once_upgraded
 from kvstore.client.steps import Finish, Result, Steps
 from kvstore.errors import TooLarge, UpgradeNeeded
+from kvstore.protocol.history import with_message
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES, WRITE
 
 
@@ -36,8 +37,6 @@ def noted(call: Call, message: str) -> Call:
 
 
 def _encode(encode: Callable[..., bytes], message: str, *fields: Any, flags: int) -> bytes:
-    from kvstore.protocol.history import with_message
-
     return with_message(encode(*fields, flags=flags), message)
 
 

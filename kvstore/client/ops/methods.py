@@ -21,6 +21,7 @@ from kvstore.client.ops.kv import AnyLease, Consistency, Selection
 from kvstore.client.ops.messages import noting
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import check, checked
+from kvstore.client.ops.quotas import Usage, owners_steps, usage_steps
 from kvstore.client.results import (
     CompactResult,
     DeleteResult,
@@ -284,10 +285,8 @@ class SharedMethods:
         limit: int = 100,
         consistency: Consistency = "linearizable",
         timeout_seconds: Seconds | None = None,
-    ) -> on_demand.Usage:
+    ) -> Usage:
         """Returns how many keys and bytes a path holds, and its `limit` largest children: 1000 at most."""
-        from kvstore.client.ops.quotas import usage_steps
-
         return self._carry_out(usage_steps(path, self._bare(path), limit, consistency), timeout_seconds)
 
     def delete_tree(
@@ -353,8 +352,6 @@ class SharedMethods:
 
         A lease is left out if it does not exist, or is another user's and has no key that this one may read.
         """
-        from kvstore.client.ops.quotas import owners_steps
-
         return self._carry_out(owners_steps(leases, consistency), timeout_seconds)
 
     # -- nodes -------------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from kvstore.client.ops.paging import Pager
 from kvstore.client.results import DeleteResult, TreeDeleted
 from kvstore.client.steps import Steps
 from kvstore.protocol.key_paths import below, normal_path
+from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 
 if TYPE_CHECKING:
     from kvstore.client.range_results import RangeResult
@@ -60,8 +61,6 @@ def tree_pager(
 def _encode_transaction(
     operations: bytes, session_id: int, sequence: int, below_sequence: int, *_: bytes, flags: int
 ) -> bytes:
-    from kvstore.protocol.transaction_encoding import transaction_body
-
     assert flags == 0, f"flags {flags}"
     return transaction_body(session_id, sequence, below_sequence, b"", operations, b"")
 
@@ -75,8 +74,6 @@ def _decode_deletes(result: list[Any]) -> TreeDeleted:
 
 
 def _delete_at_once(spans: list[tuple[bytes, bytes]]) -> Call:
-    from kvstore.protocol.transaction_encoding import encode_list
-
     operations = encode_list((protocol.DELETE, *span, 0) for span in spans)
     call = Call(protocol.WRITE, _decode_deletes, len(operations) + _OVERHEAD_BYTES)
     call.encode = partial(_encode_transaction, operations)
