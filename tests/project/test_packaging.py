@@ -82,9 +82,9 @@ def _procfile() -> list[NodeSettings]:
         name, _, command = line.partition(":")
         words = shlex.split(command)
         # Without exec a signal and an exit code would be the shell's.
-        assert words[:3] == ["exec", "bin/assent", "node"]
+        assert words[:4] == ["exec", "bin/restart-if-killed", "bin/assent", "node"]
         flags = {
-            flag[2:].replace("-", "_"): value for flag, value in zip(words[3::2], words[4::2], strict=True)
+            flag[2:].replace("-", "_"): value for flag, value in zip(words[4::2], words[5::2], strict=True)
         }
         assert set(flags) <= set(SETTING_NAMES)
         settings = load_settings(flags, {})
