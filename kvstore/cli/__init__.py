@@ -69,14 +69,16 @@ COMMANDS = {
     "quota": ("kvstore.cli.data.quotas", "quota", "Limit how much a path may hold."),
     "up": ("kvstore.cli.serve.up", "up", "Run a whole cluster on this machine."),
     "node": ("kvstore.cli.serve.node", "node", "Run one node of a cluster."),
-    "etcd": ("kvstore.cli.serve.etcd", "etcd", "Serve clients of etcd."),
+    "etcd": ("kvstore.cli.serve.etcd", "etcd", "Serve etcd clients."),
     "http": ("kvstore.cli.serve.http", "http", "Serve metrics, health and the web UI."),
     "kubernetes": ("kvstore.cli.admin.kubernetes", "kubernetes", "Do the work of the Helm chart's Jobs."),
     "status": ("kvstore.cli.admin.status", "status", "Show the state of every node."),
     "health": ("kvstore.cli.admin.health", "health", "Say whether the cluster serves."),
     "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
     "clients": ("kvstore.cli.admin.clients", "clients", "Show who uses the cluster, the busiest first."),
-    "top": ("kvstore.cli.admin.health", "top", "Show what all nodes do, again and again."),
+    "top": ("kvstore.cli.admin.health", "top", "Show live activity for all nodes."),
+    "wal": ("kvstore.cli.admin.wal", "wal", "Inspect the log of a stopped node."),
+    "bench": ("kvstore.cli.data.bench", "bench", "Measure the speed of puts and gets."),
     "cluster": ("kvstore.cli.admin.members", "cluster", "Form a new cluster, or recover a lost one."),
     "member": ("kvstore.cli.admin.members", "member", "List, add, remove and replace members."),
     "change-membership": ("kvstore.cli.admin.members", "change_membership", "Set all voters in one step."),
@@ -86,8 +88,6 @@ COMMANDS = {
         "snapshot",
         "Save all keys to a file, and restore them from it.",
     ),
-    "wal": ("kvstore.cli.admin.wal", "wal", "Inspect the log of a stopped node."),
-    "bench": ("kvstore.cli.data.bench", "bench", "Measure the speed of puts and gets."),
     "completion": (
         "kvstore.cli.help",
         "completion",
@@ -96,6 +96,18 @@ COMMANDS = {
     "help": ("kvstore.cli.help", "show_help", "Show the help of a command."),
     "version": ("kvstore.cli.help", "show_version", "Show the version."),
 }
+# The groups of `--help`. Each begins with this command, and goes on in the order above.
+HEADINGS = {
+    "put": "Keys",
+    "log": "History",
+    "lock": "Coordination",
+    "keys": "Access",
+    "up": "Servers",
+    "status": "Diagnosis",
+    "cluster": "Cluster",
+    "completion": "Other",
+}
+_NAME_COLUMNS = 10  # so that the groups line up
 
 
 class CommandMissing(click.UsageError):
@@ -144,8 +156,14 @@ class CommandGroup(Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, line) for name, (_module, _attribute, line) in COMMANDS.items()])
+        groups: dict[str, list[tuple[str, str]]] = {}
+        heading = ""
+        for name, (_module, _attribute, line) in COMMANDS.items():
+            heading = HEADINGS.get(name, heading)
+            groups.setdefault(heading, []).append((name.ljust(_NAME_COLUMNS), line))
+        for heading, rows in groups.items():
+            with formatter.section(heading):
+                formatter.write_dl(rows)
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

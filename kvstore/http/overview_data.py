@@ -95,9 +95,10 @@ def _summary(nodes: Sequence[SeenNode], absent: set[str], now: float) -> str:
         voters = {name for name, role in leader.members.items() if role == "voter"}
         may_fail = len(voters & heard - absent) - len(voters) // 2 - 1
         if may_fail > 0:
-            says.append(f"Any {may_fail if may_fail > 1 else 'one'} of them may fail.")
+            spare = f"{may_fail} nodes" if may_fail > 1 else "one node"
+            says.append(f"The cluster can survive the loss of {spare}.")
         elif len(voters) > 1:
-            says.append("None of them may fail.")
+            says.append("The cluster cannot survive the loss of a node.")
     return " ".join(says)
 
 

@@ -32,7 +32,7 @@ FIRST_COMMANDS = {
     "Users": ["keys"],
     "Servers": ["up"],
     "The cluster": ["status", "bench"],
-    "Backups and data directories": ["snapshot"],
+    "Backups and data directories": ["snapshot", "wal"],
     "Help": ["completion"],
 }
 

@@ -186,7 +186,7 @@ def test_the_arrow_keys_read_out_earlier_values(page):
     shown.run("document.querySelector('.sheet').focus()")
     shown.press("ArrowLeft")
     said = shown.wait_for("document.querySelector('.sheet [role=status]').textContent")
-    assert "Requests a second: writes" in said
+    assert "Requests per second: writes" in said
     shown.press("Escape")
     shown.wait_for("!document.querySelector('.sheet [role=status]').textContent")
 

@@ -61,7 +61,7 @@ def health(invocation: Invocation) -> None:
 @click.option("--count", "most", type=POSITIVE, help="End after N tables.")
 @click.pass_context
 def top(ctx: click.Context, interval_seconds: float, most: int | None) -> None:
-    """Show what all nodes do, again and again, until Ctrl-C.
+    """Show live activity for all nodes, until Ctrl-C.
 
     BEHIND is how many entries of the log a node has not applied yet.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 from collections.abc import Callable
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,37 @@ from kvstore.node.settings import ROWS, NodeSettings, SettingsError, is_single_n
 if TYPE_CHECKING:
     from kvstore.cli.serve.local_cluster import LocalCluster
 
+# The groups of `--help`, each with patterns for the names of its options. The first match counts.
+_GROUPS = {
+    "Node": "config name data_dir",
+    "Cluster": "seeds cluster* join founders voters no_repair no_founding priority spare_*",
+    "Addresses": "peer client watch advertise_*",
+    "Security": "keys insecure",
+    "Restore": "restore_* allow_empty_source bump_revision encryption_key",
+    "Timing": "*_ms",
+    "Storage and memory": "*_entries *_mib history_*",
+    "etcd clients": "etcd*",
+    "Web UI and metrics": "http*",
+    "Logging": "log_*",
+    "Other": "*",
+}
+_WITHOUT_EFFECT = ("gateway_processes",)  # accepted for old settings, and left out of the help
+
+
+def _group_of(name: str) -> str:
+    return next(group for group, names in _GROUPS.items() for each in names.split() if fnmatch(name, each))
+
+
+class _GroupedOptions(click.Command):
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        groups: dict[str, list[tuple[str, str]]] = {group: [] for group in _GROUPS}
+        for option in self.get_params(ctx):
+            if option.name not in _WITHOUT_EFFECT and (row := option.get_help_record(ctx)):
+                groups[_group_of(option.name or "")].append(row)
+        for group, rows in groups.items():
+            with formatter.section(group):
+                formatter.write_dl(rows)
+
 
 def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     # Values stay text here. kvstore.node.settings parses them, so that it can report all problems at once.
@@ -26,7 +58,7 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-@click.command("node")
+@click.command("node", cls=_GroupedOptions)
 @click.option(
     "--config",
     type=click.Path(path_type=Path),

@@ -13,7 +13,7 @@ const LOAD_COLUMNS = numbers("Reads a second", "Writes a second", "Refused a sec
 const USER_COLUMNS = [["User"], ...LOAD_COLUMNS, ...numbers("Leases", "Connections")];
 const CLIENT_COLUMNS = [["Client", "keys"], ["User"], ["Address"], ["Node"], ...LOAD_COLUMNS];
 const PATH_COLUMNS = [["Path", "keys"], ...numbers("Reads a second", "Writes a second")];
-const LIMIT_COLUMNS = [["User"], ...numbers("Requests a second", "Bytes a second", "Leases", "Watches")];
+const LIMIT_COLUMNS = [["User"], ...numbers("Requests per second", "Bytes per second", "Leases", "Watches")];
 let asking;
 
 export function show(element) {

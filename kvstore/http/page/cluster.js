@@ -113,12 +113,12 @@ function lately() {
   const at = Math.floor((pointedAt - axis.began) / rates.step);
   const lanes = lanesOf(happenings, axis);
   const strips = [
-    { title: "Requests a second", unit: count, scale: linearScale, lines: { writes: "writes", reads: "reads" } },
+    { title: "Requests per second", unit: count, scale: linearScale, lines: { writes: "writes", reads: "reads" } },
     {
-      title: "99 % are answered within", unit: latency, scale: decadeScale,
+      title: "Latency, p99", unit: latency, scale: decadeScale,
       lines: { writes: "write_seconds", reads: "read_seconds" },
     },
-    { title: "Errors a second", unit: count, scale: linearScale, lines: { refused: "refused" } },
+    { title: "Errors per second", unit: count, scale: linearScale, lines: { refused: "refused" } },
   ];
   const values = ({ lines, unit }) =>
     Object.entries(lines).map(([name, field]) =>

@@ -11,8 +11,8 @@ import { nameText } from "./text.js";
 const PERIOD_MS = 5000;
 const COLUMNS = [["User"], ["Rights", "keys"], ["Logs in with", "words"], ["Limits"]];
 const LIMITS = {
-  requests_per_second: ["Requests a second", count],
-  bytes_per_second: ["Bytes a second", bytes],
+  requests_per_second: ["Requests per second", count],
+  bytes_per_second: ["Bytes per second", bytes],
   leases: ["Leases", count],
   watches: ["Watches", count],
 };

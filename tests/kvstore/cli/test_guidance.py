@@ -65,3 +65,11 @@ def test_a_shell_completes_commands_and_options(typed: str, offered: str) -> Non
         text=True,
     )
     assert [line.partition(",")[2] for line in done.stdout.split()] == offered.split()
+
+
+def test_commands_and_settings_are_listed_in_groups():
+    assert "\nHistory:\n  log " in run(FakeCluster(), "--help").stdout
+    shown = run(FakeCluster(), "node", "--help").stdout
+    assert "\nTiming:\n  --heartbeat-interval-ms " in shown
+    assert "--gateway-processes" not in shown
+    assert "\nOther:\n  -h, --help " in shown, "give the new setting a group in kvstore/cli/serve/node.py"

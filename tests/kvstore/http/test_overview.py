@@ -29,7 +29,7 @@ def names(nodes):
 def test_all_is_well():
     answer = shown(all_well(NOW))
     assert (answer["level"], answer["headline"], answer["findings"]) == ("well", "All is well", [])
-    assert answer["summary"] == "n1 leads. 3 of 3 nodes answer. Any one of them may fail."
+    assert answer["summary"] == "n1 leads. 3 of 3 nodes answer. The cluster can survive the loss of one node."
     assert [(row["name"], row["role"], row["behind"]) for row in answer["nodes"]] == [
         ("n1", "leader", 0),
         ("n2", "follower", 0),
@@ -49,7 +49,7 @@ def test_a_silent_member_is_a_warning_with_the_command_that_replaces_it():
     assert first["command"] == "assent member replace n2"
     assert first["since"] == int(NOW - 412)
     assert second["name"] == "quorum_at_risk"
-    assert answer["summary"].endswith("2 of 3 nodes answer. None of them may fail.")
+    assert answer["summary"].endswith("2 of 3 nodes answer. The cluster cannot survive the loss of a node.")
 
 
 def test_nobody_has_to_replace_a_voter_whose_place_a_spare_takes():
@@ -103,7 +103,9 @@ def test_a_node_that_is_cut_off_is_not_believed_about_the_others():
     alone = node("n3", NOW, leader=None, alarms=(Alarm("no_leader", "n3", "it knows no leader", 5), *others))
     led = [node(name, NOW, alarms=(Alarm("member_silent", "n3", "", 5),)) for name in ("n1", "n2")]
     assert names([*led, alone]) == [("cut_off", "n3")]
-    assert overview([*led, alone], [], [], NOW)["summary"].endswith("None of them may fail.")
+    assert overview([*led, alone], [], [], NOW)["summary"].endswith(
+        "The cluster cannot survive the loss of a node."
+    )
 
 
 def test_an_alarm_whose_cause_is_seen_to_be_over_is_not_shown():
@@ -258,7 +260,9 @@ def test_a_voter_that_answers_but_takes_no_part_is_no_reserve():
         {"alarms": (Alarm("refused", "n3", "n1 ignores n3", 5),)},
     ):
         nodes = [node("n1", NOW), node("n2", NOW), node("n3", NOW, **changes)]
-        assert overview(nodes, [], [], NOW)["summary"].endswith("3 nodes answer. None of them may fail.")
+        assert overview(nodes, [], [], NOW)["summary"].endswith(
+            "3 nodes answer. The cluster cannot survive the loss of a node."
+        )
 
 
 def test_the_curve_of_errors_has_refusals_of_all_kinds_but_not_the_way_to_the_leader():
