@@ -59,14 +59,14 @@ validation:
   links: {not_found: warn, anchors: warn, unrecognized_links: warn, absolute_links: warn}
 
 nav:
-  - Begin:
-      - Start: README.md
+  - Getting started:
+      - Overview: README.md
       - docs/tour.md
       - docs/tutorial.md
       - docs/coming-from.md
       - docs/evidence.md
       - docs/performance.md
-  - Write programs:
+  - Programming:
       - docs/client.md
       - docs/django.md
       - docs/fastapi.md
@@ -80,13 +80,14 @@ nav:
           - docs/recipes/cache.md
           - docs/recipes/settings.md
       - docs/history.md
+      - docs/zeromq.md
       - docs/etcd.md
       - docs/move.md
       - docs/library.md
       - docs/library-deployment.md
       - docs/actors.md
       - examples/README.md
-  - Run a cluster:
+  - Operations:
       - docs/three-machines.md
       - docs/deployment.md
       - docs/containers.md
@@ -99,14 +100,25 @@ nav:
       - docs/upgrade.md
       - docs/operations.md
       - docs/web-ui.md
-  - Look up:
+  - Reference:
       - docs/cli.md
       - docs/configuration.md
       - docs/reference/alarms.md
       - docs/reference/metrics.md
       - docs/reference/exit-codes.md
       - Python:
-          - docs/reference/client.md
+          - The client:
+              - docs/reference/client.md
+              - docs/reference/client/blocking.md
+              - docs/reference/client/asyncio.md
+              - docs/reference/client/locks.md
+              - docs/reference/client/transactions.md
+              - docs/reference/client/watches.md
+              - docs/reference/client/history.md
+              - docs/reference/client/results.md
+              - docs/reference/client/administration.md
+              - docs/reference/client/errors.md
+              - docs/reference/client/testing.md
           - docs/reference/client-cases.md
           - docs/reference/recipes.md
           - docs/reference/raft.md
@@ -125,7 +137,7 @@ nav:
       - docs/reference/formats.md
       - bench/README.md
       - CHANGELOG.md
-  - Contribute:
+  - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md
       - docs/testing.md
@@ -153,3 +165,6 @@ nav:
           - docs/decisions/0029-subscriptions-in-a-thread.md
           - docs/decisions/0030-marks-and-labels.md
           - docs/decisions/0031-envelopes-and-values.md
+          - docs/decisions/0032-own-http2-and-protobuf.md
+          - docs/decisions/0033-an-import-hook-for-namesakes.md
+          - docs/decisions/0034-locks-and-the-call-stack.md

@@ -36,7 +36,7 @@ def table(rows: Sequence[Row]) -> Iterator[str]:
 
 def _cells(row: Row) -> tuple[str, ...]:
     peers = "" if row.peer is None or row.peer_value is None else f"{_short(row.peer_value)} {row.peer}"
-    ratio = "" if row.ratio is None else f"{row.ratio:.2f}"
+    ratio = f"{row.value / row.peer_value:.2f}" if row.peer_value else ""
     return row.name, f"{_short(row.value)} {row.unit}", peers, ratio
 
 

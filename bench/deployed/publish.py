@@ -25,11 +25,18 @@ MIN_APART_SECONDS: Final = 600
 
 
 def with_figures(page: str, parts: dict[str, Part]) -> str:
+    last_about = None
+
     def filled(found: re.Match[str]) -> str:
+        nonlocal last_about
         opening, name, closing = found.groups()
-        return (
-            f"{opening}\n{headline(parts) if name == 'headline' else table(name, parts[name])}\n\n{closing}"
-        )
+        if name == "headline":
+            text = headline(parts)
+        else:
+            about = parts[name].circumstances
+            said = "Measured in the same runs as the table above." if about == last_about else about
+            text, last_about = table(name, replace(parts[name], circumstances=said)), about
+        return f"{opening}\n{text}\n\n{closing}"
 
     return MARKED.sub(filled, page)
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from statistics import median
+from statistics import median_low
 from typing import Final
 
 from bench.deployed.trials import Figures
@@ -34,7 +34,15 @@ class Measured:
 
     @property
     def ratio(self) -> float | None:
-        return round(median(self.ratios), 2) if self.base else None
+        return round(median_low(self.ratios), 2) if self.base else None
+
+    @property
+    def middle(self) -> Measured:
+        """Only the round with the median ratio, or all rounds if there is no base."""
+        if not self.base:
+            return self
+        index = self.ratios.index(median_low(self.ratios))
+        return replace(self, ours=[self.ours[index]], base=[self.base[index]])
 
     @property
     def is_missed(self) -> bool:

@@ -1,4 +1,4 @@
-"""Turns results into tables of Markdown. Every figure is the median of the rounds or runs."""
+"""Turns results into tables of Markdown. A row shows the round or run with the median ratio."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bench.deployed.trials import Figures
 
 TITLES: Final = {
     "idle": "An idle cluster",
-    "proxy": "Clients of etcd",
+    "proxy": "etcd clients",
     "own": "Assent's own client",
     "neighbours": "A quiet user beside a heavy one",
     "growth": "Ten times as much",
@@ -42,7 +42,11 @@ def table(name: str, part: Part) -> str:
 def headline(parts: dict[str, Part]) -> str:
     """Returns a few ratios to etcd of both kinds of client, side by side."""
     proxy, own = ({row.name: _ratio(row) for row in parts[name].rows} for name in ("proxy", "own"))
-    header = [f"times the rate of {parts['proxy'].peer}", "with etcd's Go client", "with Assent's client"]
+    header = [
+        f"throughput relative to {parts['proxy'].peer}",
+        "with etcd's Go client",
+        "with Assent's client",
+    ]
     return _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
 
 
@@ -54,16 +58,16 @@ def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join([first, f"|{'---|' * len(widths)}", *others])
 
 
-def _number(rounds: Sequence[Figures], figure: str) -> str:
+def _number(rounds: Sequence[Figures], figure: str, unit: float = 1) -> str:
     values = [value for each in rounds if (value := getattr(each, figure)) is not None]
     if not values:
         return _NONE
-    middle = median(values)
-    return f"{middle:.0f}" if middle >= 10 or not middle else f"{middle:.1f}"
+    middle = median(values) / unit
+    return f"{middle:.0f}" if middle >= 100 or not middle else f"{middle:.{1 if middle >= 10 else 2}f}"
 
 
-def _pair(row: Measured, figure: str) -> tuple[str, str]:
-    return _number(row.ours, figure), _number(row.base, figure)
+def _pair(row: Measured, figure: str, unit: float = 1) -> tuple[str, str]:
+    return _number(row.middle.ours, figure, unit), _number(row.middle.base, figure, unit)
 
 
 def _ratio(row: Measured) -> str:
@@ -82,21 +86,17 @@ def _speed(row: Measured) -> Sequence[str]:
 def _neighbours(row: Measured) -> Sequence[str]:
     kept = [
         each.heavy_rate / each.heavy_rate_alone
-        for each in row.ours
+        for each in row.middle.ours
         if each.heavy_rate and each.heavy_rate_alone
     ]
     share = f"{median(kept):.2f}" if kept else _NONE
-    heavy = _number(row.ours, "heavy_rate"), share, _number(row.ours, "heavy_errors")
+    heavy = _number(row.middle.ours, "heavy_rate"), share, _number(row.middle.ours, "heavy_errors")
     return row.name, *_pair(row, "p50_ms"), _ratio(row), *heavy
 
 
 def _idle(row: Measured) -> Sequence[str]:
     unit = 1e4 if row.figure == "cpu_us" else 1
-    middles = [
-        median(getattr(each, row.figure) for each in side) / unit for side in (row.ours, row.base) if side
-    ]
-    ours, base, *_ = *(f"{middle:.{middle < 100:d}f}" for middle in middles), _NONE
-    return row.name, ours, base, _ratio(row)
+    return row.name, *_pair(row, row.figure, unit), _ratio(row)
 
 
 def _growth(row: Measured) -> Sequence[str]:
@@ -108,11 +108,11 @@ def _learners(row: Measured) -> Sequence[str]:
 
 
 _SPEED_HEADER: Final = (
-    "work",
-    "Assent, a second",
-    "{peer}, a second",
+    "workload",
+    "Assent, ops/s",
+    "{peer}, ops/s",
     "ratio",
-    "p50 ms",
+    "latency p50, ms",
     "servers' µs",
     "busiest thread's µs",
 )
@@ -126,21 +126,21 @@ _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]
             "quiet put, p50 ms",
             "base, p50 ms",
             "ratio",
-            "heavy user's rate",
+            "heavy user's ops/s",
             "share of its rate alone",
             "its refusals",
         ),
         _neighbours,
     ),
-    "growth": (("work", "servers' µs, large", "servers' µs, small", "ratio"), _growth),
+    "growth": (("workload", "servers' µs, large", "servers' µs, small", "ratio"), _growth),
     "learners": (
         (
-            "work",
+            "workload",
             "leader's µs with learners",
             "µs without",
             "ratio",
-            "a second with learners",
-            "a second without",
+            "ops/s with learners",
+            "ops/s without learners",
         ),
         _learners,
     ),

@@ -25,11 +25,11 @@ def figures(*values: float) -> list[Figures]:
     return [Figures(value, value, value, value, value, value, 0, "") for value in values]
 
 
-def test_a_ratio_is_the_median_of_the_ratios_of_the_rounds():
+def test_a_row_shows_the_round_with_the_median_ratio():
     row = Measured("own", "put", "rate", 2.0, figures(10, 40, 90), figures(5, 40, 30))
     assert row.ratios == [2.0, 1.0, 3.0] and row.ratio == 2.0
     shown = tables.table("own", Part("etcd 1", "", [row]))
-    assert shown.splitlines()[2].replace(" ", "").startswith("|put|40|30|")
+    assert shown.splitlines()[2].replace(" ", "").startswith("|put|10.0|5.00|")
     assert "2.00 (1.00 to 3.00)" in shown
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+import kvstore.client
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, undocumented
 from tests.harness.process_cluster import ProcessCluster
@@ -27,3 +29,8 @@ def test_its_code_runs(tmp_path: Path) -> None:
             timeout=COMMAND_SECONDS,
         )
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_the_reference_has_each_name_of_the_client_once() -> None:
+    text = "".join(page.read_text() for page in (ROOT / "docs" / "reference" / "client").glob("*.md"))
+    assert sorted(re.findall(r"::: kvstore\.client\.(\w+)", text)) == sorted(kvstore.client.__all__)

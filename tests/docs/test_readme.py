@@ -7,11 +7,13 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from kvstore.client import Client
+from kvstore.testing.ports import free_ports
 from tests.docs.markdown import PAGES, ROOT, anchors, blocks
 from tests.docs.tour import (
     COMMAND_SECONDS,
@@ -60,8 +62,35 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
 
 
 @pytest.mark.full
-def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:
-    [example] = [text for text in python_blocks() if "zmq.SUB" in text]
+def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) -> None:
+    [example] = [text for text in python_blocks() if "replicate(" in text]
+    ports = iter(free_ports(3))
+    example = re.sub(r":750\d", lambda _: f":{next(ports)}", example)
+    with ExitStack() as stack:
+        replicas = []
+        for name in ("n1", "n2", "n3"):
+            command = [sys.executable, "-u", "-c", example, name]
+            replica = subprocess.Popen(
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                bufsize=0,
+                cwd=tmp_path,
+                env={"PYTHONPATH": str(ROOT)},
+            )
+            replicas.append(stack.enter_context(replica))
+            stack.callback(replica.kill)
+        for count, replica in enumerate(replicas, 1):
+            replica.stdin.write(b"\n")
+            assert replica.stdout.readline() == b"%d\n" % count
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("page", "before_key"), [(README, ""), (TOUR, r"\d+ put ")], ids=["readme", "tour"])
+def test_a_bare_subscriber_of_ten_lines_sees_a_put(
+    cluster: ProcessCluster, page: Path, before_key: str
+) -> None:
+    [example] = [block.text for block in blocks(page) if "zmq.SUB" in block.text]
     assert len([line for line in example.splitlines() if line]) <= 10
     assert DOCUMENTED_WATCH in example
     subscriber = subprocess.Popen(
@@ -84,7 +113,7 @@ def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> N
     putting = threading.Thread(target=put_until_seen)
     putting.start()
     try:
-        assert re.fullmatch(r"\d+ put /app/heard yes\n", subscriber.stdout.readline())
+        assert re.fullmatch(rf"{before_key}/app/heard yes\n", subscriber.stdout.readline())
     finally:
         stop.set()
         putting.join(COMMAND_SECONDS)
