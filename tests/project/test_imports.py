@@ -76,7 +76,7 @@ COMMANDS = Room(("actors", "raft", "raft.*", "kvstore.*"), ANYTHING | {"click"})
 # A folder, or a single file of one that has a rule of its own. The rule in words is the folder's docstring.
 TABLE = {
     "actors": Room(("actors",), ANYTHING - {"asyncio"} | {"zmq", "msgpack"}),
-    "actors/__init__.py": Room(("actors", "assentd.namesakes")),
+    "actors/__init__.py": Room(("actors", "assentd.namesakes"), PURE | {"importlib"}),
     "raft/core": Room(("raft.core",), PURE | {"sys"}),
     "raft/core/crc.py": Room((), PURE | {"zlib_ng"}),
     # The one file of the core that logs: nothing that the core hands out shows that a snapshot came damaged.

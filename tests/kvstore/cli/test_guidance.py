@@ -72,4 +72,6 @@ def test_commands_and_settings_are_listed_in_groups():
     shown = run(FakeCluster(), "node", "--help").stdout
     assert "\nTiming:\n  --heartbeat-interval-ms " in shown
     assert "--gateway-processes" not in shown
-    assert "\nOther:\n  -h, --help " in shown, "give the new setting a group in kvstore/cli/serve/node.py"
+    assert [word for word in shown.partition("\nOther:\n")[2].split() if word.startswith("--")] == [
+        "--help"
+    ], "give the new setting a group in kvstore/cli/serve/node.py"
