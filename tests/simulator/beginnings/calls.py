@@ -31,6 +31,7 @@ class Line:
 
     chains: dict[int, bytes] = field(default_factory=dict)  # by index
     numbers: tuple[int, ...] = ()  # of the newest one
+    recovered_index: int = 0  # the entries up to here come from the log of another cluster
 
 
 @dataclass(slots=True)
@@ -39,7 +40,8 @@ class Call:
     sender: Sender
     lengths: dict[Founding, int]  # of the lines, when it began
     is_patient: bool  # nothing but its deadline or a fence may make it fail
-    applied_in: Founding | None = None
+    founding: Founding | None  # of its sender, if that knew its cluster
+    is_applied: bool = False
     is_denied: bool = False  # its error is a NotApplied
     is_over: bool = False
 
@@ -55,8 +57,16 @@ class Calls:
 
     def begin(self, node: SimulatedNode, *, is_patient: bool) -> Call:
         lengths = {founding: len(line.numbers) for founding, line in self._lines.items()}
-        self._calls.append(Call(len(self._calls), (node.name, node.life), lengths, is_patient))
+        own = node.data.founding if node.witness.is_bound else None
+        self._calls.append(Call(len(self._calls), (node.name, node.life), lengths, is_patient, own))
         return self._calls[-1]
+
+    def carry_over(self, old: Founding, new: Founding) -> None:
+        """A recovered cluster must pass through the old one's states, as far as it has the same entries."""
+        chains = self._lines[old].chains
+        kept = {index: chain for index, chain in chains.items() if new.term_at(index) == old.term_at(index)}
+        numbers = self._states[kept[max(kept)]].numbers if kept else ()
+        self._lines[new] = Line(kept, numbers, len(new.committed))
 
     def open_at(self, node: SimulatedNode) -> list[int]:
         return [it.number for it in self._calls if it.sender == (node.name, node.life) and not it.is_over]
@@ -70,7 +80,10 @@ class Calls:
         if line.chains.setdefault(index, after) != after:
             raise Violation(f"{node.data} applies something else at {index} than others did")
         if after not in self._states:
-            self._states[after] = self._next_state(node, self._states[before], self._calls[number])
+            call = self._calls[number]
+            if call.founding not in (None, node.data.founding) and index > line.recovered_index:
+                raise Violation(f"{node.data} applies command {number}, which is meant for another cluster")
+            self._states[after] = self._next_state(node, self._states[before], call)
         line.numbers = max(line.numbers, self._states[after].numbers, key=len)
 
     def _next_state(self, node: SimulatedNode, state: State, call: Call) -> State:
@@ -81,9 +94,7 @@ class Calls:
             raise Violation(f"{what} after its command {state.last[call.sender]}")
         if call.is_denied:
             raise Violation(f"{what}, whose error was a NotApplied")
-        if call.applied_in is not None:
-            raise Violation(f"{what}, which another cluster has applied")
-        call.applied_in = node.data.founding
+        call.is_applied = True
         self._trace.counts["command applied after its error"] += call.is_over
         return State((*state.numbers, call.number), state.last | {call.sender: call.number})
 
@@ -100,7 +111,7 @@ class Calls:
         error = request.abandonment.error()
         self._trace.say(node.name, f"{kind} {type(error).__name__}", str(call.number))
         call.is_denied = isinstance(error, NotApplied)
-        if call.is_denied and call.applied_in is not None:
+        if call.is_denied and call.is_applied:
             raise Violation(f"{what} was applied, and its error is a NotApplied")
         is_fenced = node.applier._state_check.fence.mark is not None
         if call.is_patient and node.clock.now() < request.deadline and not is_fenced:

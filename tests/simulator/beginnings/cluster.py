@@ -36,7 +36,7 @@ from tests.simulator.tracing import Trace
 class ListedCluster(Cluster):
     """Owned by one life of a cluster."""
 
-    can_recover = True
+    has_store = True
 
     def __init__(self, schedule: Schedule, rng: Random, swarm: Swarm, trace: Trace) -> None:
         self.meetings = Meetings(self)
@@ -78,9 +78,6 @@ class ListedCluster(Cluster):
 
     def now(self) -> float:
         return self.schedule.now
-
-    def can_answer(self, node: SimulatedNode, names: set[str]) -> bool:
-        return not node.is_fenced
 
     def empty(self, node: SimulatedNode) -> None:
         if node.alive:

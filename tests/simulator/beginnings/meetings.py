@@ -58,7 +58,7 @@ class Meetings:
         if founding is not None and founding not in self._judged and founding.first is node.witness.reign:
             self._judged.add(founding)
             self._check_founding(node, founding)
-        if self._cluster.can_recover:
+        if self._cluster.has_store:
             self._check_news(node)
             self._check_raise(node)
         if node.witness.is_bound:

@@ -16,15 +16,17 @@ from unittest.mock import patch
 from kvstore.backup import recover, restore
 from kvstore.backup.salvage import salvage
 from kvstore.protocol.admin import join_address
+from raft import replica
 from raft.core.entries import EntryBatch, EntryKind, HardState
 from raft.core.membership import Configuration
+from raft.disk import refounding
 from raft.disk.checksummed_json import write_fields
 from raft.disk.data_directory import IDENTITY_NAME, LOG_NAME, DataDirectory
 from raft.disk.file_system import FailStop
 from tests.simulator.beginnings.cluster import ListedCluster
 from tests.simulator.cluster import CLUSTER_ID, SimulatedNode, peer_endpoint
 from tests.simulator.disk import directory_of
-from tests.simulator.rules.ledger import Founding, Reign, Root
+from tests.simulator.rules.ledger import Directory, Founding, Reign, Root
 
 OLD_ENTRIES = 4
 
@@ -36,6 +38,33 @@ def recover_from(node: SimulatedNode) -> int:
         with _made_for(node, path):
             recovery.carry_out(peer_endpoint(node.name))
     return index
+
+
+def refound(cluster: ListedCluster, node: SimulatedNode, members: dict[str, str]) -> None:
+    """The library's `recover`. The directory keeps its id, and its whole log begins a new founding."""
+    drawn = SimpleNamespace(urandom=node.rng.randbytes)
+    with _copy_of(node) as path, patch.object(refounding, "os", drawn):
+        replica.recover(path, members)
+        _put_back(node, path)
+        with (
+            closing(DataDirectory(path, f"{CLUSTER_ID:016x}", node.name)) as it,
+            closing(it.open_log()) as log,
+        ):
+            found = log.load()
+    terms = node.data.founding.committed[: found.first_index - 1] + [term for term, _, _ in found.entries]
+    first = found.snapshot.configuration if found.snapshot else found.entries[0][2]
+    node.data.begin_again()
+    node.data.join(_enter_founding(cluster, node.data, first, terms))
+
+
+def _enter_founding(cluster: ListedCluster, founder: Directory, first: bytes, terms: list[int]) -> Founding:
+    """Tells the ledger of committed entries that no witness has seen. All have the configuration `first`."""
+    founding = Founding(len(cluster.ledger.foundings) + 1, Root(), Reign(founder, terms[0], []))
+    founding.first_entry = terms[0], int(EntryKind.CONFIGURATION), first
+    founding.configurations = [(1, terms[0], Configuration.decode(first))]
+    founding.committed, founding.committed_in = terms, {terms[-1]: len(terms)}
+    cluster.ledger.foundings.append(founding)
+    return founding
 
 
 def restore_from(source: SimulatedNode, nodes: list[SimulatedNode], token: str) -> int:
@@ -67,6 +96,10 @@ def _made_for(node: SimulatedNode, path: Path) -> Iterator[None]:
     drawn = SimpleNamespace(randbits=lambda _: node.storage_id, token_hex=lambda _: f"{node.storage_id:x}")
     with patch.object(restore, "secrets", drawn), patch.object(recover, "secrets", drawn):
         yield
+    _put_back(node, path)
+
+
+def _put_back(node: SimulatedNode, path: Path) -> None:
     top = directory_of(node.name)
     files = [path / IDENTITY_NAME, *sorted((path / LOG_NAME).iterdir())]
     contents = {top / file.relative_to(path): file.read_bytes() for file in files}
@@ -77,16 +110,13 @@ def leave_old_data(cluster: ListedCluster, rng: Random) -> None:
     """A majority of the listed nodes has run an earlier release, which has recorded some ids or none."""
     nodes = [cluster.nodes[name] for name in cluster.listed]
     nodes = rng.sample(nodes, rng.choice([len(nodes), len(nodes), len(nodes) // 2 + 1]))
-    known = nodes[: rng.choice([0, 0, 2]) if cluster.can_recover else 0]
+    known = nodes[: rng.choice([0, 0, 2]) if cluster.has_store else 0]
     ids = {node.name: join_address(peer_endpoint(node.name), node.storage_id) for node in known}
     members = Configuration(cluster.listed, addresses=cluster.listed | ids)
     entries = [(1, int(EntryKind.CONFIGURATION), members.encode())]
     entries += [(1, int(EntryKind.NOOP), b"")] * (OLD_ENTRIES - 1)
     directories = [cluster.ledger.directory(node.name, node.storage_id) for node in nodes]
-    founding = Founding(1, Root(), Reign(directories[0], 1, []))
-    founding.first_entry, founding.configurations = entries[0], [(1, 1, members)]
-    founding.committed, founding.committed_in = [1] * OLD_ENTRIES, {1: OLD_ENTRIES}
-    cluster.ledger.foundings.append(founding)
+    founding = _enter_founding(cluster, directories[0], members.encode(), [1] * OLD_ENTRIES)
     for node, directory in zip(nodes, directories):
         directory.is_of_earlier_release = True
         directory.join(founding)
@@ -113,5 +143,5 @@ def _write_old(cluster: ListedCluster, node: SimulatedNode, batch: EntryBatch, *
         "node_id": node.name,
         "storage_id": f"{node.storage_id:016x}",
     }
-    listed = {"members": cluster.listed} if cluster.can_recover else {}
+    listed = {"members": cluster.listed} if cluster.has_store else {}
     write_fields(FailStop(node.disk), path, IDENTITY_NAME, fields | listed)

@@ -62,7 +62,11 @@ class Operator:
         cluster = self._cluster
         cluster.kill(survivor)
         cluster.trace.say(survivor.name, "recovery")
-        self._begin_anew(offline.recover_from(survivor))
+        if cluster.has_store:
+            self._begin_anew(offline.recover_from(survivor))
+        else:
+            self._begin_anew(0)
+            cluster.recover(survivor, [survivor.name, *self._rng.choice([[], self.wanted])])
         survivor.is_founder &= self._rng.random() < 0.3  # its settings may stay as they were
         for node in cluster.nodes.values():
             if node is not survivor and self._rng.random() >= forgets:

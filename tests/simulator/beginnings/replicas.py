@@ -19,6 +19,7 @@ from raft.replica import Replica, ReplicaSettings
 from tests.simulator.beginnings.calls import Call, Calls
 from tests.simulator.beginnings.cluster import ListedCluster
 from tests.simulator.beginnings.machine import MACHINES, Dictionary, DurableDictionary
+from tests.simulator.beginnings.offline import refound
 from tests.simulator.bounds import bounds_of
 from tests.simulator.cluster import CLUSTER_ID, SimulatedNode
 from tests.simulator.disk import directory_of
@@ -36,7 +37,7 @@ LATE_SECONDS = 0.1  # a turn that begins so long after a deadline leaves the req
 class LibraryCluster(ListedCluster):
     """The nodes have no gateway and no store."""
 
-    can_recover = False
+    has_store = False
 
     def __init__(self, *arguments) -> None:
         super().__init__(*arguments)
@@ -49,12 +50,13 @@ class LibraryCluster(ListedCluster):
         self._machines: dict[Directory, Dictionary] = {}  # the last one that ran on each
         self._evicts = rng.random() < 0.4
         self._max_sessions = rng.choice([2, 4, 6]) if self._evicts else sessions.MAX_SESSIONS
+        self._answer_bytes = 150 if self._evicts else sessions.MAX_ANSWER_BYTES
         self._window_bytes = 200 if self.swarm.tiny_windows else forwarding_proposer.WINDOW_BYTES
 
     @contextmanager
     def bounded(self) -> Iterator[None]:
         with (
-            patch.object(sessions, "MAX_SESSIONS", self._max_sessions),
+            patch.multiple(sessions, MAX_SESSIONS=self._max_sessions, MAX_ANSWER_BYTES=self._answer_bytes),
             patch.object(forwarding_proposer, "WINDOW_BYTES", self._window_bytes),
         ):
             yield
@@ -91,10 +93,10 @@ class LibraryCluster(ListedCluster):
         node.applier = node.system._by_name["applier"].actor
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)
 
-    def can_answer(self, node: SimulatedNode, names: set[str]) -> bool:
-        """A replica has only the addresses in its log, and those that it was started with."""
-        knows = not node.is_founder or names <= {*self.listed, *node.core.configuration.members}
-        return knows and super().can_answer(node, names)
+    def recover(self, node: SimulatedNode, names: list[str]) -> None:
+        old = node.data.founding
+        refound(self, node, self.addresses_of(names))
+        self._calls.carry_over(old, node.data.founding)
 
     def _machine_for(self, node: SimulatedNode) -> Dictionary:
         if self._kind is not DurableDictionary or node.data not in self._machines:

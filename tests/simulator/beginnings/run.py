@@ -25,8 +25,8 @@ from tests.simulator.tracing import Trace, Violation
 
 LIST, LATE, GROWN, OLD = "a list", "a late founder", "one node", "an earlier release"
 RECOVERED, RESTORED = "a recovery", "a restore"
-OF_THE_LIBRARY = (LIST, LATE, GROWN, OLD)
-OF_THE_SERVICE = (*OF_THE_LIBRARY, RECOVERED, RESTORED)
+OF_THE_LIBRARY = (LIST, LATE, GROWN, OLD, RECOVERED)
+OF_THE_SERVICE = (*OF_THE_LIBRARY, RESTORED)
 LIFE_SECONDS = 8.0  # of trouble
 LIVES_PER_SECOND = 0.25  # of the trouble of other runs, which then cost about as much
 SETTLE_SECONDS = 3.0
@@ -87,7 +87,7 @@ class Life:
         self._begin()
         self._schedule.run_until(self._schedule.now + self._rng.choice([0.0, 0.0, 1.0, 2.0]))
         self._nemesis.start()
-        if self._cluster.can_recover and self._rng.random() < 0.15:
+        if self._rng.random() < 0.15:
             self._schedule.after(self._rng.uniform(0, LIFE_SECONDS), self._start_over)
         elif self._rng.random() < 0.3:
             self._schedule.after(self._rng.uniform(0.3, 0.7) * LIFE_SECONDS, self._nemesis.lose_most)
@@ -115,7 +115,7 @@ class Life:
 
     def _start_over(self, how: str = "") -> None:
         if (survivor := self._survivor()) is not None:
-            if (how or self._rng.choice([RECOVERED, RESTORED])) == RECOVERED:
+            if (how or self._rng.choice([RECOVERED, RESTORED])) == RECOVERED or not self._cluster.has_store:
                 self._operator.recover(survivor, forgets=0.2)
             else:
                 self._operator.restore(survivor)
@@ -124,7 +124,7 @@ class Life:
 
     def _survivor(self) -> SimulatedNode | None:
         found = [node for node in self._cluster.members() if node.witness.is_bound and not node.is_fenced]
-        return self._rng.choice(found) if found and self._cluster.can_recover else None
+        return self._rng.choice(found) if found else None
 
     def _use(self) -> None:
         rng = self._rng
@@ -170,8 +170,7 @@ class Life:
         cluster, main = self._cluster, self._cluster.main
         if main is None:
             return cluster.has_lost_disks
-        voting = {name for each in main.deciding() for name in each.electorate}
-        sound = [node for node in cluster.members() if cluster.can_answer(node, voting)]
+        sound = [node for node in cluster.members() if not node.is_fenced]
         if not cluster.has_lost_disks and sound == cluster.members():
             return False
         able = [node.data for node in sound if counts(node.witness.configuration(), node.data)]
@@ -201,9 +200,7 @@ class Life:
     def _is_stray(self, node: SimulatedNode, leader: SimulatedNode) -> bool:
         """Must a person empty its directory? A sole founder of the service needs only to be replaced."""
         if node.is_fenced:
-            return not self._cluster.can_recover or node.name not in leader.core.configuration.storage_ids
-        if not self._cluster.can_answer(node, {leader.name}):
-            return node.name in leader.core.configuration.members
+            return not self._cluster.has_store or node.name not in leader.core.configuration.storage_ids
         if node.system._prefixes._cluster_id != leader.system._prefixes._cluster_id:
             return True
         return node.witness.is_bound and node.data.founding is not leader.data.founding
