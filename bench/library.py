@@ -11,6 +11,7 @@ while 200 MB are saved and sent to a replica that was away.
 from __future__ import annotations
 
 import argparse
+import logging
 import multiprocessing
 import time
 from collections.abc import Callable, Iterator
@@ -68,6 +69,7 @@ def _start_assent(ports: list[int], own: int, path: Path) -> None:
 
 def _start_rival(kind: str, ports: list[int], own: int, path: Path) -> None:
     rival = import_module("pysyncobj")
+    logging.getLogger("pysyncobj").setLevel(logging.CRITICAL + 1)
 
     class Syncing(rival.transport.TCPTransport):  # type: ignore[name-defined,misc]
         synced = None
