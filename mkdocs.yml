@@ -141,6 +141,7 @@ nav:
       - CONTRIBUTING.md
       - docs/architecture.md
       - docs/testing.md
+      - tests/README.md
       - docs/releasing.md
       - SECURITY.md
       - tests/interaction/README.md

@@ -16,8 +16,18 @@ import pytest
 
 # Nearly every test in these folders starts processes.
 FULL_FOLDERS = [
-    Path(__file__).with_name(name)
-    for name in ("archive", "bench", "cluster", "examples", "greed", "lab", "page", "programs", "testing")
+    Path(__file__).parent / name
+    for name in (
+        "archive",
+        "bench",
+        "cluster",
+        "examples",
+        "greed",
+        "lab",
+        "page",
+        "programs",
+        "kvstore/testing",
+    )
 ]
 
 _started: list[object] = []  # the command lines of Python since the present test began

@@ -88,7 +88,7 @@ _CODES = {
     "kvstore.process.tls.CertificateUnusable": USAGE,
     "kvstore.key_files.KeyFileUnusable": USAGE,
     "kvstore.node.await_own_names.OwnNameUnknown": GENERAL,
-    "kvstore.node.settings.SettingsError": USAGE,
+    "kvstore.node.config.settings.SettingsError": USAGE,
     "raft.storage.DirectoryInUse": DATA_DIRECTORY,
     "raft.storage.WrongDirectory": DATA_DIRECTORY,
     "raft.storage.CorruptLog": CORRUPT,

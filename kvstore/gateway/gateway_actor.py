@@ -4,7 +4,7 @@ Owns the client connections, the pending requests and their limits, and the hint
 decides which requests wait, and `overview.py` tells who sends them. Knows frames
 and the clock, but neither terms nor log positions. It does not decode bodies, except while space is low: that
 is done by the state machine, once they are committed. `replies.py` sends the answers, `relay.py`
-carries channels to other nodes, and `gossip.py` speaks for this node to the others.
+carries channels to other nodes, and `cluster/gossip.py` speaks for this node to the others.
 
 If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
 puts that number as a tag before each body, and the state machine judges by it. Only root's bodies have none,
@@ -23,18 +23,19 @@ from typing import Any
 
 from actors import Actor, Address
 from kvstore import protocol
+from kvstore.gateway.admission.intake import Intake
+from kvstore.gateway.admission.lease_renewals import is_renewal
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
 from kvstore.gateway.callers import Callers
-from kvstore.gateway.cluster_version import VersionApplied, drop_older_log
+from kvstore.gateway.cluster.cluster_version import VersionApplied, drop_older_log
+from kvstore.gateway.cluster.gossip import Gossip, GossipSettings, Standing
+from kvstore.gateway.cluster.membership_requests import MembershipRequests
+from kvstore.gateway.cluster.peers import Announce, Peers
 from kvstore.gateway.connections import Connections, Forwarded, OpenChannels, Returned
-from kvstore.gateway.gossip import Gossip, GossipSettings, Standing
-from kvstore.gateway.intake import Intake
-from kvstore.gateway.lease_renewals import is_renewal
-from kvstore.gateway.membership_requests import MembershipRequests
 from kvstore.gateway.metrics import RequestMeter, total
 from kvstore.gateway.overview import Overview, Sources
-from kvstore.gateway.peers import Announce, Peers
 from kvstore.gateway.pending_requests import (
     HANDOVER_TICKET,
     PendingFrame,
@@ -58,7 +59,6 @@ from kvstore.gateway.relay import Relay
 from kvstore.gateway.replies import OF_STORE, Replies
 from kvstore.gateway.session_names import SessionNames
 from kvstore.gateway.snapshot_requests import SnapshotRequests
-from kvstore.gateway.space_alarm import SpaceAlarm
 from kvstore.gateway.status_requests import StatusRequests
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET
@@ -105,16 +105,9 @@ class GatewayActor(Actor):
 
     name = "gateway"
 
-    # These are made in on_start, when the node's name is known.
-    membership: MembershipRequests
-    gossip: Gossip
-    _intake: Intake
-    _permissions: Permissions
-    _snapshot_requests: SnapshotRequests
-    _space_alarm: SpaceAlarm
-
     def __init__(
         self,
+        node: str,
         *,
         announce: Announce,
         storage_id: int,
@@ -134,6 +127,7 @@ class GatewayActor(Actor):
         `incarnation` is random for each start.
         """
         super().__init__()
+        self.node = node
         self._peers = Peers(self, announce, lambda node: self.membership.has_removed(node))
         self._storage_id = storage_id  # of this node's data directory
         self._about = about
@@ -144,7 +138,6 @@ class GatewayActor(Actor):
         self._pending = PendingFrames()
         self._incarnation = incarnation
         self.counters: Counter[str] = Counter()
-        self._make_parts(sources or Sources(), has_keys=guard is not None)
         self._gossip_settings = gossip or GossipSettings()
         # Without clocks, writes have no authors.
         self._session_names = None if self._gossip_settings.clocks is None else SessionNames()
@@ -159,10 +152,11 @@ class GatewayActor(Actor):
         self._due_at = 0.0  # the deadline that was set last
         self._fence: NodeFenced | None = None
         self._out_of_service: Cause | None = None  # None: clients are served
-        self._handlers = self._all_handlers()
+        self._make_client_parts(sources or Sources(), has_keys=guard is not None)
+        self._make_cluster_parts()
+        self._handlers = self._all_handlers() | self._snapshot_requests.handlers | self.gossip.handlers
 
-    def _make_parts(self, sources: Sources, *, has_keys: bool) -> None:
-        """Makes the parts that know the clients. Those that need the node's name are made in on_start()."""
+    def _make_client_parts(self, sources: Sources, *, has_keys: bool) -> None:
         self._connections = connections = Connections(self, sources, has_keys=has_keys)
         self._callers = Callers(
             has_keys=has_keys, address_of=connections.address_of, is_open=connections.is_open
@@ -201,7 +195,7 @@ class GatewayActor(Actor):
             KeyInDoubt: self._on_key_in_doubt,
         }
 
-    def on_start(self) -> None:
+    def _make_cluster_parts(self) -> None:
         def send(message: object) -> None:
             self.send_local("replication", message)
 
@@ -241,7 +235,9 @@ class GatewayActor(Actor):
             on_raise=self._forget_names,  # they may have had no effect so far
         )
         self._snapshot_requests = SnapshotRequests(self.node, cluster_id, send=send, answer=answer)
-        self._handlers.update(self._snapshot_requests.handlers | self.gossip.handlers)
+
+    def on_start(self) -> None:
+        self.gossip.start()
         self.on_deadline()
         self.membership.repairs = self.gossip.member.repairs
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from kvstore.gateway.alarms.members_behind import Stored
 from kvstore.gateway.callers import PERIODS, Caller, Callers, Tenant, add_counts
 from kvstore.gateway.hot_paths import HotPaths
-from kvstore.gateway.members_behind import Stored
 from kvstore.gateway.pending_requests import PendingFrames
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.gateway.watchers import Watcher
@@ -45,20 +45,35 @@ _USER_SERIES: Final = (
 _FIGURES: Final = 8  # of a row: connections, five counts, waiting requests and watches
 
 
+class ConnectionCounts(NamedTuple):
+    clients: int = 0
+    watchers: int = 0
+    most: int = 0  # of each
+
+
+class MemoryUse(NamedTuple):
+    """The arguments of MemoryJudge.judge()."""
+
+    own_bytes: int
+    free_bytes: int
+    stored_bytes: int
+    others_bytes: int
+
+
 @dataclass(slots=True)
 class Sources:
     """What the gateway may ask the transport and the other actors of its thread. Nothing is changed."""
 
     address_of: Callable[[bytes], str] = lambda connection: ""
     is_open: Callable[[bytes], bool] = lambda connection: True
-    connections: Callable[[], tuple[int, int, int]] = lambda: (0, 0, 0)  # clients, watchers, the most of each
+    connections: Callable[[], ConnectionCounts] = ConnectionCounts
     may: Callable[[int, Right], bool] = lambda number, right: not number
     watchers: Callable[[], Iterable[Watcher]] = tuple
     leases: Callable[[], Mapping[int, int]] = dict  # how many, by the number of their user
     nearly_full: Callable[[], list[Bound]] = list
     # Each owner outside the gateway yields the causes of its alarms. It is given the members.
     causes: list[Callable[[Configuration], Iterable[AlarmCause]]] = field(default_factory=list)
-    memory: Callable[[], tuple[int, int, int, int]] | None = None  # the arguments of MemoryJudge.judge()
+    memory: Callable[[], MemoryUse] | None = None
     stored: Callable[[], Stored | None] = lambda: None  # None unless this node leads
     has_memory_for: Callable[[int], bool] = lambda size_bytes: True  # a large answer
 

@@ -23,7 +23,7 @@ from actors.host_lookup import (
 )
 
 if TYPE_CHECKING:
-    from kvstore.node.settings import NodeSettings
+    from kvstore.node.config.settings import NodeSettings
 
 log = logging.getLogger("assent.names")
 
@@ -56,7 +56,7 @@ def await_own_names(
     Raises OwnNameUnknown if this takes too long. Raises SettingsError if a name leads to an address where the
     node would need keys.
     """
-    from kvstore.node.settings import refuse_open_names  # imported late: saves the other programs 2 MB
+    from kvstore.node.config.settings import refuse_open_names  # imported late: saves the other programs 2 MB
 
     endpoints = settings.peer, settings.client, settings.watch
     only_loopback = settings.keys is None and not settings.insecure

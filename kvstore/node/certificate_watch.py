@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from actors import Actor, Address
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
 from kvstore.remedies import AlarmCause
 
 if TYPE_CHECKING:  # a node without certificates needs no OpenSSL

@@ -5,7 +5,7 @@ Knows the clocks and the history. `kvstore/store/doubts.py` explains what follow
 
 from __future__ import annotations
 
-from kvstore.gateway.clocks import Clocks
+from kvstore.gateway.cluster.clocks import Clocks
 from kvstore.protocol.history import time_body
 from kvstore.state_machine.state_machine import StoreMachine
 

@@ -19,11 +19,11 @@ from random import SystemRandom
 
 from actors import ZeroMqTransport
 from kvstore.errors import AssentError
+from kvstore.node.config.checks import MAX_ELECTION_MS
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.node_without_cluster import wait_to_be_added
-from kvstore.node.seeded_directory import SeededDirectory
-from kvstore.node.setting_checks import MAX_ELECTION_MS
-from kvstore.node.settings import NodeSettings
+from kvstore.node.seeded.directory import SeededDirectory
 from kvstore.node.systemd import ServiceManager
 from kvstore.protocol.admin import endpoints_of, split_address
 from kvstore.seeds.member import Seeding

@@ -16,8 +16,8 @@ from typing import Final
 from actors import Actor, Address, System, Transport
 from kvstore.gateway.allowed_public_keys import KeyInDoubt
 from kvstore.key_files import ClusterKeys, KeyFileUnusable, key_text, read_cluster_keys
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
-from kvstore.node.settings import NodeSettings
 
 log = logging.getLogger("assent.node")
 

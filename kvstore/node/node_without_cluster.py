@@ -15,11 +15,12 @@ import msgpack
 
 from actors import Actor, Address, Codec, System, SystemClock, Transport, TransportLimits, ZeroMqTransport
 from kvstore import protocol
+from kvstore.gateway.cluster.peers import Announce, MemberNews
 from kvstore.gateway.metrics import series_of_status
-from kvstore.gateway.peers import Announce, MemberNews
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.key_file_watch import join_guard
-from kvstore.node.settings import NodeSettings
+from kvstore.node.message_tags import PEER_TAGS
 from kvstore.node.systemd import ServiceManager
 from kvstore.protocol.admin import (
     NOT_INITIALISED,
@@ -34,13 +35,11 @@ from kvstore.protocol.admin import (
 from kvstore.protocol_codes import CLUSTER_VERSION
 from raft.core.errors import TransferReason
 from raft.disk.data_directory import DataDirectory
-from raft.message_tags import FIRST_FREE_TAG
 
 log = logging.getLogger("assent.waiting_room")
 
 CLIENT_PORT = "client"
 STOP_CHECK_SECONDS = 0.1
-MEMBER_NEWS_TAG = FIRST_FREE_TAG + 4  # 3 had another meaning in version 0.1.0
 # Until a cluster calls, the node cannot know whether it is new or has lost its disk.
 _REMEDY = (
     "if {name} has had data, check that its volume is mounted. "
@@ -170,8 +169,8 @@ def build_waiting_system(
     settings: NodeSettings, make_directory: MakeDirectory, *, transport: Transport, about: dict[str, object]
 ) -> tuple[System, WaitingForOperator]:
     codec = Codec()
-    codec.register(FIRST_FREE_TAG, Announce, remote=True)
-    codec.register(MEMBER_NEWS_TAG, MemberNews, remote=True)  # ignored
+    codec.register(PEER_TAGS[Announce], Announce, remote=True)
+    codec.register(PEER_TAGS[MemberNews], MemberNews, remote=True)  # ignored
     system = System(settings.name, transport, SystemClock(), codec, cluster_id=None, welcomes_strangers=True)
     actor = WaitingForOperator(settings, make_directory, about)
     system.add(actor)

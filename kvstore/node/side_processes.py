@@ -23,8 +23,8 @@ from actors import Transport, ZeroMqTransport
 from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.key_files import ClientKeys, ClusterKeys, client_keys_lines
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
-from kvstore.node.settings import NodeSettings
 from kvstore.process.child_python import python_command, python_environment
 from kvstore.protocol.endpoints import parse_endpoint
 

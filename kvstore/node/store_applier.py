@@ -19,11 +19,11 @@ from typing import Any
 from actors import Actor
 from actors.transport import ONE_LEFT
 from kvstore.backup.restorable_check import CheckedRestore
+from kvstore.gateway.alarms.memory_alarm import reserve_of, warning_of
 from kvstore.gateway.allowed_public_keys import known_keys
 from kvstore.gateway.audit import Audit
-from kvstore.gateway.cluster_version import VersionApplied
+from kvstore.gateway.cluster.cluster_version import VersionApplied
 from kvstore.gateway.gateway_actor import Spent
-from kvstore.gateway.memory_alarm import reserve_of, warning_of
 from kvstore.gateway.metrics import total
 from kvstore.gateway.relay import WatchFrames
 from kvstore.gateway.watchers import Watchers

@@ -15,11 +15,11 @@ from typing import Any, Final
 
 from actors import Address, EndpointUnusable
 from actors.address import Sender
-from kvstore.gateway.clocks import Clocks
-from kvstore.gateway.lease_renewals import is_renewal
-from kvstore.gateway.members_behind import Stored
-from kvstore.gateway.membership_requests import ChangeVoters
-from kvstore.gateway.peers import Announce, StorageRefused
+from kvstore.gateway.admission.lease_renewals import is_renewal
+from kvstore.gateway.alarms.members_behind import Stored
+from kvstore.gateway.cluster.clocks import Clocks
+from kvstore.gateway.cluster.membership_requests import ChangeVoters
+from kvstore.gateway.cluster.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
 from kvstore.node.repairs import log_asked_rebuild, take_step, view_of
 from kvstore.node.spares import begin_takeover

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 
 from actors import Clock
-from kvstore.node.seeded_directory import copies_aside
+from kvstore.node.seeded.directory import copies_aside
 
 VITALS_SECONDS = 1.0  # the figures of a process are looked up again after this time
 

@@ -8,7 +8,7 @@
 | 5 | an error for another command under a used sequence |
 
 A node of an earlier release would apply the same log in another way. So the leader raises the version only
-when all members know it (`kvstore/gateway/cluster_version.py`). Until then, results, fingerprints and
+when all members know it (`kvstore/gateway/cluster/cluster_version.py`). Until then, results, fingerprints and
 snapshots are those of the earlier release. May know: decoded commands, limits and quotas.
 """
 

@@ -17,8 +17,8 @@ from contextlib import suppress
 
 from actors import TransportLimits, ZeroMqTransport
 from actors.connection_permissions import Guard
+from kvstore.node.config.settings import load_settings
 from kvstore.node.node import run_node
-from kvstore.node.settings import load_settings
 from kvstore.testing.node_control_commands import CUT
 from raft.applier.applier_actor import WATCH_PORT
 

@@ -15,8 +15,8 @@ from kvstore.archive.catalog import Base, LogFile, Mark
 from kvstore.archive.errors import ArchiveUnavailable
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
-from kvstore.node.first_state import SourceUnusable
 from kvstore.node.restore_source import read_source
+from kvstore.node.seeded.first_state import SourceUnusable
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
 from tests.kvstore.archive.successors import Cluster, founded
 

@@ -7,7 +7,7 @@ from dataclasses import fields
 import pytest
 
 from bench.simulated_distant_elections import Setting, elections_after_a_pause, elections_in, outage
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
 from raft.proposer.replica_settings import ReplicaSettings
 
 DEFAULTS = {field.name: field.default for field in fields(NodeSettings)}

@@ -16,8 +16,8 @@ import zmq
 
 from actors import Address, MalformedFrame
 from actors.frame_admission import Prefixes
-from kvstore.gateway.peers import Announce
-from kvstore.node.node import _make_codec
+from kvstore.gateway.cluster.peers import Announce
+from kvstore.node.message_tags import make_codec
 from raft.actor_messages import Propose, QueryStatus, RoleChanged
 from raft.core import MAX_TERM
 from raft.core.entries import EntryBatch
@@ -54,7 +54,7 @@ class Forger:
         """`endpoints` are the peer endpoints of all members, `term` is the one that the cluster is in."""
         self._rng = random.Random(2)
         self._term = term
-        self._codec = _make_codec()
+        self._codec = make_codec()
         self._prefixes = Prefixes(name, cluster_id, self._rng.getrandbits(63))
         self._context = zmq.Context()
         self._ear = self._socket(zmq.ROUTER)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 
-import kvstore.node.node
+import kvstore.node.wiring
 from kvstore.cli import main
 from kvstore.state_machine.state_machine import StoreMachine
 
@@ -43,5 +43,5 @@ class HarmedMachine(StoreMachine):
 
 
 if __name__ == "__main__":
-    setattr(kvstore.node.node, "StoreMachine", HarmedMachine)  # noqa: B010
+    setattr(kvstore.node.wiring, "StoreMachine", HarmedMachine)  # noqa: B010
     main()

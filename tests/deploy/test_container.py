@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.node.settings import VARIABLES
+from kvstore.node.config.settings import VARIABLES
 from tests.deploy.dockerfile import ENVIRONMENT, TEXT
 from tests.docs.markdown import blocks
 from tests.kvstore.http.served_site import CERTIFICATES

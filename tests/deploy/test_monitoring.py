@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kvstore.gateway.alarm_list import ALARMS
+from kvstore.gateway.alarms.alarm_list import ALARMS
 from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from tests.deploy.programs import program
 from tests.project.tree import ROOT

@@ -14,7 +14,7 @@ import pytest
 
 from kvstore.cli import exit_codes
 from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
-from kvstore.node.settings import load_settings
+from kvstore.node.config.settings import load_settings
 from tests.project.tree import ROOT
 
 FILES = ROOT / "deploy/systemd"

@@ -10,8 +10,8 @@ import re
 import click
 
 from kvstore.cli import COMMANDS, cli, exit_codes
-from kvstore.node.setting_rows import FLAG, REACHABLE
-from kvstore.node.settings import ROWS
+from kvstore.node.config.rows import FLAG, REACHABLE
+from kvstore.node.config.settings import ROWS
 from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from kvstore.protocol.operations import READS, WRITES, Needs
 from kvstore.remedies import REMEDIES

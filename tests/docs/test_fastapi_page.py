@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
+from tests.campaigns.web_servers import replicas
 from tests.docs.markdown import ROOT, blocks
-from tests.web_servers import replicas
 
 BLOCKS = list(blocks(ROOT / "docs" / "fastapi.md"))
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tests.docs.markdown import ROOT, blocks
-from tests.recipes.timed_cluster import TimedCluster
+from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 DOCS = ROOT / "docs"
 

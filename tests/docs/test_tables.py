@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvstore.node.settings import ROWS, SettingsError, load_settings
+from kvstore.node.config.settings import ROWS, SettingsError, load_settings
 from tests.docs import tables
 from tests.project.tree import ROOT
 

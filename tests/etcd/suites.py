@@ -16,10 +16,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kvstore.testing.ports import free_ports
+from tests.campaigns.kubernetes.api_server import ProxiedCluster
 from tests.etcd.dialogue import wait_until_served
 from tests.etcd.repeating import Repeating
 from tests.harness.process_cluster import ROOT, ProcessCluster
-from tests.kubernetes.api_server import ProxiedCluster
 
 SUITES = ("etcd3gw.tests", "tooz.tests.test_coordination")
 LONGEST_SECONDS = 900

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from actors import System
 from actors.transport import PEER_PORT
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import origin_of
-from kvstore.node.node import LIMITS, _make_codec, build_system
-from kvstore.node.run_loop import RunLoop
-from kvstore.node.seeded_waiting import Surroundings
-from kvstore.node.settings import NodeSettings
+from kvstore.node.message_tags import make_codec
+from kvstore.node.node import LIMITS
+from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.node.seeded.waiting import Surroundings
+from kvstore.node.wiring import build_system
 from raft.disk.data_directory import DataDirectory
 from raft.storage import StorageError, StorageFailed
 from tests.raft.disk import PowerLoss
@@ -91,7 +93,7 @@ class Machine:
             directory = self._directory = self._loop.open()
             if directory is None:
                 self.system = self._loop.build_waiting(
-                    self.settings, transport, self._clock, _make_codec(), {}
+                    self.settings, transport, self._clock, make_codec(), {}
                 )
             else:
                 self.system = self._serving(directory, transport)

@@ -11,7 +11,7 @@ from actors.memory_transport import MemoryFrame
 from kvstore import protocol
 from kvstore.archive.replay import Rebuilt
 from kvstore.archive.restore import snapshot_of
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
 from kvstore.protocol.admin import AdminRequest, Initialise, WantVoters, encode_admin
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway.membership_requests import ChangeVoters
+from kvstore.gateway.cluster.membership_requests import ChangeVoters
 from kvstore.protocol.admin import AddMember, MoveLeader, ReplaceMember
 from tests.forming import stories
 from tests.forming.simulated import SimulatedWorld

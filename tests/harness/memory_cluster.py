@@ -14,10 +14,11 @@ from typing import Any
 from actors import ManualClock, MemoryClient, MemoryNetwork, System
 from kvstore import protocol
 from kvstore.key_files import ClusterKeys
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.find_own_cluster import Origin
-from kvstore.node.node import LIMITS, build_system
-from kvstore.node.settings import NodeSettings
+from kvstore.node.node import LIMITS
+from kvstore.node.wiring import build_system
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, encode_admin
 from raft.core.ready import Right

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvstore.cli import main
-from kvstore.gateway import alarm_list
+from kvstore.gateway.alarms import alarm_list
 
 LASTS_SECONDS = 2.0
 

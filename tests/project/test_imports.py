@@ -385,6 +385,9 @@ TABLE = {
 }
 # Packages whose __init__ hands on names of the folders below or beside it.
 FACES = frozenset({"assentd", "raft", "kvstore.client", "kvstore.recipes"})
+# These folders are subjects and not layers, so each has the row of its parent.
+for subject in ("gateway/admission", "gateway/alarms", "gateway/cluster", "node/config", "node/seeded"):
+    TABLE[f"kvstore/{subject}"] = TABLE[f"kvstore/{Path(subject).parent}"]
 
 
 def room_of(path: Path) -> str:

@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 
 from tests.project.tree import ROOT, source, text_files
 
-MAKEFILE = source(Path("Makefile"))
+MAKEFILE = source(Path("Makefile")) + source(Path("tests/campaigns/rules.mk"))
 TARGETS = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
 WORKFLOWS = sorted(path.relative_to(ROOT) for path in ROOT.glob(".github/workflows/*.yml"))
 

@@ -18,10 +18,11 @@ from actors import System
 from actors.memory_transport import MemoryFrame, MemoryTransport
 from actors.transport import PEER_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import Origin, origin_of
-from kvstore.node.node import LIMITS, build_system
-from kvstore.node.settings import NodeSettings
+from kvstore.node.node import LIMITS
 from kvstore.node.store_applier import StoreApplier
+from kvstore.node.wiring import build_system
 from kvstore.protocol.admin import join_address
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.applier.fingerprint_schedule import StateCheck

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import msgpack
 import pytest
 
-from kvstore.gateway.gossip import Gossip
+from kvstore.gateway.cluster.gossip import Gossip
 from kvstore.protocol import encode_results
 from raft.applier.fingerprint_comparison import Difference
 from raft.core.entries import EntryBatch, EntryKind, HardState, Recovered, SnapshotMeta

@@ -11,7 +11,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client.engine.watches import Watch
 from kvstore.client.results import WatchBatch
-from kvstore.gateway.space_alarm import SpaceAlarm
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.state_machine import children
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.transactions import Writing

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def _peer(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str:
     if value is None:
         return ""
-    from kvstore.node.setting_parsers import parse_cluster
+    from kvstore.node.config.parsers import parse_cluster
 
     try:
         [peer] = parse_cluster(f"node={value}").values()

@@ -290,7 +290,7 @@ def restore(
 
 
 def _members_of(cluster: str, name: str) -> dict[str, str]:
-    from kvstore.node.setting_parsers import parse_cluster
+    from kvstore.node.config.parsers import parse_cluster
 
     try:
         members = parse_cluster(cluster)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import exit_codes, output
-from kvstore.node.settings import ROWS, NodeSettings, SettingsError, is_single_node, load_settings
+from kvstore.node.config.settings import ROWS, NodeSettings, SettingsError, is_single_node, load_settings
 
 if TYPE_CHECKING:
     from kvstore.cli.serve.local_cluster import LocalCluster
@@ -50,7 +50,7 @@ class _GroupedOptions(click.Command):
 
 
 def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
-    # Values stay text here. kvstore.node.settings parses them, so that it can report all problems at once.
+    # Values stay text here. kvstore.node.config.settings parses them, so that it can report all problems at once.
     for row in reversed(ROWS):
         shown = f"  [default: {row.default}]" if row.default and "[default" not in row.help else ""
         takes: dict[str, Any] = {"metavar": row.kind.metavar} if row.kind.metavar else {"is_flag": True}

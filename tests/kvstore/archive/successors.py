@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from kvstore.archive.owner import Owner
 from kvstore.archive.succession import ClusterFolder
-from kvstore.node.first_state import restore_first_state
+from kvstore.node.seeded.first_state import restore_first_state
 from kvstore.protocol.leases import raise_restored_body
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub

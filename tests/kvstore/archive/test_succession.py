@@ -19,8 +19,8 @@ from kvstore.archive.owner import read_record
 from kvstore.archive.storage import Directory
 from kvstore.backup.encryption import EncryptionKey, WrongKey
 from kvstore.key_files import write_encryption_key
-from kvstore.node.first_state import SourceUnusable
 from kvstore.node.restore_source import read_source
+from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.protocol.users import user_body
 from kvstore.protocol_codes import ADD_USER, REMOVE_USER
 from tests.harness.bodies import confirm_users_body

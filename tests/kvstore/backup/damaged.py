@@ -14,7 +14,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.cli import exit_codes
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from raft.core.entries import EntryBatch, HardState, SnapshotMeta
 from raft.core.membership import Configuration

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from kvstore.backup.salvage import salvage
 from kvstore.cli import cli, exit_codes
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from raft.core.entries import EntryBatch, HardState
 from raft.core.membership import Configuration
 from raft.disk.data_directory import DataDirectory

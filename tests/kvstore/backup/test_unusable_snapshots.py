@@ -16,7 +16,7 @@ from kvstore.backup.restorable_check import UnusableSnapshot
 from kvstore.backup.salvage import salvage
 from kvstore.cli import cli, exit_codes
 from kvstore.client.errors import SnapshotOfLaterVersion
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from kvstore.state_machine.state_machine import StoreMachine

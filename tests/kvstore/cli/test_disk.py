@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin.wal import CLEAN, NOT_CLEAN, NOT_CLEAN_UP_TO
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from raft.core.entries import EntryBatch, HardState
 from raft.disk.data_directory import DataDirectory
 from raft.disk.durable_end import DURABLE_END_NAME

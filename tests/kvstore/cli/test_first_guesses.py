@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
 from kvstore.client import AsyncClient, Client
-from kvstore.node.settings import load_settings
+from kvstore.node.config.settings import load_settings
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, line_of, started
 from tests.kvstore.client.fake_server import FakeCluster
 

@@ -14,9 +14,9 @@ from kvstore.cli import cli, exit_codes
 from kvstore.cli.progress import Progress
 from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
 from kvstore.errors import AssentError, NoLeader, Overloaded, Unreachable
+from kvstore.node.config.parsers import parse_cluster
+from kvstore.node.config.settings import derive_cluster_id, load_settings
 from kvstore.node.find_own_cluster import open_directory, origin_of
-from kvstore.node.setting_parsers import parse_cluster
-from kvstore.node.settings import derive_cluster_id, load_settings
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.core.membership import Configuration

@@ -20,7 +20,7 @@ import pytest
 from kvstore.cli.serve.local_cluster import LocalCluster, existing_cluster
 from kvstore.cli.serve.up import Proxies
 from kvstore.client import Client, KeyRefused
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from kvstore.testing.ports import free_ports
 from raft.disk.data_directory import DataDirectory
 from tests.harness.waiting import wait_for

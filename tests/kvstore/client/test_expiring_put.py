@@ -9,7 +9,7 @@ from kvstore.cli import cli
 from kvstore.client import Client
 from kvstore.errors import EmptyKey, KeyNotFound, TooLarge
 from tests.kvstore.client.fake_server import FakeCluster
-from tests.recipes.faces import FACES, Face
+from tests.kvstore.recipes.faces import FACES, Face
 
 
 @pytest.fixture

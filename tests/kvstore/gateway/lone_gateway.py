@@ -8,9 +8,9 @@ import msgpack
 
 from kvstore import protocol, protocol_codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.cluster.peers import Announce
 from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
-from kvstore.gateway.peers import Announce
 from kvstore.protocol import Refusal, Results
 from raft import Configuration
 from raft.actor_messages import MembershipChanged, RoleChanged
@@ -43,7 +43,7 @@ class Node:
 
     def __init__(self, *, known: KnownKeys | None = KNOWN, has_guard: bool = True) -> None:
         self.guard = NotingGuard()
-        gateway = GatewayActor(vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
+        gateway = GatewayActor("n1", vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
         self.around = Surroundings(gateway)
         self.around.start()
         self.around.tell(MEMBERS, LEADS, *([known] if known else []))

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-import kvstore.node.node
+import kvstore.node.wiring
 from kvstore.client.results import Alarm, decode_status
-from kvstore.gateway.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, member_causes
-from kvstore.gateway.founder_checks import Founders, founder_causes, founders_at
-from kvstore.gateway.gossip import Gossip
+from kvstore.gateway.alarms.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, member_causes
+from kvstore.gateway.alarms.monitor import Monitor
+from kvstore.gateway.cluster.founder_checks import Founders, founder_causes, founders_at
 from kvstore.gateway.overview import Overview
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.member_notes import Note, with_note
@@ -81,13 +81,15 @@ def test_each_fault_between_the_members_is_a_cause() -> None:
 
 
 def test_a_node_that_was_removed_has_no_alarm() -> None:
-    gossip = SimpleNamespace(
-        _node="n1", _alarms=Alarms(float), _causes=lambda now: [AlarmCause("fenced", "n1", "")]
+    monitor = SimpleNamespace(
+        _host=SimpleNamespace(node="n1"),
+        _alarms=Alarms(float),
+        _causes=lambda now: [AlarmCause("fenced", "n1", "")],
     )
     for role, count in ("removed", 0), ("voter", 1):
-        gossip._membership = SimpleNamespace(role_of=lambda node, role=role: role)
-        Gossip._look_for_alarms(gossip, 0.0)
-        assert len(gossip._alarms.listed()) == count
+        monitor._membership = SimpleNamespace(role_of=lambda node, role=role: role)
+        Monitor.look(monitor, 0.0)
+        assert len(monitor._alarms.listed()) == count
 
 
 def test_a_failure_that_the_cluster_would_not_survive_is_told_after_the_first_one() -> None:
@@ -159,7 +161,7 @@ def test_the_time_in_which_the_node_did_not_run_does_not_count() -> None:
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FencedCluster:
-    monkeypatch.setattr(kvstore.node.node, "StoreMachine", Bendable)
+    monkeypatch.setattr(kvstore.node.wiring, "StoreMachine", Bendable)
     monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)  # less than a heartbeat interval
     made = FencedCluster(seed=3)
     made.leader()

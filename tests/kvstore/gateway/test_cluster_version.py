@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvstore.gateway.cluster_version import ClusterVersion, KnownVersion
+from kvstore.gateway.cluster.cluster_version import ClusterVersion, KnownVersion
 from kvstore.protocol_codes import CLUSTER_VERSION
 
 OTHERS = frozenset({"n2", "n3"})

@@ -8,9 +8,9 @@ import msgpack
 import pytest
 
 from kvstore import protocol, protocol_codes
+from kvstore.gateway.admission.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.allowed_public_keys import ANSWER_SECONDS, PAUSE_SECONDS, KeyInDoubt, KnownKeys
 from kvstore.gateway.audit import PERIOD_SECONDS
-from kvstore.gateway.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
 from kvstore.protocol import put_body, remembered_body
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin

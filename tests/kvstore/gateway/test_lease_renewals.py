@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway.lease_renewals import GATHER_SECONDS, LeaseRenewals, is_renewal
+from kvstore.gateway.admission.lease_renewals import GATHER_SECONDS, LeaseRenewals, is_renewal
 from kvstore.gateway.pending_requests import Batch
 from kvstore.protocol import Refusal, Results, put_body
 from kvstore.protocol.admin import MoveLeader

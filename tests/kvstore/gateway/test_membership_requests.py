@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway.membership_requests import MembershipRequests
+from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.protocol.admin import (
     AdminRequest,
     MoveLeader,

@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway.memory_alarm import MemoryJudge
+from kvstore.gateway.alarms.memory_alarm import MemoryJudge
 from kvstore.node import store_applier
 from kvstore.process.memory_limit import Memory
 from tests.harness.memory_cluster import MemoryCluster

@@ -7,9 +7,9 @@ import random
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway import space_alarm
-from kvstore.gateway.space_alarm import SpaceAlarm
-from kvstore.node import settings
+from kvstore.gateway.alarms import space_alarm
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm
+from kvstore.node.config import settings
 from kvstore.protocol import Refusal, Results, delete_body, prefix_range, put_body
 from kvstore.protocol.command_decoding import decode_write
 from raft.actor_messages import StateSize
@@ -76,7 +76,7 @@ def test_the_alarm_is_on_while_the_store_is_too_large_and_says_why() -> None:
 @pytest.fixture
 def small_quota(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "MEBIBYTE", 1)
-    monkeypatch.setattr("kvstore.node.node.MEBIBYTE", 1)
+    monkeypatch.setattr("kvstore.node.wiring.MEBIBYTE", 1)
 
 
 def test_a_cluster_refuses_puts_above_its_quota_and_clears_itself(small_quota: None) -> None:

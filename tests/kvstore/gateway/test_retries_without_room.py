@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore.node import settings
+from kvstore.node.config import settings
 from kvstore.protocol import Results, close_session_body, delete_body, open_session_body, put_body
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
@@ -47,7 +47,7 @@ def opened(cluster: MemoryCluster, nonce: bytes = NONCE) -> int:
 def cluster(monkeypatch: pytest.MonkeyPatch) -> MemoryCluster:
     """With a quota of 50 000 bytes."""
     monkeypatch.setattr(settings, "MEBIBYTE", 1)
-    monkeypatch.setattr("kvstore.node.node.MEBIBYTE", 1)
+    monkeypatch.setattr("kvstore.node.wiring.MEBIBYTE", 1)
     return MemoryCluster(7, quota_mib=50_000, history_mib=1 << 30)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvstore import protocol
 from kvstore.errors import OutcomeUnknown, SpaceExceeded, error_of_result
-from kvstore.gateway.space_alarm import REPORT_EXPIRY_SECONDS, SpaceAlarm, SpaceNotice, runs
+from kvstore.gateway.alarms.space_alarm import REPORT_EXPIRY_SECONDS, SpaceAlarm, SpaceNotice, runs
 from kvstore.protocol import close_session_body, delete_body, open_session_body, put_body
 from kvstore.protocol.users import user_body
 from kvstore.protocol_codes import REMOVE_KEY

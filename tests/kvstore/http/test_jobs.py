@@ -15,7 +15,7 @@ from kvstore.http import jobs
 from kvstore.http.app import App
 from kvstore.recipes import Jobs, Schedule
 from tests.kvstore.http.asking_page import get
-from tests.recipes.timed_cluster import TimedCluster
+from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 
 @pytest.fixture

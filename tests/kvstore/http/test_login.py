@@ -16,7 +16,7 @@ from kvstore.client import Right
 from kvstore.http import attempts, server, sessions
 from kvstore.http.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
 from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
-from kvstore.node.settings import SettingsError, load_settings
+from kvstore.node.config.settings import SettingsError, load_settings
 from kvstore.process.tls import Certificate
 from kvstore.protocol_codes import KEY_RANGE, READS
 from kvstore.testing.ports import free_ports

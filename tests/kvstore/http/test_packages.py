@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli
 from kvstore.http import optional_packages
-from kvstore.node.settings import load_settings
+from kvstore.node.config.settings import load_settings
 from kvstore.node.side_processes import SideProcess, http_process
 
 SETTINGS = {"name": "n1", "data_dir": "data", "peer": "tcp://127.0.0.1:7101", "http": "127.0.0.1:7301"}

@@ -8,9 +8,9 @@ import msgpack
 
 from actors import Address, Codec, MemoryNetwork, System, SystemClock
 from kvstore import protocol
-from kvstore.gateway.peers import Announce
+from kvstore.gateway.cluster.peers import Announce
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.node_without_cluster import build_waiting_system
-from kvstore.node.settings import NodeSettings
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import (
     AdminRequest,

@@ -12,8 +12,8 @@ import pytest
 
 from kvstore.errors import Unreachable
 from kvstore.node import find_own_cluster
+from kvstore.node.config.settings import NodeSettings, load_settings
 from kvstore.node.find_own_cluster import open_directory
-from kvstore.node.settings import NodeSettings, load_settings
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import OsFiles
 from raft.storage import DamagedIdentity, StorageFailed

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.errors import DoubtfulTime, error_of_result
-from kvstore.gateway.clocks import ClockReading, Clocks
+from kvstore.gateway.cluster.clocks import ClockReading, Clocks
 from kvstore.protocol import history
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS
 from tests.harness.bodies import set_time_body
@@ -177,7 +177,7 @@ def restored(monkeypatch):
         machines.append(machine)
         return 0
 
-    monkeypatch.setattr("kvstore.node.node._restore", restore)
+    monkeypatch.setattr("kvstore.node.wiring._restore", restore)
     return machines
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-import kvstore.node.node
+import kvstore.node.wiring
 import tests.harness.memory_cluster
 from kvstore import protocol
 from kvstore.protocol import Refusal, watch
@@ -19,7 +19,7 @@ from tests.kvstore.node.fenced_cluster import Bendable, FencedCluster, put
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FencedCluster:
-    monkeypatch.setattr(kvstore.node.node, "StoreMachine", Bendable)
+    monkeypatch.setattr(kvstore.node.wiring, "StoreMachine", Bendable)
     made = FencedCluster(seed=40)
     made.leader()
     made.run(1.5)  # all have heard of all
@@ -206,7 +206,7 @@ def test_a_node_that_has_forgotten_and_has_no_room_stops_nobody(bounded_cluster:
 
 
 def test_two_nodes_that_differ_say_so_and_both_serve(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kvstore.node.node, "StoreMachine", Bendable)
+    monkeypatch.setattr(kvstore.node.wiring, "StoreMachine", Bendable)
     cluster = FencedCluster(seed=41, size=2)
     cluster.leader()
     cluster.bend("n1")

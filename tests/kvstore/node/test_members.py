@@ -6,7 +6,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.gateway.gateway_actor import GatewayActor
-from kvstore.node.settings import derive_cluster_id
+from kvstore.node.config.settings import derive_cluster_id
 from kvstore.protocol import Refusal
 from kvstore.protocol.admin import (
     AddMember,

@@ -6,8 +6,8 @@ import pytest
 
 from actors import Address
 from kvstore import protocol
+from kvstore.gateway.cluster.peers import Announce
 from kvstore.gateway.gateway_actor import SWEEP_SECONDS
-from kvstore.gateway.peers import Announce
 from kvstore.protocol import Refusal
 from tests.harness.memory_cluster import MemoryCluster
 

@@ -11,7 +11,7 @@ import pytest
 from actors import host_lookup
 from kvstore.cli import exit_codes
 from kvstore.node.await_own_names import WAIT_SECONDS, OwnNameUnknown, await_own_names
-from kvstore.node.settings import NodeSettings, SettingsError, load_settings
+from kvstore.node.config.settings import NodeSettings, SettingsError, load_settings
 
 
 class Names:

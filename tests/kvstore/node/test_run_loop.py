@@ -12,12 +12,14 @@ import pytest
 
 from actors import ManualClock, MemoryNetwork
 from kvstore.archive.owner import Owner
-from kvstore.node import restore_source, successor_watch
-from kvstore.node.node import LIMITS, _make_codec
-from kvstore.node.run_loop import RunLoop
-from kvstore.node.seeded_directory import SeededDirectory
-from kvstore.node.seeded_waiting import Surroundings
-from kvstore.node.settings import NodeSettings
+from kvstore.node import restore_source
+from kvstore.node.config.settings import NodeSettings
+from kvstore.node.message_tags import make_codec
+from kvstore.node.node import LIMITS
+from kvstore.node.seeded import successor_watch
+from kvstore.node.seeded.directory import SeededDirectory
+from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.source_watch import Source
 from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, with_note
@@ -82,7 +84,7 @@ class Node:
         self.directory = self.loop.open()
         if self.directory is None:
             transport = MemoryNetwork().transport(LIMITS)
-            self.system = self.loop.build_waiting(self.settings, transport, self.clock, _make_codec(), {})
+            self.system = self.loop.build_waiting(self.settings, transport, self.clock, make_codec(), {})
             self.actor = self.system._by_name["gateway"].actor
 
     def end(self, error=None) -> None:

@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 
 from actors import host_lookup
-from kvstore.node import seed_addresses
-from kvstore.node.seed_addresses import SeedAddresses
-from kvstore.node.settings import SettingsError, load_settings
+from kvstore.node.config.settings import SettingsError, load_settings
+from kvstore.node.seeded import seed_addresses
+from kvstore.node.seeded.seed_addresses import SeedAddresses
 from raft.disk.data_directory import DataDirectory
 
 

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from kvstore.node.seeded_directory import FORMAT_VERSION, PendingIdentity, SeededDirectory, copies_aside
+from kvstore.node.seeded.directory import FORMAT_VERSION, PendingIdentity, SeededDirectory, copies_aside
 from kvstore.seeds.hello import Plan
 from raft.disk import segment
 from raft.disk.checksummed_json import encode_fields

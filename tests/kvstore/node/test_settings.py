@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
-from kvstore.node.settings import (
+from kvstore.node.config.settings import (
     MAX_PRIORITY,
     SETTING_NAMES,
     NodeSettings,

@@ -8,7 +8,7 @@ import stat
 import pytest
 
 from kvstore.node import side_processes
-from kvstore.node.settings import load_settings
+from kvstore.node.config.settings import load_settings
 from tests.kvstore.node.least_settings import ENOUGH
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
 from kvstore.protocol import Results
 from raft.core.raft_config import RaftConfig
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, core_of, machine_of, make, write

@@ -11,8 +11,8 @@ import pytest
 
 from actors import Codec, ManualClock, MemoryNetwork, System
 from kvstore.node import systemd
+from kvstore.node.config.settings import load_settings
 from kvstore.node.node_without_cluster import wait_to_be_added
-from kvstore.node.settings import load_settings
 from kvstore.node.systemd import ServiceManager
 from tests.kvstore.node.pretended_systemd import PretendedSystemd
 

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import protocol
-from kvstore.gateway.space_alarm import runs
+from kvstore.gateway.alarms.space_alarm import runs
 from kvstore.protocol import MAX_TXN_DEPTH, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS, OK
 from kvstore.protocol.command_decoding import decode_read, decode_read_transaction, decode_write
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body

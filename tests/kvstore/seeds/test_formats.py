@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from actors import MalformedFrame
-from kvstore.node.node import _make_codec
+from kvstore.node.message_tags import make_codec
 from kvstore.protocol.admin import is_spare, join_address, mark_spare, split_address
 from kvstore.protocol.member_notes import Note, note_of, with_note
 from kvstore.seeds import autopilot, founding
@@ -56,7 +56,7 @@ def test_a_note_changes_nothing_else_in_an_address(seed):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_hello_with_changed_bytes_is_refused_or_can_be_decided_on(seed):
-    rng, codec = Random(seed), _make_codec()
+    rng, codec = Random(seed), make_codec()
     frame = codec.encode_one(HELLO)
     assert codec.decode_remote(frame) == [HELLO] and is_sound(HELLO)
     own = Hello("a", "tcp://a:1", State.EMPTY, offered_id=4, founders=("a", "b"), answers=("tcp://a:1",))

@@ -7,7 +7,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore import protocol_codes as codes
-from kvstore.gateway.space_alarm import _read_instead_of
+from kvstore.gateway.alarms.space_alarm import _read_instead_of
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body

@@ -18,7 +18,7 @@ from actors import MemoryClient
 from actors.memory_transport import MemoryFrame
 from kvstore import protocol
 from kvstore.node import find_own_cluster
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import ChangeConfiguration

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kvstore.gateway.clocks import SKEW_SECONDS
+from kvstore.gateway.cluster.clocks import SKEW_SECONDS
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS, TICKS_PER_SECOND
 from raft.core.entries import Recovered
 from tests.simulator.cluster import DATE, SimulatedNode

@@ -12,11 +12,11 @@ from itertools import count
 from random import Random
 
 from actors.memory_transport import MemoryFrame
+from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import origin_of
-from kvstore.node.node import _make_codec
-from kvstore.node.run_loop import RunLoop
-from kvstore.node.seeded_waiting import Surroundings
-from kvstore.node.settings import NodeSettings
+from kvstore.node.message_tags import make_codec
+from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.node.seeded.waiting import Surroundings
 from raft.disk.data_directory import DataDirectory
 from raft.disk.held_directory import hold
 from raft.storage import DirectoryChanged, StorageError, StorageFailed
@@ -173,7 +173,7 @@ class SeededCluster(Cluster):
         if directory is None:
             self.trace.say(node.name, "waits")
             settings = self._settings(node, len(self.eras))
-            node.system = node.loop.build_waiting(settings, self._transport(), node.clock, _make_codec(), {})
+            node.system = node.loop.build_waiting(settings, self._transport(), node.clock, make_codec(), {})
             return
         era = node.era = self._era(int(directory.identity.cluster_id, 16))
         settings = self._settings(node, era.number)

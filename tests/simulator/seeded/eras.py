@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest.mock import patch
 
 from kvstore.archive.replay import Rebuilt
-from kvstore.node import first_state
-from kvstore.node.settings import NodeSettings
+from kvstore.node.config.settings import NodeSettings
+from kvstore.node.seeded import first_state
 from kvstore.state_machine.state_machine import CLUSTER_VERSION, StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft import Configuration

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 import pytest
 
-from kvstore.node import seeded_directory
-from kvstore.node.seeded_directory import SeededDirectory
-from kvstore.node.seeded_waiting import SeededWaiting
+from kvstore.node.seeded import directory as seeded_directory
+from kvstore.node.seeded.directory import SeededDirectory
+from kvstore.node.seeded.waiting import SeededWaiting
 from raft.core.storages import Storages
 from raft.disk import data_directory, wal
 from raft.disk.data_directory import DataDirectory, make_and_hold

@@ -1,0 +1,1 @@
+"""Which requests a node takes, and in which order. Begin with `intake.py`."""

@@ -1,0 +1,1 @@
+"""The alarms of a node, and their causes. Begin with `monitor.py`."""

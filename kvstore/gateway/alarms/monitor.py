@@ -1,0 +1,85 @@
+"""Judges this node's disk space and memory, and collects the causes of all its alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from actors import Actor
+from kvstore.gateway.alarms.alarm_list import Alarms
+from kvstore.gateway.alarms.memory_alarm import MemoryJudge, MemoryNotice
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice
+from kvstore.gateway.cluster.membership_requests import MembershipRequests
+from kvstore.gateway.overview import Overview
+from kvstore.remedies import AlarmCause
+from raft.actor_messages import SpaceChanged, StateSize
+
+FRESH_SECONDS = 0.2  # older alarms are recomputed, so that a client that was just refused sees the reason
+
+
+class Monitor:
+    """One per gateway, which is the `host`. `tell` sends a notice, if there is one, to the other members."""
+
+    def __init__(
+        self,
+        host: Actor,
+        alarms: Alarms,
+        space_alarm: SpaceAlarm,
+        overview: Overview,
+        membership: MembershipRequests,
+        *,
+        member_causes: Callable[[float], Iterable[AlarmCause]],
+        is_fenced: Callable[[], bool],
+        tell: Callable[[object | None], None],
+    ) -> None:
+        self._host = host
+        self._alarms = alarms
+        self._space_alarm = space_alarm
+        self._overview = overview
+        self._membership = membership
+        self._member_causes = member_causes
+        self._is_fenced = is_fenced
+        self._tell = tell
+        self._memory_judge = MemoryJudge()
+        self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
+        self._looked_at = 0.0
+
+    def announce(self) -> None:
+        self._tell(self._space_alarm.take_notice())
+        self._judge_memory(repeats=True)
+
+    def on_space_changed(self, message: SpaceChanged) -> None:
+        notice = SpaceNotice(message.is_low, message.free_bytes)
+        self._space_alarm.note(self._host.node, notice, self._host.now())
+        self._tell(self._space_alarm.take_notice())
+
+    def on_state_size(self, message: StateSize) -> None:
+        self._space_alarm.note_size(message)
+        self._judge_memory(repeats=False)
+
+    def _judge_memory(self, *, repeats: bool) -> None:
+        if (memory := self._overview.sources.memory) is None:
+            return
+        notice = self._memory_judge.judge(*memory())
+        if self._is_fenced():  # the others go on without this node
+            notice = MemoryNotice(is_low=False, is_full=False)
+        if notice != self._memory_notice or (repeats and (notice.is_low or notice.is_full)):
+            self._memory_notice = notice
+            self._space_alarm.note_memory(self._host.node, notice, self._host.now())
+            self._tell(notice)
+
+    def look(self, now: float) -> None:
+        self._looked_at = now
+        is_removed = self._membership.role_of(self._host.node) == "removed"  # it has no part in the cluster
+        self._alarms.judge(() if is_removed else self._causes(now), now)
+
+    def _causes(self, now: float) -> Iterator[AlarmCause]:
+        yield from self._member_causes(now)
+        yield from self._space_alarm.causes()
+        yield from self._overview.causes(now)
+        for causes in self._overview.sources.causes:
+            yield from causes(self._membership.configuration)
+
+    def fresh_alarms(self) -> Alarms:
+        if self._host.now() - self._looked_at >= FRESH_SECONDS:
+            self.look(self._host.now())
+        return self._alarms

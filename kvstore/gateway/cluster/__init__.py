@@ -1,0 +1,1 @@
+"""What a gateway knows of the other members outside the log. Begin with `gossip.py`."""

@@ -1,0 +1,174 @@
+"""The run loop of a node with seeds: it waits for a cluster, serves it, and after damage waits again.
+
+Each phase is a system of actors. The process and the simulator both go round the same way: `open`, run a
+system that waits or serves, and `end`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+
+from actors import Actor, Address, Clock, Codec, System, Transport
+from kvstore.node.config.settings import NodeSettings
+from kvstore.node.find_own_cluster import check_ids
+from kvstore.node.node_without_cluster import CLIENT_PORT
+from kvstore.node.seeded.directory import SeededDirectory
+from kvstore.node.seeded.superseded import Superseded
+from kvstore.node.seeded.waiting import SeededWaiting, Surroundings
+from kvstore.seeds.founding import Join
+from kvstore.seeds.member import Seeding
+from raft.disk.data_directory import DataDirectory
+from raft.disk.file_system import Files
+from raft.storage import CorruptLog, CorruptSnapshot, DirectoryChanged, StorageError, WrongDirectory
+
+log = logging.getLogger("assent.seeds")
+
+
+class _Deaf(Actor):
+    """Members write to the actors of a node that has lost its data. That is no fault to be logged."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self.name = name
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        pass
+
+
+class RunLoop:
+    """One per process."""
+
+    def __init__(self, settings: NodeSettings, files: Files, world: Surroundings) -> None:
+        self.stop: Callable[[], None] = lambda: None  # ends the present phase
+        self._settings = settings
+        self._world = world
+        self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
+        self._damaged: tuple[int, int] | None = None
+        self._served = 0  # the cluster whose data the path has led to, until it was displaced
+        self._successor = ""  # the cluster that has replaced the one of the present data
+        self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
+        self._rejoins: int | None = None  # the cluster that has given a displaced node its place
+
+    @property
+    def files(self) -> Files:
+        """They stay in the directory of the present phase. A restore has to write through a hold of them."""
+        return self._home.files
+
+    def open(self) -> DataDirectory | None:
+        """Returns None if the node has to wait. Errors of the disk side go to `end`."""
+        self._successor = ""
+        if self._home.is_displaced():
+            self._read_anew(DirectoryChanged(self._home.path))
+        if not self._home.prepare() or self._damaged:
+            self._home.sign_lock()
+            return None
+        directory = self._home.open()
+        try:
+            check_ids(self._settings, directory.founding)
+        except StorageError:
+            directory.close()
+            raise
+        self._served = int(directory.identity.cluster_id, 16)
+        self._successor = self._successor_of_served(is_starting=True)
+        if self._successor:
+            directory.close()
+            self._home.lock()
+            return None
+        return directory
+
+    def _successor_of_served(self, *, is_starting: bool) -> str:
+        return self._world.successor_of(self._served, is_starting) if self._settings.restore_from else ""
+
+    def build_waiting(
+        self,
+        settings: NodeSettings,
+        transport: Transport,
+        clock: Clock,
+        codec: Codec,
+        about: dict[str, object],
+    ) -> System:
+        """Returns the system of a phase without data. `settings` have the node's present address."""
+        system = System(settings.name, transport, clock, codec, cluster_id=None, welcomes_strangers=True)
+        actor = (
+            Superseded(settings, self._home, self._world, about, self._served, self._successor)
+            if self._successor
+            else SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
+        )
+        actor.stop = self.stop = system.stop
+        self._damaged = None  # this phase ends with new data, or else the next one finds the damage again
+        for each in (actor, _Deaf("replication"), _Deaf("applier")):
+            system.add(each)
+        system.open_peer_port(settings.peer)
+        system.open_client_port(actor, CLIENT_PORT, settings.client)
+        return system
+
+    def seeding(self) -> Seeding:
+        settings, home = self._settings, self._home
+        return Seeding(
+            self._look_up,
+            lambda: home.pending.storage_id,
+            home.redraw,
+            self._leave,
+            settings.founders,
+            settings.voters,
+            settings.no_repair,
+            lambda: home.lack_of_room(settings.disk_reserve_mib << 20),
+            settings.no_founding,
+        )
+
+    def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:
+        """A node that serves does this each second. Its source may not have answered at the start."""
+        if self._successor_of_served(is_starting=False):
+            self.stop()
+        return self._world.look_up(is_searching)
+
+    def _leave(self, join: Join | None) -> None:
+        self._leaves_for = [join]
+        self.stop()
+
+    def rejoin(self, cluster_id: int) -> None:
+        self._rejoins = cluster_id
+        self.stop()
+
+    def end(self, error: StorageError | None = None) -> None:
+        """To be called when a phase has closed its files. Raises `error` again, unless a rebuild repairs
+        it."""
+        self.stop = lambda: None
+        leaves_for, self._leaves_for = self._leaves_for, []
+        try:
+            self._end(error, leaves_for)
+        except DirectoryChanged as change:
+            self._read_anew(change)
+
+    def _end(self, error: StorageError | None, leaves_for: list[Join | None]) -> None:
+        rejoins, self._rejoins = self._rejoins, None
+        if error is not None:
+            is_repaired = _is_damage(error) and not self._settings.no_repair
+            self._damaged = self._home.note_damage() if is_repaired else None
+            if self._damaged is None:
+                raise error
+            what = str(error).removesuffix(getattr(error, "remedy", "")).strip()
+            log.error("event=data_damaged reason=%r remedy='the node asks its leader for a rebuild'", what)
+        elif rejoins is not None:
+            self._home.rejoin(rejoins)
+        elif leaves_for and leaves_for[0] is None:
+            self._home.discard()
+            self._served = 0
+        elif leaves_for and (join := leaves_for[0]):
+            self._home.begin_again(*join)
+            log.info("event=joined cluster=%016x", join.cluster_id)
+
+    def _read_anew(self, change: DirectoryChanged) -> None:
+        reason = f"{change.path} {change.found}"
+        log.warning("event=directory_changed reason=%r remedy='the node reads what is there now'", reason)
+        self._damaged = None
+        self._home.close()
+
+    def close(self) -> None:
+        self._home.close()
+
+
+def _is_damage(error: StorageError) -> bool:
+    has_no_identity = isinstance(error, WrongDirectory) and error.field == "identity"
+    return has_no_identity or isinstance(error, CorruptLog | CorruptSnapshot)

@@ -1,0 +1,294 @@
+"""A node with seeds, while it has no data that it can use: it founds a cluster, or asks one for a place.
+
+Carries out the decisions of kvstore/seeds/founding.py, and says why it waits, in its log and its status.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from concurrent.futures import Future
+from random import Random
+from typing import Final, NamedTuple
+
+from actors import Address
+from kvstore.gateway.alarms.alarm_list import Alarms
+from kvstore.gateway.cluster.peers import Announce
+from kvstore.node.config.settings import NodeSettings
+from kvstore.node.node_without_cluster import WaitingActor
+from kvstore.node.seeded.directory import SeededDirectory, copies_aside
+from kvstore.protocol.admin import (
+    ALREADY_INITIALISED,
+    Initialise,
+    Member,
+    Membership,
+    encode_change_refused,
+    encode_membership,
+)
+from kvstore.remedies import AlarmCause
+from kvstore.seeds import founding
+from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
+from kvstore.seeds.hello import Hello, Hold, State, in_order
+from kvstore.seeds.member import SETTLE_SECONDS
+from kvstore.seeds.neighbours import FRESH_SECONDS, MAX_NEIGHBOURS, LookUp, Neighbours
+from raft.core.raft_config import MEBIBYTE
+
+log = logging.getLogger("assent.seeds")
+
+TICK_SECONDS: Final = 0.25
+WARN_AGAIN_SECONDS: Final = 60.0
+INIT_SECONDS: Final = 60.0  # for which a `cluster init` counts
+INIT_VOTERS: Final = 5  # at most, unless --voters says otherwise
+RESTORE_AGAIN_SECONDS: Final = 10.0
+COPY_SECONDS: Final = 5.0  # for which files that somebody puts into the directory must rest
+NAMESAKE_SECONDS: Final = 2 * FRESH_SECONDS  # for less, a leader may mean this node's own former process
+
+Restore = Callable[[int, int, dict[str, str]], Future[bool | str]]
+"""Begins to restore for a cluster id, a storage id and members. The result is True if the directory has the
+state, False if the cluster may begin empty, and otherwise why nothing can be founded."""
+
+SuccessorOf = Callable[[int, bool], str]
+"""Returns the id of the cluster that has replaced this one, as far as the source of a restore has told, or
+nothing. Returns at once, unless the second argument says that the node is about to serve."""
+
+
+class Surroundings(NamedTuple):
+    """What the simulator replaces."""
+
+    look_up: LookUp
+    restore: Restore
+    rng: Random
+    unix_time: Callable[[], float]
+    successor_of: SuccessorOf = lambda cluster_id, is_starting: ""
+
+
+class SeededWaiting(WaitingActor):
+    """Owned by the system that waits, which it stops when the directory has a new identity."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        directory: SeededDirectory,
+        world: Surroundings,
+        damaged: tuple[int, int] | None,
+        about: dict[str, object],
+        served: int = 0,
+    ) -> None:
+        """`damaged` has the cluster id and the storage id of data that cannot be read. `served` is the
+        cluster whose data this process has had."""
+        super().__init__(settings, about)
+        self.stop: Callable[[], None] = lambda: None
+        self._home = directory
+        self._world = world
+        self._damaged = damaged
+        self._served = served
+        self._sizes = directory.sizes() if damaged else {}
+        self._changed_at: float | None = None  # when somebody else last changed the data
+        self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
+        self._alarms = Alarms(world.unix_time)
+        self._witnesses: dict[str, int] = {}
+        self._asked: tuple[tuple[str, ...], float] = (), 0.0  # the founders of an init, and until when
+        self._restoring: tuple[Found, Future[bool | str]] | None = None
+        self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
+        self._reason, self._tell_at = "", 0.0
+        self._name_in_use_since: float | None = None
+        self._is_namesake_until = 0.0
+        self._is_done = False
+
+    def on_start(self) -> None:
+        self._started_at = self.now()
+        self.on_deadline()
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        for sender, message in batch:
+            if type(message) is Announce and message.cluster_id:
+                self._witness(sender.node, message.cluster_id)
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        for _, hello in batch:
+            if type(hello) is not Hello or not self._neighbours.hear(hello, self.now()):
+                continue
+            if hello.endpoint != self._settings.advertised_peer:
+                self._witness(hello.name, hello.cluster_id)
+
+    def _witness(self, name: str, cluster_id: int) -> None:
+        if not cluster_id:
+            self._witnesses.pop(name, None)
+        elif len(self._witnesses) < MAX_NEIGHBOURS:
+            self._witnesses[name] = cluster_id
+
+    def on_deadline(self) -> None:
+        now = self.now()
+        if self._has_other_data(now):
+            return
+        self._note_namesake(now)
+        view = self._view(now)
+        decision = founding.decide(view)
+        waits = self._restore(decision, now) if self._restoring else self._carry_out(decision, view, now)
+        if self._is_done:
+            self.stop()
+            return
+        self._say(waits, now)
+        self._neighbours.call(self._view(now).own, now, is_searching=True)
+        self.set_deadline(now + TICK_SECONDS)
+
+    def _has_other_data(self, now: float) -> bool:
+        """If so, the node asks for nothing any more, and ends this phase to read it."""
+        if self._home.is_displaced():
+            self.stop()
+            return True
+        if not self._restoring and (sizes := self._home.sizes()) != self._sizes:
+            self._sizes, self._changed_at = sizes, now
+        if self._changed_at is None:
+            return False
+        if now - self._changed_at >= COPY_SECONDS:
+            self.stop()
+        else:
+            self._say(
+                Wait(f"files are being put into {self._home.path}, and are read once they rest", False), now
+            )
+            self.set_deadline(now + TICK_SECONDS)
+        return True
+
+    def _note_namesake(self, now: float) -> None:
+        """A node that has run beside the member is not that member with a new disk. So it does not take a
+        restart of the member for its loss."""
+        holds = (hello.hold_of(self.node) for hello in self._neighbours.others(now) if hello.leads)
+        if Hold.NAME_IN_USE not in holds:
+            self._name_in_use_since = None
+        elif self._name_in_use_since is None:
+            self._name_in_use_since = now
+        elif now - self._name_in_use_since >= NAMESAKE_SECONDS:
+            self._is_namesake_until = now + self._settings.spare_after_seconds
+
+    def _view(self, now: float) -> View:
+        settings, pending, others = self._settings, self._home.pending, self._neighbours.others(now)
+        asked = self._asked[0] if now < self._asked[1] and not self._witnesses else ()
+        cluster_id, storage_id = self._damaged or (0, 0)
+        own = Hello(
+            settings.name,
+            settings.advertised_peer,
+            State.DAMAGED if self._damaged else State.EMPTY,
+            cluster_id,
+            storage_id,
+            pending.storage_id,
+            has_seeds=True,
+            voters=settings.voters,
+            no_repair=settings.no_repair,
+            may_lead=settings.priority > 0,
+            restores=bool(settings.restore_from),
+            is_init=bool(asked),
+            answers=(settings.advertised_peer,),
+        ).promising(pending.promise)
+        is_led = any(hello.leads for hello in others)
+        view = View(
+            own,
+            others,
+            self._neighbours.at_seeds(now),
+            now - self._started_at,
+            self._witnesses,
+            settings.founders,
+            asked,
+            self._neighbours.is_list,
+            self._world.rng.getrandbits(63) or 1,
+            self._served,
+            not settings.no_founding,
+            self._home.lack_of_room(settings.disk_reserve_mib * MEBIBYTE) if is_led else "",
+            now < self._is_namesake_until,
+        )
+        founders = founding.founders_of(view)
+        asks = 0 if settings.no_repair or founding.why_not_ask(view) else founding.cluster_to_ask(own, others)
+        return view._replace(
+            own=own._replace(asks=asks, founders=() if isinstance(founders, Wait) else founders)
+        )
+
+    def _carry_out(self, decision: founding.Decision, view: View, now: float) -> Wait | None:
+        match decision:
+            case Promise(plan):
+                self._home.promise(plan)
+                log.info("event=promised cluster=%016x founders=%s", plan.cluster_id, ",".join(plan.names))
+            case Redraw():
+                self._home.redraw()
+            case Found(cluster_id, members) if self._settings.restore_from:
+                if now < self._unusable[1]:
+                    return Wait(self._unusable[0])
+                self._restoring = decision, self._world.restore(cluster_id, self._home.make_way(), members)
+            case Found(cluster_id, members) | Join(cluster_id, members):
+                self._begin(cluster_id, members, "founded" if isinstance(decision, Found) else "joined")
+            case Wait():
+                return decision
+        return None
+
+    def _restore(self, decision: founding.Decision, now: float) -> Wait | None:
+        """A restore takes time, in which a member of an earlier cluster may call, or a founder may go."""
+        assert self._restoring is not None
+        found, result = self._restoring
+        if not result.done():
+            return Wait(
+                self._unusable[0] or f"it restores {self._settings.restore_from}", bool(self._unusable[0])
+            )
+        outcome = result.result()
+        if outcome is True and isinstance(decision, Wait) and not self._witnesses:
+            return decision  # a founder is silent, and may return with its disk or with an empty one
+        self._restoring = None
+        self._unusable = (outcome, now + RESTORE_AGAIN_SECONDS) if isinstance(outcome, str) else ("", 0.0)
+        if outcome is True and decision == found:
+            self._home.use_identity()
+            log.info("event=founded cluster=%016x restored=true", found.cluster_id)
+            self._is_done = True
+            return None
+        if outcome is True:
+            self._home.discard()
+        else:
+            self._home.call_off()
+        if outcome is False and decision == found and not self._home.sizes():
+            self._begin(found.cluster_id, found.members, "founded")
+        return Wait(outcome) if isinstance(outcome, str) else None
+
+    def _begin(self, cluster_id: int, members: dict[str, str], event: str) -> None:
+        self._home.begin_again(cluster_id, members)
+        log.info("event=%s cluster=%016x", event, cluster_id)
+        self._is_done = True
+
+    def _say(self, waits: Wait | None, now: float) -> None:
+        if waits is None:
+            return
+        if waits.reason != self._reason:
+            self._reason, self._tell_at = waits.reason, now + SETTLE_SECONDS
+        if now >= self._tell_at:
+            self._tell_at = now + WARN_AGAIN_SECONDS
+            level = logging.WARNING if waits.needs_operator else logging.INFO
+            log.log(level, "event=waiting reason=%r", waits.reason)
+        self._alarms.judge(
+            [AlarmCause("node_waits", self.node, waits.reason)] if waits.needs_operator else [], now
+        )
+
+    def _initialise(self, request: Initialise) -> bytes:
+        """The founders are this node and the empty ones that it hears. They found as if a setting named
+        them."""
+        now, settings = self.now(), self._settings
+        view = self._view(now)
+        if self._witnesses or self._damaged:
+            text = f"{settings.name} knows a node with data, so it founds no cluster: {self._reason}"
+            return encode_change_refused(text, ALREADY_INITIALISED)
+        if settings.no_founding or self._served:
+            return encode_change_refused(self._reason, ALREADY_INITIALISED)
+        if settings.founders or view.is_list:
+            text = f"the settings of {settings.name} name the founders, which need no command: {self._reason}"
+            return encode_change_refused(text, ALREADY_INITIALISED)
+        heard = {hello.name: hello.endpoint for hello in (*view.others, view.own)}
+        founders = view.own.founders or tuple(sorted(in_order(heard)[: settings.voters or INIT_VOTERS]))
+        self._asked = founders, now + INIT_SECONDS
+        members = [Member(name, "voter", heard.get(name, ""), "") for name in founders]
+        return encode_membership(Membership(f"{0:016x}", "", False, members))
+
+    def _status(self) -> dict[str, object]:
+        return super()._status() | {
+            "has_seeds": True,
+            "waits_for": self._reason,
+            "aside": copies_aside(self._home.path),
+            "alarms": self._alarms.listed(),
+        }
+
+    def _refusal(self) -> str:
+        return f"{self._settings.name} serves no cluster yet: {self._reason}"

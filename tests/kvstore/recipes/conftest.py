@@ -1,0 +1,48 @@
+"""Both faces of the client, before a cluster whose leader and losses the tests decide."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+
+import pytest
+
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
+from tests.kvstore.recipes.faces import FACES, WAIT_SECONDS, Face, in_thread
+
+
+@pytest.fixture
+def cluster():
+    with FakeCluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=FACES)
+def face(request, cluster):
+    face = Face(request.param, cluster.endpoints)
+    yield face
+    face.close()
+
+
+@pytest.fixture(params=[Plan.CUT_AFTER, Plan.DIE_AFTER], ids=["lost answer", "killed leader"])
+def unanswered(request, cluster):
+    """`with unanswered(2): …` commits the third write in the block, whose answer is lost. It may be lost with
+    the leader, and then another node leads."""
+
+    @contextmanager
+    def unanswered(write):
+        leader, follower = cluster.leader, {"n1": "n2", "n2": "n3", "n3": "n1"}[cluster.leader]
+        node = cluster.nodes[leader]
+        cluster.do(lambda: node.plan.extend([None] * write + [request.param]))
+
+        def follow():
+            wait_for(lambda: not node.plan)
+            if request.param is Plan.DIE_AFTER:
+                cluster.lead(follower)
+                cluster.revive(leader)
+
+        following = in_thread(follow)
+        yield
+        following.result(WAIT_SECONDS)
+
+    return unanswered

@@ -1,0 +1,193 @@
+"""A cache that keeps its state in a file, and starts from it during an outage."""
+
+from __future__ import annotations
+
+import errno
+import math
+import random
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from kvstore.client import Client, KeyValue
+from kvstore.errors import RequestRefused
+from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
+from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
+from tests.harness.file_calls import FileCalls
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
+from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.started_cache import caught_up, started
+
+GOLDEN = Path(__file__).parents[2] / "golden"
+GOLDEN_TIME = 1_790_000_000.0
+GOLDEN_ITEMS = {
+    b"a": KeyValue(b"/app/a", b"1", 2, 5, 3, 0),
+    b"b/\xff": KeyValue(b"/app/b/\xff", b"\0\xfe\n", 7, 7, 1, 99),
+}
+
+
+@pytest.fixture
+def writer(cluster):
+    with Client(cluster.endpoints) as client:
+        client.put("/app/a", "1")
+        yield client
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "app.cache"
+
+
+def set_date(monkeypatch, unix_time):
+    monkeypatch.setattr(cache_file, "time", SimpleNamespace(time=lambda: unix_time, monotonic=time.monotonic))
+
+
+def loaded(file, part=b""):
+    return CacheFile(file, part, b"/app/").load()
+
+
+def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, writer, tmp_path, monkeypatch):
+    file_calls = FileCalls(monkeypatch)
+    file = tmp_path / "new" / "app.cache"
+    with started(face, "/app", file=file) as first:
+        assert loaded(file).items.keys() == {b"a"}
+        writer.put("/app/b", "2")
+        caught_up(face, first)
+    assert file.stat().st_mode & 0o777 == 0o600 and list(file.parent.iterdir()) == [file]
+    assert file_calls.survives(file)
+    writer.delete("/app/a")
+    cluster.lead(None)
+    set_date(monkeypatch, time.time() + 3600)
+    changes, before = [], file.read_bytes()
+    with started(face, "/app", file=file, client=face.client(timeout_seconds=0.2)):
+        pass
+    assert file.read_bytes() == before  # an outage does not make the state younger
+    client = face.client(timeout_seconds=0.2)
+    with started(face, "/app", file=file, client=client, on_change=changes.append) as second:
+        assert face.do(second.copy) == {b"a": b"1", b"b": b"2"} and second.item("b") == first.item("b")
+        assert 3600 <= second.age_seconds() < 4000
+        cluster.lead("n1")
+        wait_for(lambda: len(changes) == 3)
+        assert changes == [Changed(b"a", b"1", None), Changed(b"b", b"2", None), Changed(b"a", None, b"1")]
+        assert second.age_seconds() < 3600 and loaded(file).items.keys() == {b"b"}
+
+
+def test_changes_and_the_time_reach_the_file_while_it_follows(face, writer, file, monkeypatch):
+    monkeypatch.setattr(cache_file, "SAVE_SECONDS", 0.05)
+    monkeypatch.setattr("kvstore.recipes.cache.CHECK_SECONDS", 0.05)
+    with started(face, "/app", file=file):
+        writer.put("/app/b", "2")
+        wait_for(lambda: b"b" in loaded(file).items)
+        now = time.monotonic()
+        monkeypatch.setattr(cache_file, "REFRESH_SECONDS", 0.01)
+        wait_for(lambda: loaded(file).fresh_at > now)
+
+
+def test_without_a_good_file_an_outage_is_an_error(cluster, writer, file):
+    cluster.lead(None)
+    with Client(cluster.endpoints, timeout_seconds=0.1) as client:
+        with pytest.raises(RequestRefused):
+            Cache(client, "/app", file=file).start()
+        file.write_text("port: 80\n")
+        with pytest.raises(CacheFileUnusable, match=r"app\.cache is damaged, or is not the file of a cache"):
+            Cache(client, "/app", file=file).start()
+        empty = Cache(client, "/app", file=file).start(may_be_empty=True)
+        assert (empty.copy(), empty.age_seconds()) == ({}, math.inf)
+        empty.close()
+    cluster.lead("n1")
+    with Cache(writer, "/app", file=file):
+        assert loaded(file).items.keys() == {b"a"}
+    assert Path(f"{file}.unusable").read_text() == "port: 80\n"
+
+
+def test_the_file_of_other_keys_is_not_used(writer, file):
+    with Cache(writer.under("/shop"), "/app", file=file):
+        pass
+    assert isinstance(loaded(file, b"/shop"), State)
+    assert "has the keys of b'/shop/app/'" in loaded(file).reason
+    with pytest.raises(ValueError, match="not a regular file"):
+        Cache(writer, "/app", file=file.parent)
+
+
+def test_a_full_disk_leaves_the_former_file_and_a_cache_that_works(writer, file, monkeypatch, caplog):
+    def refuse(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with Cache(writer, "/app", file=file) as following:
+        monkeypatch.setattr(cache_file.os, "fsync", refuse)
+        writer.put("/app/b", "2")
+        assert following.wait_for("b", timeout_seconds=WAIT_SECONDS) == b"2"
+    assert loaded(file).items.keys() == {b"a"} and caplog.text.count("cache_file_not_written") == 1
+    wait_for(lambda: list(file.parent.iterdir()) == [file])
+
+
+@pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))
+def test_the_golden_file_of_each_format_is_read(version, monkeypatch):
+    set_date(monkeypatch, GOLDEN_TIME + 1000)
+    items, revision, fresh_at = loaded(GOLDEN / f"cache-{version}.bin")
+    assert (items, revision) == (GOLDEN_ITEMS, 9) and 999 < time.monotonic() - fresh_at < 1100
+    set_date(monkeypatch, GOLDEN_TIME - 1000)
+    assert loaded(GOLDEN / f"cache-{version}.bin").fresh_at == -math.inf
+
+
+def test_each_cut_and_each_changed_byte_is_noticed(file):
+    whole, rng = (GOLDEN / "cache-1.bin").read_bytes(), random.Random(1)
+    for at in range(len(whole)):
+        for content in (
+            whole[:at],
+            whole[:at] + bytes([whole[at] ^ rng.randrange(1, 256)]) + whole[at + 1 :],
+        ):
+            file.write_bytes(content)
+            assert isinstance(loaded(file), CacheFileUnusable)
+    file.write_bytes(whole.replace(b"cache 1", b"cache 99"))
+    assert "has format 99" in loaded(file).reason
+
+
+@pytest.mark.parametrize("how", ["empty", "older revision", "empty, and further", "older key"])
+def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer, file, caplog, how):
+    for value in "234":
+        revision = writer.put("/app/a", value).revision
+    with started(face, "/app", file=file):
+        pass
+    good = file.read_bytes()  # close() may write a later time into it
+    with FakeCluster(1) as other, Client(other.endpoints) as client:
+        if how.startswith("older"):
+            client.put("/app/a", "1")
+        for _ in range(10 if how in ("empty, and further", "older key") else 0):
+            client.put("/other", "")
+        cache = face.do(Cache(face.client(other.endpoints), "/app", file=file).start)
+        assert cache.get("a") == (b"1" if how.startswith("older") else None)
+        face.do(cache.close)
+        assert file.read_bytes() == good and "event=cache_file_kept" in caplog.text
+        face.do(cache.start)
+        client.put("/app/b", "new")
+        caught_up(face, cache)
+        face.do(cache.close)
+    assert b"b" in loaded(file).items
+    former = Path(f"{file}.former-{revision}")
+    assert former.read_bytes() == good and former.stat().st_mode & 0o777 == 0o600
+
+
+def test_keys_that_were_merely_deleted_leave_no_former_file(face, writer, file, caplog):
+    with started(face, "/app", file=file):
+        pass
+    writer.delete("/app/a")
+    with started(face, "/app", file=file):
+        assert loaded(file).items == {}
+    assert [*file.parent.iterdir()] == [file] and not caplog.text
+
+
+def test_the_instances_of_a_service_start_from_a_file(cluster, writer, file):
+    services = Registry(writer, "/services")
+    with services.register("web", "10.0.0.7:80"), services.find("web", file=file):
+        saved = file.read_bytes()
+    file.write_bytes(saved)
+    cluster.lead(None)
+    with (
+        Client(cluster.endpoints, timeout_seconds=0.2) as client,
+        Registry(client, "/services").find("web", file=file) as web,
+    ):
+        assert web.choose() == b"10.0.0.7:80"

@@ -1,0 +1,209 @@
+"""What a hold is, what old programs are told, and which mistakes with locks no longer pass in silence."""
+
+import asyncio
+import gc
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from contextvars import copy_context
+
+import pytest
+
+from kvstore import errors, protocol
+from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
+from kvstore.client.locks import tenure
+from kvstore.recipes import Queue, ReadLock, WriteLock
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import Plan
+from tests.kvstore.recipes.faces import WAIT_SECONDS
+
+ALL_KINDS = pytest.mark.parametrize("reentrant", [None, False, True])
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.endpoints) as client:
+        yield client
+
+
+def enter(lock):
+    with lock as held:
+        return held.token
+
+
+@ALL_KINDS
+def test_a_hold_stays_itself_and_the_lock_object_shows_the_present_one(client, reentrant, caplog):
+    lock = client.lock("/it", reentrant=reentrant)
+    lost = lock.lost
+    with lock.acquire() as first, first:
+        token = first.token
+    assert "event=block" not in caplog.text
+    second = lock.acquire()
+    with pytest.raises(NotHeld):
+        first.release()
+    assert first.token == token < second.token == lock.token and type(first) is type(lock)
+    assert not client.txn().when(first.is_held()).commit()
+    client.delete(lock.key)
+    assert second.lost.wait(WAIT_SECONDS) and lost.is_set() and not first.lost.is_set()
+
+
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_a_hold_is_entered_by_one_thread_and_never_after_its_end(client, reentrant):
+    lock, election = client.lock("/it", reentrant=reentrant), client.election("/it")
+    with ThreadPoolExecutor(1) as pool:
+        for acquire in (lock.acquire, lambda: election.campaign("me", reentrant=reentrant)):
+            held = acquire()
+            assert pool.submit(enter, held).result() == held.token
+            for again in (held.acquire, held.__enter__):
+                with pytest.raises(NotHeld):
+                    again()
+        with lock as held, pytest.raises(RuntimeError, match="share the lock object"):
+            pool.submit(enter, held).result()
+
+
+def test_an_old_block_never_nests_in_an_acquire_whose_function_has_returned(client, caplog):
+    lock = client.lock("/it", wait_seconds=0)
+
+    def handle(begins):
+        if begins:
+            lock.acquire()
+        else:
+            with pytest.raises(HeldByAnother, match=r"thread .* of this process"), lock:
+                pass
+
+    for begins in (True, False):
+        handle(begins)
+    assert "event=block_not_nested" in caplog.text and "reentrant=True" in caplog.text
+    lock.release()
+    with (lambda: lock.acquire())():
+        pass
+    assert client.prefix("/it/").count == 0
+
+
+def test_a_doubtful_guess_is_told_once_and_a_plain_one_never(client, caplog):
+    lock = client.lock("/it", wait_seconds=0)
+    with lock:
+        enter(lock)
+    assert "event=block" not in caplog.text
+    with ExitStack() as stack:
+        assert stack.enter_context(lock).token == enter(lock) == enter(lock)
+    assert caplog.text.count("event=block_nested") == 1
+
+
+class _WorkItem:
+    """asgiref has a class of this name, which runs a function below its caller."""
+
+    def run(self, lock):
+        return copy_context().run(enter, lock)
+
+
+@pytest.mark.parametrize("reentrant", [None, True])
+def test_a_block_nests_through_a_copy_of_its_context(client, reentrant):
+    with (lock := client.lock("/it", wait_seconds=0, reentrant=reentrant)):
+        assert _WorkItem().run(lock) == lock.token
+
+
+def test_a_lost_job_does_not_come_back(client):
+    jobs = Queue(client, "/jobs")
+    jobs.put("first", "second")
+    late = jobs.take()
+    client.revoke_lease(late._held._lease.id)
+    assert late.lost.wait(WAIT_SECONDS)
+    with pytest.raises(NotHeld):
+        enter(late)
+    with jobs.take() as job:
+        assert job.id == late.id
+
+
+def test_a_decorated_function_may_not_return_work_that_has_yet_to_run(client):
+    def rows():
+        yield
+
+    for make in (lambda: asyncio.sleep(0), lambda: rows()):
+        with pytest.raises(TypeError, match="would run after the lock is released"):
+            client.lock("/it")(make)()
+    assert client.prefix("/it/").count == 0
+
+
+@ALL_KINDS
+def test_a_dropped_lock_is_told_of_and_stays_held(client, reentrant, caplog):
+    enter(client.lock("/it", reentrant=reentrant))
+    release = (lambda: client.lock("/it", reentrant=reentrant).acquire().release)()
+    assert "lock_dropped" not in caplog.text
+    del release
+    gc.collect()
+    assert "event=lock_dropped name=b'/it'" in caplog.text and client.prefix("/it/").count == 1
+
+
+def test_who_waits_for_itself_through_another_object_is_told(client, caplog):
+    with ReadLock(client, "/it"), ReadLock(client, "/it"):
+        assert "lock_held_by_caller" not in caplog.text
+    with client.lock("/it") as held, pytest.raises(HeldByAnother) as raised:
+        enter(client.lock("/it", wait_seconds=0.001))
+    assert "event=lock_held_by_caller name=b'/it'" in caplog.text and raised.value.name in held.key
+
+
+def campaign(client, name, **options):
+    return client.election(name).campaign("me", **options)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner"),
+    [(ReadLock, WriteLock), (WriteLock, ReadLock), (Client.lock, WriteLock), (campaign, campaign)],
+)
+def test_a_reader_writer_or_leader_that_waits_for_itself_is_told(client, outer, inner, caplog):
+    with outer(client, "/it", reentrant=True):
+        enter(inner(client, "/it/other", reentrant=True))
+        assert "lock_held_by_caller" not in caplog.text
+        with pytest.raises(HeldByAnother):
+            enter(inner(client, "/it", reentrant=True, wait_seconds=0.001))
+    assert "event=lock_held_by_caller name=b'/it'" in caplog.text
+
+
+def test_the_error_names_the_holder(client, monkeypatch):
+    monkeypatch.setattr("kvstore.client.locks.contenders.NAMING_SECONDS", WAIT_SECONDS)
+    with client.lock("/it") as held, pytest.raises(HeldByAnother) as raised:
+        enter(client.lock("/it", wait_seconds=0))
+    assert f"key {held.key.decode()}, token {held.token}" in raised.value.holder in str(raised.value)
+
+
+def test_a_request_of_another_event_loop_is_refused_and_changes_nothing(cluster):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            async with (lock := client.lock("/it")):
+                for refused in (lock.__aenter__, lock.release):
+                    with pytest.raises(RuntimeError, match="another event loop"):
+                        await asyncio.to_thread(asyncio.run, refused())
+            return (await client.prefix("/it/")).count
+
+    assert asyncio.run(main()) == 0
+
+
+def test_a_free_lock_takes_two_frames(cluster, client, monkeypatch):
+    monkeypatch.setattr("kvstore.client.blocking.locks.UNWATCHED_SECONDS", 600)
+    client.put("/session", "is open")
+    requests = cluster.nodes["n1"].seen
+    before = len(requests)
+    enter(client.lock("/it", ttl_seconds=600))
+    kinds = [each.kind for each in requests[before:] if each.kind in (protocol.READ, protocol.WRITE)]
+    assert kinds == [protocol.WRITE] * 2
+
+
+@pytest.mark.parametrize("name", ["/it", "/other"])
+def test_a_lease_of_another_is_neither_used_nor_revoked(client, monkeypatch, name):
+    monkeypatch.setattr(tenure, "_random_id", lambda: 77)
+    with client.lock("/it") as held:
+        with pytest.raises(errors.LeaseExists):
+            enter(client.lock(name))
+        assert [item.key for item in client.prefix("/")] == [held.key]
+
+
+def test_a_claim_whose_grant_gets_no_answer_is_taken_back(cluster, client):
+    client.put("/session", "is open")
+    cluster.do(lambda: cluster.nodes["n1"].plan.extend([Plan.COMMIT_ONLY] * 100))
+    with ThreadPoolExecutor(1) as pool, Client(cluster.endpoints) as other:
+        attempt = pool.submit(enter, client.lock("/it", ttl_seconds=600))
+        wait_for(lambda: other.prefix("/it/").count)
+        cluster.do(cluster.nodes["n1"].plan.clear)
+        client.close()
+        assert isinstance(attempt.exception(WAIT_SECONDS), errors.AssentError)
+        wait_for(lambda: not other.prefix("/it/").count)

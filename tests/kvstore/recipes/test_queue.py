@@ -1,0 +1,149 @@
+"""A queue of jobs: their order, who gets which, and what becomes of a job whose worker failed."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from kvstore.client import AsyncClient, Client, NotHeld
+from kvstore.errors import AssentError
+from kvstore.recipes import Queue, QueueEmpty
+from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.endpoints) as client:
+        yield client
+
+
+@pytest.fixture
+def queue(client):
+    return Queue(client, "/queue", retry_seconds=0)
+
+
+def values(queue):
+    """Of all free jobs, in the order in which they are taken. They are all taken afterwards."""
+    found = []
+    while True:
+        try:
+            found.append(queue.take(wait_seconds=0).value)
+        except QueueEmpty:
+            return found
+
+
+def test_jobs_come_by_priority_and_then_in_the_order_of_their_puts(face):
+    queue = Queue(face.client(), "/queue")
+    face.do(queue.put, "late", priority=101)
+    face.do(queue.put, "a", "b")
+    face.do(queue.put, "c")
+    face.do(queue.put, b"urgent", priority=0)
+    taken = [face.do(queue.take) for _ in range(5)]
+    assert [job.value for job in taken] == [b"urgent", b"a", b"b", b"c", b"late"]
+    assert len({job.token for job in taken}) == 5
+    with pytest.raises(QueueEmpty, match=r"^/queue has no free job"):
+        face.do(queue.take, wait_seconds=0)
+    for job in taken:
+        face.do(job.done)
+    assert face.do(face.client().prefix, "/queue").count == 0
+
+
+def test_a_job_is_done_at_the_end_of_its_block_and_given_back_after_an_exception(client, queue):
+    queue.put("a", "b")
+    with pytest.raises(ZeroDivisionError), queue.take() as job:
+        assert (job.value, job.attempt) == (b"a", 1) and job.remaining() > 0.0
+        raise ZeroDivisionError
+    with queue.take() as job:
+        assert (job.value, job.attempt) == (b"a", 2)
+    with queue.take() as job:
+        job.give_back()
+    with queue.take() as job:
+        assert (job.value, job.attempt) == (b"b", 2)
+        job.done()
+    assert client.prefix("/queue").count == 0
+
+
+def test_the_same_with_asyncio(cluster):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            queue = Queue(client, "/queue", retry_seconds=0.01)
+            await queue.put("a")
+            with pytest.raises(ZeroDivisionError):
+                async with await queue.take():
+                    raise ZeroDivisionError
+            with pytest.raises(NotHeld):
+                async with await queue.take() as job:
+                    await client.delete(job.key + b"/claim")
+                    await asyncio.sleep(WAIT_SECONDS)  # is cancelled
+            async with await asyncio.wait_for(queue.take(), WAIT_SECONDS) as job:
+                assert (job.value, job.attempt) == (b"a", 3)
+            return (await client.prefix("/queue")).count
+
+    assert asyncio.run(main()) == 0
+
+
+def test_a_worker_that_lost_its_claim_does_not_end_the_job_of_the_next(client, queue):
+    queue.put("a")
+    lost = threading.Event()
+    with pytest.raises(NotHeld), queue.take(on_lost=lost.set) as job:
+        client.delete(job.key + b"/claim")
+        assert lost.wait(WAIT_SECONDS) and job.lost.is_set()
+        again = queue.take()
+        assert again.key == job.key and again.token > job.token
+        assert not client.txn().when(job.is_held()).commit()
+    with pytest.raises(NotHeld):
+        job.done()
+    again.done()
+
+
+def test_a_job_that_could_not_be_deleted_is_renewed_no_more(face, cluster, client_clock):
+    """Otherwise nobody would do it while this worker lives."""
+    queue = Queue(face.client(timeout_seconds=0.2), "/queue")
+    face.do(queue.put, "a")
+    job = face.do(queue.take)
+    cluster.lead(None)
+    with pytest.raises(AssentError):
+        face.do(job.done)
+    assert job.remaining() == 0.0
+    cluster.lead("n1")
+
+
+def test_a_job_is_put_and_done_once_whichever_answer_is_lost(face, unanswered):
+    client = face.client()
+    queue = Queue(client, "/queue")
+    face.do(client.put, "/a", "1")  # opens its session
+    for write in range(5):  # the job, the lease, the claim, and the ends of the job and of the lease
+        with unanswered(write):
+            face.do(queue.put, str(write))
+            job = face.do(queue.take)
+            assert (job.value, job.attempt) == (b"%d" % write, 1)
+            face.do(job.done)
+        assert face.do(client.prefix, "/queue").count == 0
+
+
+def test_a_job_can_be_done_by_another_thread_than_the_one_that_took_it(client, queue):
+    queue.put("a")
+    job = queue.take()
+
+    def work():
+        with job:
+            return job.value
+
+    assert in_thread(work).result(WAIT_SECONDS) == b"a"
+    assert client.prefix("/queue").count == 0
+
+
+@pytest.mark.parametrize("keys", [2, 3, 4])
+def test_a_free_job_is_found_behind_any_number_of_claims(queue, monkeypatch, keys):
+    """A page of keys may end between a job and its claim."""
+    monkeypatch.setattr("kvstore.recipes.queue._PAGE_KEYS", keys)
+    queue.put(*"abcdef")
+    assert values(queue) == [b"a", b"b", b"c", b"d", b"e", b"f"]
+
+
+def test_wrong_priorities(queue):
+    for wrong in (-1, 1000, 1.5, True, "1"):
+        with pytest.raises(ValueError, match="priority"):
+            queue.put("a", priority=wrong)

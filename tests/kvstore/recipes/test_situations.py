@@ -1,0 +1,243 @@
+"""Five situations for each recipe: contention, a lost answer, a killed leader, a holder that was stopped for
+longer than its lease, and a client that was killed.
+
+A line of RECIPES tells how a recipe is used once, from asking to giving back, and what is left in the store.
+Each use of a recipe with holders has a token that no other use may have. The others count their uses in the
+store, and no use may be lost or count twice.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import contextmanager
+from functools import partial
+from typing import NamedTuple
+
+import pytest
+
+from kvstore.client import AssentError, NotHeld, Operation
+from kvstore.recipes import (
+    Barrier,
+    Counter,
+    DoubleBarrier,
+    Partitioner,
+    Party,
+    Queue,
+    RateLimit,
+    ReadLock,
+    Semaphore,
+    WriteLock,
+)
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import Plan
+from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+
+CLIENTS = 4
+TIMES = 4
+WRITES = 5  # of one use, at most
+
+
+class Recipe(NamedTuple):
+    make: object  # of a client
+    method: str = "acquire"
+    together: int = 1  # how many may hold it
+    left: int = 0  # keys, when nobody uses it
+    rival: object = None  # makes what has to end before it can be used; None: the same
+    prepare: object = None  # does once what it needs
+    give_back: str = "release"
+    finish: str = "release"  # raises NotHeld if the holder has lost it
+    counted: object = None  # how many uses there were, by the value of its key; None: it has holders
+
+
+RECIPES = {
+    "WriteLock": Recipe(partial(WriteLock, name="/x")),
+    "ReadLock": Recipe(partial(ReadLock, name="/x"), together=CLIENTS, rival=partial(WriteLock, name="/x")),
+    "Semaphore": Recipe(partial(Semaphore, name="/x", size=2), together=2),
+    "Party": Recipe(partial(Party, name="/x"), together=CLIENTS),
+    "Partitioner": Recipe(
+        partial(Partitioner, name="/x", count=1),
+        method="join",
+        together=CLIENTS,
+        give_back="leave",
+        finish="leave",
+    ),
+    "Barrier": Recipe(partial(Barrier, name="/x"), together=CLIENTS),
+    # In rounds of one. The time of a lease is short, because the next round begins after it.
+    "DoubleBarrier": Recipe(partial(DoubleBarrier, name="/x", size=1, ttl_seconds=2)),
+    "Queue": Recipe(
+        partial(Queue, name="/x"),
+        method="take",
+        left=1,
+        prepare=lambda face, client: face.do(Queue(client, "/x").put, "job"),
+        give_back="give_back",
+        finish="done",
+    ),
+    "Counter": Recipe(partial(Counter, name="/x"), method="add", left=1, counted=int),
+    "RateLimit": Recipe(
+        partial(RateLimit, name="/x", limit=1000), left=1, counted=lambda value: len(value.split())
+    ),
+}
+HOLDERS = [name for name, recipe in RECIPES.items() if recipe.counted is None]
+
+
+class Uses:
+    """Counts what uses a recipe at once."""
+
+    def __init__(self, face, recipe):
+        self.face = face
+        self.recipe = recipe
+        self.most = 0
+        self._now = 0
+        self._lock = threading.Lock()
+
+    def use(self, client):
+        """Uses it once, and returns the token of this use."""
+        got = self.face.do(take(self.recipe, client))
+        if self.recipe.counted is not None:
+            return None
+        with self._inside():
+            token = got.token
+        self.face.do(getattr(got, self.recipe.give_back))
+        return token
+
+    @contextmanager
+    def _inside(self):
+        with self._lock:
+            self._now += 1
+            self.most = max(self.most, self._now)
+        yield
+        with self._lock:
+            self._now -= 1
+
+    def check(self, client, tokens):
+        """After the last use."""
+        left = keys(self.face, client)
+        assert len(left) == self.recipe.left
+        if self.recipe.counted is None:
+            assert len(set(tokens)) == len(tokens)
+        else:
+            assert self.recipe.counted(left[0].value) == len(tokens)
+
+    def many(self, client):
+        return [self.use(client) for _ in range(TIMES)]
+
+
+def take(recipe, client):
+    return getattr(recipe.make(client), recipe.method)
+
+
+@pytest.fixture
+def client(face, name):
+    client = face.client()
+    if RECIPES[name].prepare is not None:
+        RECIPES[name].prepare(face, client)
+    return client
+
+
+def keys(face, client):
+    return face.do(client.prefix, "/x").items
+
+
+@pytest.mark.parametrize("name", RECIPES)
+def test_several_clients_at_once(face, client, name):
+    uses = Uses(face, RECIPES[name])
+    asked = [in_thread(uses.many, face.client()) for _ in range(CLIENTS)]
+    tokens = [token for each in asked for token in each.result(WAIT_SECONDS)]
+    assert len(tokens) == CLIENTS * TIMES and uses.most <= uses.recipe.together
+    uses.check(client, tokens)
+
+
+@pytest.mark.parametrize("name", RECIPES)
+def test_an_answer_is_lost_whichever_it_is(face, client, cluster, name):
+    """The write was carried out, and is asked for again: it must not count twice."""
+    uses = Uses(face, RECIPES[name])
+    tokens = [uses.use(client)]
+    for write in range(WRITES):
+        cluster.do(lambda write=write: cluster.nodes["n1"].plan.extend([None] * write + [Plan.CUT_AFTER]))
+        tokens.append(uses.use(client))
+    uses.check(client, tokens)
+
+
+@pytest.mark.parametrize("name", RECIPES)
+def test_the_leader_is_killed_after_it_committed(face, client, cluster, name):
+    uses = Uses(face, RECIPES[name])
+    tokens = [uses.use(client)]
+    for write, leader, follower in ((0, "n1", "n2"), (1, "n2", "n3"), (2, "n3", "n1")):
+        node = cluster.nodes[leader]
+        cluster.do(lambda node=node, write=write: node.plan.extend([None] * write + [Plan.DIE_AFTER]))
+        asked = in_thread(uses.many, client)
+        wait_for(lambda node=node: not node.is_alive)
+        cluster.lead(follower)
+        tokens += asked.result(WAIT_SECONDS)
+        cluster.revive(leader)
+    uses.check(client, tokens)
+
+
+def taken(face, client, recipe):
+    """Holds all that there is. Returns what is held."""
+    if recipe.rival is not None:
+        return [face.do(recipe.rival(client).acquire)]
+    return [face.do(take(recipe, client)) for _ in range(recipe.together)]
+
+
+def lease_of(held):
+    return getattr(held, "_held", held)._lease
+
+
+@pytest.mark.parametrize("name", HOLDERS)
+def test_a_holder_stands_still_for_longer_than_its_lease_lasts(face, client, name):
+    """Another one has its turn, and what the former holder does afterwards changes nothing."""
+    recipe, other = RECIPES[name], face.client()
+    held = taken(face, client, recipe)
+    waiting = face.begin(take(recipe, other))
+    for each in held:
+        lease_of(each)._held.expires_at = float("-inf")  # it was stopped, and renewed nothing
+        face.do(other.revoke_lease, lease_of(each).id)  # the cluster did so when its time was over
+    successor = waiting.result(WAIT_SECONDS)
+    for each in held:
+        assert each.remaining() == 0.0
+        late = client.txn().when(each.is_held()).then(Operation.put("/y", "late"))
+        assert not face.do(late.commit)
+        wait_for(each.lost.is_set)
+        with pytest.raises(NotHeld):
+            face.do(getattr(each, RECIPES[name].finish if recipe.rival is None else "release"))
+        assert each.token < successor.token
+    face.do(getattr(successor, recipe.finish))
+
+
+@pytest.mark.parametrize("name", ["WriteLock", "ReadLock", "Semaphore", "Queue"])
+def test_a_client_is_killed_while_it_holds_and_another_while_it_waits(face, client, name):
+    """The cluster ends their leases, and all others have their turn."""
+    uses = Uses(face, RECIPES[name])
+    held = taken(face, client, uses.recipe)
+    waiting = [in_thread(uses.use, face.client()) for _ in range(3)]
+    wait_for(lambda: len(leased(face, client)) == len(held) + 3)
+    killed = {lease_of(each).id for each in held}
+    for each in held:
+        lease_of(each).release()  # nobody renews it any more
+    [victim, *_] = [lease for lease in leased(face, client) if lease not in killed]
+    for lease in (victim, *killed):
+        face.do(client.revoke_lease, lease)
+    ends = [each.exception(WAIT_SECONDS) for each in waiting]
+    assert sorted(type(end) for end in ends if end) == [NotHeld]
+    assert len(keys(face, client)) == uses.recipe.left
+
+
+@pytest.mark.parametrize("name", [name for name in RECIPES if name not in HOLDERS])
+def test_a_client_is_killed_before_its_write_arrives(face, client, cluster, name):
+    """It has read what the write depends on. The others go on as if it had never asked."""
+    uses, victim = Uses(face, RECIPES[name]), face.client()
+    node = cluster.nodes["n1"]
+    face.do(victim.put, "/a", "1")  # opens its session
+    tokens = [uses.use(client)]
+    cluster.do(lambda: node.plan.extend([Plan.LOSE] * 1000))
+    asked = in_thread(uses.use, victim)
+    wait_for(lambda: len(node.plan) < 1000)
+    face.do(victim.close)
+    assert isinstance(asked.exception(WAIT_SECONDS), AssentError)
+    cluster.do(node.plan.clear)
+    uses.check(client, [*tokens, *uses.many(client)])
+
+
+def leased(face, client):
+    return [item.lease for item in keys(face, client) if item.lease]
