@@ -7,8 +7,7 @@ import msgpack
 from raft.applier.sessions import SessionRestorer, Sessions
 from raft.replicated.machine import ObjectMachine
 from tests.golden.catalog import HERE
-from tests.raft.replicated.stock import Box, Label, Point, Stock
-from tests.raft.replicated.test_values import LEAVES
+from tests.raft.replicated.stock import LEAVES, Box, Label, Point, Stock
 
 VALUE = [
     *LEAVES,

@@ -50,7 +50,7 @@ class _GroupedOptions(click.Command):
 
 
 def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
-    # Values stay text here. kvstore.node.config.settings parses them, so that it can report all problems at once.
+    # Values stay text here. kvstore.node.config.settings parses them, to report all problems at once.
     for row in reversed(ROWS):
         shown = f"  [default: {row.default}]" if row.default and "[default" not in row.help else ""
         takes: dict[str, Any] = {"metavar": row.kind.metavar} if row.kind.metavar else {"is_flag": True}

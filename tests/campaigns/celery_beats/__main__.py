@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.celery_beats --redis PROGRAM`: three beats and a worker of Celery, with a real Redis.
+"""`python -m tests.campaigns.celery_beats --redis PROGRAM`: three beats and a worker of Celery, with Redis.
 
 A task is due each second, while beats are killed, ended, paused and cut off from the broker, and leaders are
 killed. If a check fails, the exit code is 1 and the logs stay.

@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.engines --cache DIR [STORY …]`: the pages' own lines on real Docker and real systemd.
+"""`python -m tests.campaigns.engines --cache DIR [STORY …]`: the pages' own lines on real Docker and systemd.
 
 Prints a line for each step that passed. If one fails, it prints the ends of the logs, and the exit code is 1.
 """

@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.guest --cache DIR --programs DIR [STORY …]`: Assent on a machine with its own kernel.
+"""`python -m tests.campaigns.guest --cache DIR --programs DIR [STORY …]`: Assent on its own kernel.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
 """

@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.kubernetes --programs DIR`: a real kube-apiserver and kubectl before a cluster of Assent.
+"""`python -m tests.campaigns.kubernetes --programs DIR`: a real kube-apiserver and kubectl use Assent.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
 """

@@ -1,8 +1,8 @@
 """The step in which machines are cut off, each with its node and its proxy, while the API server reaches all.
 
 Loopback cannot be cut like that. So this step has its own cluster and API server, on hosts of a lab. Only
-processes of the lab reach these hosts: `python -m tests.campaigns.kubernetes.cut_machines PLAN.json` runs on that of
-the API server, and asks for each cut through a file.
+processes of the lab reach these hosts: `python -m tests.campaigns.kubernetes.cut_machines PLAN.json` runs on
+that of the API server, and asks for each cut through a file.
 
 The API server has one watch of etcd for each kind of object, at any of the proxies. Each machine is cut off
 in turn, so each of these watches is hit.

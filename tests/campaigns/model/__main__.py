@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.model`: spin searches all states of the models, and must find each planted fault.
+"""`python -m tests.campaigns.model`: spin searches all states of the models, and finds each planted fault.
 
 A search of the design passes only if it was exhaustive: spin has stored each state whole, and has met neither
 its limit of depth nor that of memory.

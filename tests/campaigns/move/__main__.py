@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.move --programs DIR`: Kubernetes and a lock move from a real etcd to Assent, and back.
+"""`python -m tests.campaigns.move --programs DIR`: Kubernetes and a lock move from etcd to Assent, and back.
 
 Prints a line for each step that passed, with its pause. If one fails, the exit code is 1 and the logs stay.
 """

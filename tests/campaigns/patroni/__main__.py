@@ -1,4 +1,4 @@
-"""`python -m tests.campaigns.patroni --postgres DIR`: Patroni guards PostgreSQL, and has Assent in the place of etcd.
+"""`python -m tests.campaigns.patroni --postgres DIR`: Patroni guards PostgreSQL, with Assent as its etcd.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
 """

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
 from enum import Enum, Flag
 from typing import Any, NamedTuple, assert_type
+from uuid import UUID
 
 from raft.rehearsal import Rehearsal
 from raft.replicated import Replicated, command, query, replicate
@@ -33,6 +36,14 @@ class Label:
 class Box:
     content: Any
     tags: list[str] = field(default_factory=list)
+
+
+# The golden file has these.
+LEAVES = (
+    *(None, True, 1, 1.0, -0.0, float("inf"), -(2**70), 2**64, "é", "\udc80", b"\0", (), Size.SMALL),
+    *(Mode.READ | Mode.WRITE, Decimal("1.10"), UUID(int=5), date(2020, 2, 29), time(1, 2, fold=1)),
+    *(datetime(2020, 1, 1, 0, 0, 0, 5, UTC), timedelta(-1, 2, 3), timezone(timedelta(hours=1), "CET")),
+)
 
 
 class SoldOut(Exception):

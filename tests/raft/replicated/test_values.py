@@ -3,27 +3,19 @@
 from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import suppress
 from dataclasses import make_dataclass
-from datetime import UTC, date, datetime, time, timedelta, timezone
-from decimal import Decimal
 from os import environ
 from random import Random
-from uuid import UUID
 
 import pytest
 
 from raft import Outdated, Unstorable
 from raft.replicated.calls import Calls
 from raft.replicated.values import STEP_BYTES, Reader, Values, Writer
-from tests.raft.replicated.stock import Box, Label, Mode, Point, Size, Stock
+from tests.raft.replicated.stock import LEAVES, Box, Label, Point, Stock
 
 VALUES = Calls(Stock).values
 FIRST = int(environ.get("ASSENT_FUZZ_SEED", 0))
 SEEDS = range(FIRST, FIRST + 300 * int(environ.get("ASSENT_FUZZ_SECONDS", 1)))
-LEAVES = (
-    *(None, True, 1, 1.0, -0.0, float("inf"), -(2**70), 2**64, "é", "\udc80", b"\0", (), Size.SMALL),
-    *(Mode.READ | Mode.WRITE, Decimal("1.10"), UUID(int=5), date(2020, 2, 29), time(1, 2, fold=1)),
-    *(datetime(2020, 1, 1, 0, 0, 0, 5, UTC), timedelta(-1, 2, 3), timezone(timedelta(hours=1), "CET")),
-)
 
 
 def drawn(rng, depth=3):
