@@ -67,8 +67,8 @@ function cause({ title, text, since }) {
 // ---------------------------------------------------------------- nodes
 
 const NODE_COLUMNS = [
-  ["Node"], ["Role"], ["Entries behind", "number"], ["Answers in", "number"], ["Packets lost", "number"],
-  ["Disk syncs in", "number"], ["Disk free", "number"], ["Memory", "number"], ["Keys and values", "number"],
+  ["Node"], ["Role"], ["Entries behind", "number"], ["Latency", "number"], ["Packets lost", "number"],
+  ["Sync latency", "number"], ["Disk free", "number"], ["Memory", "number"], ["Keys and values", "number"],
   ["Watchers", "number"], ["Version"],
 ];
 
