@@ -120,7 +120,7 @@ class Rehearsal(Generic[Machine]):
             if others := self.finish(replica.status())["divergence"]:
                 raise NotDeterministic(f"the state of {name} differs from that of {', '.join(others)}")
         if self._audited:
-            self._audited["n1"].replay()
+            self._audited["n1"].replay(runs_init=isinstance(self._make_machine, type))
 
     def __enter__(self) -> Self:
         return self

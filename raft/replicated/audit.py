@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from pkgutil import resolve_name
 from random import Random
 from typing import Any, Final
+from zlib import crc32
 
 import msgpack
 
@@ -41,7 +42,7 @@ class AuditedMachine(ObjectMachine):
         super().__init__(first)
         self._ledger = ledger
         self._rng = rng
-        self._shape = self.fingerprint_version  # a rehearsed upgrade has two
+        self._shape = crc32(repr(self.values.shape).encode())  # a rehearsed upgrade may have two
         self._compare(0, b"", self._marks())
 
     def run(self, index: int, body: bytes) -> bytes:
@@ -68,17 +69,17 @@ class AuditedMachine(ObjectMachine):
         return mark
 
     def _marks(self) -> dict[str, int | None]:
-        marks = {f"self.{name}": self._mark({name: each}) for name, each in vars(self.state).items()}
-        return marks | {f"the state of shape {self._shape:x}": self.fingerprint()}
+        self.fingerprint()  # counts the steps
+        return {f"self.{name}": self._mark({name: each}) for name, each in vars(self.state).items()}
 
     def _name(self, body: bytes) -> str:
         _, name, *_ = self.values.decode(body) if body else (0, "__init__")
         return f"{type(self.state).__name__}.{name}()"
 
     def _compare(self, index: int, body: bytes, marks: dict[str, int | None]) -> None:
-        _, known = self._ledger.setdefault(index, (body, marks))
+        _, known = self._ledger.setdefault(index, (body, {}))
         for what, mark in marks.items():
-            if known.get(what, mark) != mark:
+            if known.setdefault(f"{self._shape} {what}", mark) != mark:
                 raise NotDeterministic(
                     f"after {self._name(body)}, {what} differs between replicas. Use no clock, random "
                     "number, hash(), order of a set or object outside `self`: pass such values in"
@@ -97,14 +98,16 @@ class AuditedMachine(ObjectMachine):
             for filler in fillers:
                 value.remove(filler)
 
-    def replay(self) -> None:
+    def replay(self, *, runs_init: bool) -> None:
         """Runs all commands again under other hash seeds. Raises NotDeterministic."""
         module, name = type(self.state).__module__, type(self.state).__qualname__
         if module == "__main__" or "<locals>" in name:
             advice = "Define it at the top of a module that can be imported"
             warnings.warn(f"{name} was not tried with other hash seeds. {advice}", stacklevel=3)
             return
-        task = msgpack.packb([f"{module}:{name}", self.first, sorted(self._ledger.items())])
+        task = msgpack.packb(
+            [f"{module}:{name}", None if runs_init else self.first, sorted(self._ledger.items())]
+        )
         for seed in HASH_SEEDS:
             done = subprocess.run(
                 [sys.executable, "-c", _REPLAY, *sys.path],
@@ -120,8 +123,10 @@ class AuditedMachine(ObjectMachine):
 
 def _main() -> None:
     name, first, rows = msgpack.unpackb(sys.stdin.buffer.read())
-    state = object.__new__(resolve_name(name))
-    vars(state).update(*ObjectMachine(state).values.decode(first))
+    cls = resolve_name(name)
+    state = cls() if first is None else object.__new__(cls)
+    if first is not None:
+        vars(state).update(*ObjectMachine(state).values.decode(first))
     machine = AuditedMachine(state, dict(rows), Random(0))
     for index, (body, _) in rows[1:]:
         machine.run(index, body)

@@ -7,8 +7,9 @@ A call is `[FORMAT, name, count, *positional arguments, keyword, value, …]`. A
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, MutableMapping, MutableSequence, MutableSet
+from collections.abc import Hashable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from traceback import walk_tb
 from typing import Any, Final
 
@@ -75,7 +76,8 @@ class Calls:
         self._errors[cls.__module__, cls.__qualname__] = cls
         for frame, line in walk_tb(error.__traceback__):
             place = f"{frame.f_code.co_filename}, line {line}"
-        attributes = {name: self._or_text(each) for name, each in vars(error).items()}
+        names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
+        attributes = {name: self._or_text(getattr(error, name)) for name in names}
         items = [cls.__module__, cls.__qualname__, place, tuple(map(self._or_text, error.args)), attributes]
         return self.values.encode(items, "an exception")
 
@@ -98,10 +100,10 @@ class Calls:
         if isinstance(cls, type) and issubclass(cls, BaseException):
             with suppress(Exception):  # the user's own __init__ may take other arguments than `args`
                 error = cls(*args) if module == "builtins" else cls.__new__(cls, *args)
-                error.args = args
-                vars(error).update(attributes)
+                for key, value in {"args": args, **attributes}.items():
+                    object.__setattr__(error, key, value)
         if place and cls is not Unstorable:
-            error.__cause__ = Exception(f"raised by the replicated method in {place}")
+            raise error from Exception(f"raised by the replicated method in {place}")
         raise error
 
 
@@ -115,8 +117,13 @@ def _check(cls: type, members: Mapping[str, object]) -> None:
     if "replica" in members:
         raise TypeError(f"rename {cls.__name__}.replica: that name gives the replica of a replicated object")
     for name, each in members.items():
+        below = [getattr(each, "__wrapped__", None), *(vars(base).get(name) for base in cls.__mro__)]
+        if not isinstance(each, Method) and any(isinstance(other, Method) for other in below):
+            raise TypeError(f"{cls.__name__}.{name} needs @command or @query as its topmost decorator")
+        if isinstance(each, cached_property):
+            raise TypeError(f"reading {cls.__name__}.{name} would change one replica. Use @property")
         is_constant = name.isupper() or name.startswith("__") or name == "stored_types"
-        if isinstance(each, MutableMapping | MutableSequence | MutableSet) and not is_constant:
+        if not (is_constant or isinstance(each, Hashable)):
             raise Unstorable(
                 f"{cls.__name__}.{name} belongs to the class, so no snapshot would have it. Set it in "
                 "__init__, or write its name in capitals if it never changes"

@@ -93,7 +93,7 @@ def kind_of(cls: Any) -> Kind | None:
     if issubclass(cls, Enum):
         return Kind(name, cls.__members__.__getitem__, lambda value: [value.name])
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
-        return Kind(name, cls, iter)
+        return Kind(name, partial(_named_tuple, cls), tuple.__iter__)
     options = getattr(cls, "__dataclass_params__", None)
     if options is None or cls.__new__ is not object.__new__:
         return None
@@ -103,6 +103,13 @@ def kind_of(cls: Any) -> Kind | None:
     if cls.__hash__ is None:  # a key would be hashed before it is filled, or by its address
         return Kind(name, empty, content=lambda value: _items(parts(value)), fill=_set_fields)
     return None
+
+
+def _named_tuple(cls: Any, *items: Any) -> Any:
+    """No constructor of the user's runs: it has had its effect on these items already."""
+    if len(items) > len(cls._fields):
+        raise ValueError(f"it has {len(items)} fields")
+    return tuple.__new__(cls, [*items, *(cls._field_defaults[name] for name in cls._fields[len(items) :])])
 
 
 def _fields_of(names: list[str], value: object) -> list[Any]:

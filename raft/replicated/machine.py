@@ -26,22 +26,19 @@ class ObjectMachine(Scanned):
             raise TypeError(f"{first!r} is no object of a class that is derived from Replicated")
         self.calls = Calls(type(first))
         self.values = self.calls.values
-        self.first = self.values.encode([vars(first)], "self")
+        attributes = {name: each for name, each in vars(first).items() if name != "__orig_class__"}
+        self.first = self.values.encode([attributes], "self")
         self.state = object.__new__(type(first))
         vars(self.state).update(*self.values.decode(self.first))
         self.steps = len(self.first) // STEP_BYTES
         self.command_version = getattr(type(first), "command_version", 0)
-        self.names = tuple(sorted(vars(first)))
+        self.names = tuple(sorted(attributes))
         self._tried: set[str] = {""}
 
     @property
     def fingerprint_version(self) -> int:
         """During an upgrade, an attribute or a field more makes equal states look different."""
-        fields = sorted(
-            (str(kind.tag), *getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ())))
-            for cls, kind in self.values.by_type.items()
-        )
-        return crc32(repr((FORMAT, self.command_version, self.names, fields)).encode())
+        return crc32(repr((FORMAT, self.command_version, self.names, self.values.shape)).encode())
 
     def apply(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
         return self.apply_some(first_index, bodies, is_time_up=lambda: False)
@@ -59,11 +56,13 @@ class ObjectMachine(Scanned):
     def run(self, index: int, body: bytes) -> bytes:
         name, answer = self.calls.run(self.state, body, is_command=True)
         if name not in self._tried:
+            self._tried.add(name)
             try:
                 deque(islice(self.writer().slices(), TRIAL_STEPS), maxlen=0)
             except Unstorable as error:
-                return self.calls.failure(Unstorable(f"{name}() has run, but {error}"))
-            self._tried.add(name)
+                return self.calls.failure(
+                    Unstorable(f"{name}() has run. But since this or an earlier command, {error}")
+                )
         return answer
 
     def query(self, bodies: Sequence[bytes]) -> list[bytes]:
@@ -110,4 +109,5 @@ class _Restorer:
         if added := set(machine.names).difference(known, attributes):
             (first,) = machine.values.decode(machine.first)
             attributes |= {name: first[name] for name in sorted(added)}
-        machine.state.__dict__, machine.steps = attributes, self._size_bytes // STEP_BYTES
+        object.__setattr__(machine.state, "__dict__", attributes)
+        machine.steps = self._size_bytes // STEP_BYTES

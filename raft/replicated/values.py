@@ -22,6 +22,9 @@ from raft.replicated.kinds import ATOMS, BUILT_IN, kind_of, paired, refusal_of
 STEP_BYTES: Final = 256 << 10
 VALUE_COST_BYTES: Final = 128
 FILL_VALUES: Final = 1024  # an even number, so that no key is parted from its value
+SMALL_VALUES: Final = 256
+SMALL_DEPTH: Final = 4
+SMALL_BYTES: Final = 16 << 10
 _SHORT_ARRAYS: Final = range(0x90, 0xA0)  # their first bytes, with which no stream begins
 
 
@@ -34,6 +37,10 @@ class Values:
         for cls in classes:
             if (kind := kind_of(cls)) is not None and kind.tag not in self.by_tag:
                 self.by_type[cls] = self.by_tag[kind.tag] = kind
+        self.shape = sorted(
+            (str(kind.tag), *getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ())))
+            for cls, kind in self.by_type.items()
+        )
 
     def encode(self, items: list[Any], name: str) -> bytes:
         """Raises Unstorable, which calls the items `name`. A few atoms are simply one array."""
@@ -55,7 +62,7 @@ class Values:
     def scan(self, items: list[Any], name: str) -> Iterator[int | None]:
         """Yields None after each step but the last, and then 64 bits that no hash seed changes."""
         digest = blake2b(digest_size=8)
-        for step, data in enumerate(Writer(self, items, name).slices(sums_sets=True)):
+        for step, data in enumerate(_Scanner(self, items, name).slices()):
             digest.update(data)
             if step:
                 yield None
@@ -65,6 +72,8 @@ class Values:
 class Writer:
     """Writes one list, which must not change meanwhile."""
 
+    _sums_sets = False  # True: a sum stands for the elements of a set, in whichever order they come
+
     def __init__(self, values: Values, items: list[Any], name: str) -> None:
         self._kinds = values.by_type
         self._name = name
@@ -72,31 +81,33 @@ class Writer:
         self._numbers: dict[int, int] = {}  # by identity
         self._parents = [0]  # where each was first seen
         self._number = 0  # whose content is being written
+        self._cost = 0  # of this step
         self._pack = msgpack.Packer(default=self._wrap, unicode_errors="surrogatepass").pack
 
-    def slices(self, *, sums_sets: bool = False) -> Iterator[bytes]:
-        """With `sums_sets`, a sum stands for the elements of each set, in whichever order they come."""
-        pack, wrap, parts, cost = self._pack, self._wrap, [], 0
+    def slices(self) -> Iterator[bytes]:
+        pack, wrap, parts = self._pack, self._wrap, []
         try:
             for number, value in enumerate(self.found):
                 self._number, item = number, None
                 count, content = self._kinds[type(value)].content(value)  # type: ignore[misc]
                 parts.append(pack(count))
-                is_summed, total = sums_sets and type(value) is set, 0
+                is_summed, total = self._sums_sets and type(value) is set, 0
                 for item in content:
                     data = pack(item if type(item) in ATOMS else wrap(item))
                     if is_summed:
                         total += crc32(data)
                     else:
                         parts.append(data)
-                    if (cost := cost + len(data) + VALUE_COST_BYTES) >= STEP_BYTES:
+                    self._cost += len(data) + VALUE_COST_BYTES
+                    if self._cost >= STEP_BYTES:
                         yield b"".join(parts)
-                        parts, cost = [], 0
+                        parts, self._cost = [], 0
                 if is_summed:
                     parts.append(pack(total))
-                if (cost := cost + 4 * VALUE_COST_BYTES) >= STEP_BYTES:
+                self._cost += 4 * VALUE_COST_BYTES
+                if self._cost >= STEP_BYTES:
                     yield b"".join(parts)
-                    parts, cost = [], 0
+                    parts, self._cost = [], 0
         except (ValueError, RecursionError) as error:
             raise Unstorable(f"{self._path_to(item)} cannot be replicated: {error}") from None
         yield b"".join(parts)
@@ -127,6 +138,43 @@ class Writer:
                 path = ("[…]" if key is ... else f".{key}" if is_attribute else f"[{key!r:.40}]") + path
             item, number = parent, self._parents[number]
         return self._name + path
+
+
+class _Scanner(Writer):
+    """Writes what a fingerprint is made of. A small value counts by its content, whether or not it is shared.
+
+    A command may store a constant, such as a default argument, which only a restored replica has twice.
+    """
+
+    _sums_sets = True
+    _room = 0  # for further values in the present small one
+
+    def _wrap(self, value: Any) -> list[Any]:
+        if type(value) is int:  # msgpack asks for a long one, maybe in the middle of _unfold()
+            return super()._wrap(value)
+        self._room = SMALL_VALUES
+        try:
+            return self._unfold(value, SMALL_DEPTH)
+        except (OverflowError, KeyError, ValueError):
+            return super()._wrap(value)
+
+    def _unfold(self, value: Any, depth: int) -> list[Any]:
+        kind = self._kinds[type(value)]
+        count, content = (0, ()) if kind.content is None else kind.content(value)
+        head = list(islice(kind.parts(value), SMALL_VALUES + 1))
+        self._room -= count + len(head)
+        if self._room < 0 or not depth:
+            raise OverflowError
+        self._cost += (4 + count + len(head)) * VALUE_COST_BYTES
+        parts = [*head, *content]
+        if sum(len(each) for each in parts if type(each) in (str, bytes)) > SMALL_BYTES:
+            raise OverflowError
+        parts = [each if type(each) in ATOMS else self._unfold(each, depth - 1) for each in parts]
+        return [
+            kind.tag,
+            None,
+            *(sorted(parts, key=self._pack) if isinstance(value, set | frozenset) else parts),
+        ]
 
 
 class Reader:

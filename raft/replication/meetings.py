@@ -39,7 +39,7 @@ class Home(NamedTuple):
     rejoin: Callable[[int], None] = lambda cluster_id: None
     if_disk_lost: str = (
         "start {name} on the directory that it had. If that is lost, call change(Verb.RENEW, {name!r}) at "
-        "the leader, and this replica gets all data from the others"
+        "the leader or a member that forwards, and this replica gets all data from the others"
     )
     if_unanswered: str = "check that the others reach this replica, and that all have the same cluster_id"
     if_founded: str = (

@@ -69,6 +69,7 @@ def wrong_in(query: str) -> list[str]:
     assert used, query
     wrong = [name for name, _ in used if name not in known]
     labels = {label for name, _ in used for label in known.get(name, ())}
+    labels.update(re.findall(r'label_replace\(.*?}, "(\w+)"', query))
     named = [re.split(r"!?[=~]", part)[0].strip() for _, inner in used for part in inner.split(",") if part]
     named += [label.strip() for group in GROUPED.findall(query) for label in group.split(",") if label]
     return wrong + [label for label in named if label not in labels]

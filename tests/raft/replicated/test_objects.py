@@ -5,6 +5,8 @@ import inspect
 import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import cached_property
 
 import pytest
 
@@ -17,7 +19,21 @@ from raft.replicated.machine import ObjectMachine
 from tests.raft.replicated.stock import Box, SoldOut, Stock
 
 NAMES = ("n1", "n2", "n3")
-SHARED = []
+SHARED = {"rights": ["read"]}
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal(Exception):
+    code: int
+
+
+@dataclass(frozen=True)
+class Seats(Replicated):
+    free: list = field(default_factory=lambda: list(set("abcdefgh")))
+
+    @command
+    def take(self):
+        return self.free.pop()
 
 
 class Odd(Stock):
@@ -42,6 +58,10 @@ class Odd(Stock):
     @command
     def share(self):
         self.items[len(self.items)] = SHARED
+
+    @command
+    def refuse(self):
+        raise Refusal(code=5)
 
     @query
     def peek(self):
@@ -148,6 +168,9 @@ def test_errors_reach_the_caller_and_leave_the_replicas_equal():
         with pytest.raises(SoldOut, match="only 0 of tea") as raised:
             stock.add("tea", -1)
         assert raised.value.left == 0 and "stock.py, line" in str(raised.value.__cause__)
+        with pytest.raises(Refusal) as refused:
+            stock.refuse()
+        assert refused.value.code == 5
         with pytest.raises(TypeError, match=r"add\(\): missing"):
             stock.add()
         with pytest.raises(Unstorable, match=r"put\(\) was not called.*object"):
@@ -159,11 +182,18 @@ def test_errors_reach_the_caller_and_leave_the_replicas_equal():
 
 @pytest.mark.parametrize(
     ("members", "text"),
-    [({"items": {}}, "Bad.items"), ({"__slots__": ("a",)}, "__slots__"), ({"replica": 1}, "rename")],
+    [
+        ({"items": {}}, "Bad.items"),
+        ({"__slots__": ("a",)}, "__slots__"),
+        ({"replica": 1}, "rename"),
+        ({"box": Box(1)}, "Bad.box"),
+        ({"size": cached_property(len)}, "@property"),
+        ({"add": lambda self: 0}, "topmost"),
+    ],
 )
 def test_a_class_with_state_elsewhere_is_refused(members, text):
     with pytest.raises(TypeError, match=text):
-        ObjectMachine(type("Bad", (Replicated,), members)())
+        ObjectMachine(type("Bad", (Stock,), members)())
 
 
 def test_a_coroutine_is_no_command():
@@ -172,7 +202,7 @@ def test_a_coroutine_is_no_command():
 
 
 @pytest.mark.parametrize(
-    "method", ["draw", "take_any", pytest.param("shard", marks=pytest.mark.full), "share", "peek"]
+    "method", ["draw", "take_any", pytest.param("shard", marks=pytest.mark.full), "peek"]
 )
 def test_a_rehearsal_names_the_method_that_is_not_deterministic(method):
     with (
@@ -206,6 +236,23 @@ def test_fingerprints_fence_the_replica_that_differs(is_busy):
 
     assert world.run_until(is_fenced)
     assert world.at("n1").add("a") == world.at("n2").add("b") == 1
+
+
+@pytest.mark.parametrize(("cls", "method"), [(Odd, "share"), (Seats, "take")])
+def test_a_restored_replica_stays_equal_with_a_stored_constant_or_a_frozen_class(cls, method):
+    world = Production(cls)
+    for _ in range(2):
+        getattr(world.at("n3"), method)()
+        world.finish(world.replicas["n3"].take_snapshot())
+        world.restart("n3")
+    world.check()
+    assert vars(world.machines["n3"].state) == vars(world.machines["n1"].state)
+
+
+@pytest.mark.full
+def test_a_rehearsal_finds_a_first_state_that_depends_on_the_hash_seed():
+    with pytest.raises(NotDeterministic, match=r"__init__.*self\.free"):
+        Rehearsal(Seats, seed=1).check()
 
 
 def test_three_different_states_are_reported(caplog):

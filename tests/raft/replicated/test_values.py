@@ -70,9 +70,11 @@ def test_a_large_value_takes_many_small_steps(make):
 
 
 @pytest.mark.parametrize("kind", [set, frozenset])
-def test_a_fingerprint_has_the_elements_of_a_set_and_not_their_order(kind):
-    assert list(kind([0, 8])) != list(kind([8, 0]))
-    one, same, other = (list(VALUES.scan([kind(each)], "x")) for each in ([0, 8], [8, 0], [8, 1]))
+@pytest.mark.parametrize("size", [0, 300])
+def test_a_fingerprint_has_the_elements_of_a_set_and_not_their_order(kind, size):
+    sets = [kind([*range(2, size), *each]) for each in ([0, 4096], [4096, 0], [4096, 1])]
+    assert list(sets[0]) != list(sets[1])
+    one, same, other = (list(VALUES.scan([each], "x")) for each in sets)
     assert one == same != other
 
 
@@ -89,6 +91,15 @@ def test_a_fingerprint_has_the_elements_of_a_set_and_not_their_order(kind):
 def test_a_refusal_names_the_place_and_the_type(value, text):
     with pytest.raises(Unstorable, match=text):
         VALUES.encode([{"items": value}], "self")
+
+
+def test_the_constructor_of_a_named_tuple_does_not_run_again():
+    class Cents(Point):
+        def __new__(cls, euros):
+            return super().__new__(cls, 100 * euros)
+
+    values = Values([Cents])
+    assert values.decode(values.encode([Cents(1)], "x")) == [(100, 0)]
 
 
 def test_a_new_field_gets_its_default_and_stops_an_older_reader():
