@@ -21,6 +21,7 @@ from raft.state_machine import Scanned
 
 log = logging.getLogger("assent.guard")
 
+COMMANDS_PER_STEP: Final = 4 * CHECK_EVERY  # at least, between two scans that commands wait for
 IDLE_SECONDS_PER_STEP: Final = 0.02  # between two scans that no command waits for
 
 
@@ -44,7 +45,7 @@ class StateScan(StateCheck):
         return super().tick(now_seconds, applied_index)
 
     def passed(self, index: Index) -> None:
-        if index % (CHECK_EVERY << self._machine.steps.bit_length()) == 0:
+        if index % (COMMANDS_PER_STEP << self._machine.steps.bit_length()) == 0:
             self._note(index)
             self.holds_commands = True
         self._look_ahead(index)

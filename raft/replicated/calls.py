@@ -19,6 +19,7 @@ from raft.replicated.methods import Method, Replicated
 from raft.replicated.values import Values
 
 FORMAT: Final = 1
+_NONE: Final = Values().encode([None], "")  # the most common outcome
 
 
 class Calls:
@@ -63,6 +64,8 @@ class Calls:
             raise Outdated(f"these arguments of {name}() ({mismatch})")
         try:
             result = method.function(state, *args, **kwargs)
+            if result is None:
+                return name, _NONE
             return name, self.values.encode([result], f"{name}() has run, but its result")
         except MemoryError:
             raise  # the other replicas may have had enough

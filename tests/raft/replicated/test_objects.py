@@ -225,7 +225,7 @@ def test_a_rehearsal_says_when_it_cannot_try_hash_seeds():
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_fingerprints_fence_the_replica_that_differs(is_busy):
     world = Production(Odd)
-    world.at("n1").put("large", list(range(5000)))
+    world.at("n1").put("large", list(range(3000)))
     world.at("n3").peek()
     body = world.machines["n1"].calls.encode("add", ("tea",), {})
 
