@@ -35,7 +35,7 @@ from raft.storage import Storage, StorageError
 
 log = logging.getLogger("assent.applier")
 
-# After a snapshot has failed, none is begun for so many times its duration: commands wait for each attempt.
+# After a snapshot has failed, none is begun for this many times its duration: commands wait for each attempt.
 FAILED_SNAPSHOT_PAUSE: Final = 20
 
 

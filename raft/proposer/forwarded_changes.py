@@ -16,7 +16,7 @@ from raft.proposer.commands_in_flight import Abandonment, Errand
 from raft.proposer.forwarding_proposer import ForwardingProposer
 from raft.replica_messages import ChangeOutcome, ForwardedChange
 
-MAX_ERRANDS: Final = 1024  # with so many under way, the changes of other members are dropped
+MAX_ERRANDS: Final = 1024  # with this many under way, the changes of other members are dropped
 MAX_TIMEOUT_SECONDS: Final = 86_400
 
 

@@ -20,7 +20,7 @@ from raft.proposer.proposer_actor import ProposerActor
 
 # No further command leaves while this much is unanswered. With the largest command, it fits into a frame.
 WINDOW_BYTES: Final = 512 << 10
-MAX_PAUSE_FACTOR: Final = 4  # the pause before a repetition doubles up to so many times the first one
+MAX_PAUSE_FACTOR: Final = 4  # the pause before a repetition doubles up to this many times the first one
 ATTENDED_SECONDS: Final = 1.0  # after the last request; then commits may wait to be applied together
 
 

@@ -58,7 +58,7 @@ class Method(Generic[Arguments, Result]):
         self.mismatch = lru_cache(maxsize=64)(self._mismatch)
 
     def _mismatch(self, count: int, *names: str) -> str:
-        """Says why a call with so many positional arguments and these keywords is wrong, if it is."""
+        """Says why a call with this many positional arguments and these keywords is wrong, if it is."""
         try:
             inspect.signature(self.function).bind(*range(count + 1), **dict.fromkeys(names))
         except TypeError as error:

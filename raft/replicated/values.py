@@ -1,7 +1,7 @@
 """Writes Python values as bytes and reads them back, in small steps, with their types and what they share.
 
 The format is a stream of msgpack values. An array is `[tag, *parts]` (kinds.py). A value that can change is
-`[tag, number, *parts]` wherever it occurs, and its content follows later: the stream has a count and so many
+`[tag, number, *parts]` wherever it occurs, and its content follows later: the stream has a count and as many
 values for each number, from 0 for the outermost list. So cycles and depth need no recursion.
 """
 

@@ -31,7 +31,7 @@ from tests.simulator.watched import WatchedStorage
 
 DEADLINES_SECONDS = (0.005, 0.05, 0.3, 1.0, 3.0)
 LAST_DEADLINE_SECONDS = 20.0  # of the calls after the healing, which must succeed
-LATE_SECONDS = 0.1  # a turn that begins so long after a deadline leaves the request open no more
+LATE_SECONDS = 0.1  # a turn that begins this long after a deadline must end the request
 
 
 class LibraryCluster(ListedCluster):

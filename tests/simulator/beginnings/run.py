@@ -37,7 +37,7 @@ LOOK_SECONDS = 0.2
 class Beginnings(Simulation):
     """Its swarm is that of the present life."""
 
-    library_share = 0.3  # of the lives
+    share_of_library = 0.3  # of the lives
 
     def _assemble(self, rng: Random) -> None:
         self._rng = rng
@@ -45,7 +45,7 @@ class Beginnings(Simulation):
     def _run(self) -> None:
         for _ in range(ceil(self.seconds * LIVES_PER_SECOND)):
             rng = Random(self._rng.getrandbits(64))
-            drawn, is_library = draw(rng), rng.random() < self.library_share
+            drawn, is_library = draw(rng), rng.random() < self.share_of_library
             self.swarm = embedded(drawn) if is_library else begun(drawn)
             Life(self.schedule, rng, self.swarm, self.trace, is_library=is_library).run()
             self.schedule.clear()
@@ -53,7 +53,7 @@ class Beginnings(Simulation):
 
 
 class LibraryBeginnings(Beginnings):
-    library_share = 1.0
+    share_of_library = 1.0
 
 
 class Life:

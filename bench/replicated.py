@@ -1,6 +1,6 @@
 """Measures a Replicated class in three processes, and PySyncObj beside it if that is installed.
 
-`python -m bench.library`. Threads of one process set keys of a dictionary to 100 bytes, and each waits for
+`python -m bench.replicated`. Threads of one process set keys of a dictionary to 100 bytes, and each waits for
 its answer. The products take turns, and the figures are medians. PySyncObj never syncs its journal, so here
 it does before it sends. Of its two fastest settings, the better one counts.
 
