@@ -49,4 +49,4 @@ def bound_store(machine: StoreMachine, gateway: GatewayActor, swarm: Swarm) -> N
     if swarm.max_sessions:
         machine._sessions._max_sessions = swarm.max_sessions
     if swarm.quota_bytes:
-        gateway._quota_bytes = swarm.quota_bytes
+        gateway._space_alarm._quota_bytes = swarm.quota_bytes

@@ -43,7 +43,7 @@ class Node:
 
     def __init__(self, *, known: KnownKeys | None = KNOWN, has_guard: bool = True) -> None:
         self.guard = NotingGuard()
-        gateway = GatewayActor("n1", vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
+        gateway = GatewayActor("a", vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
         self.around = Surroundings(gateway)
         self.around.start()
         self.around.tell(MEMBERS, LEADS, *([known] if known else []))
