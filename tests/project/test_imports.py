@@ -385,9 +385,12 @@ TABLE = {
 }
 # Packages whose __init__ hands on names of the folders below or beside it.
 FACES = frozenset({"assentd", "raft", "kvstore.client", "kvstore.recipes"})
-# These folders are subjects and not layers, so each has the row of its parent.
-for subject in ("gateway/admission", "gateway/alarms", "gateway/cluster", "node/config", "node/seeded"):
-    TABLE[f"kvstore/{subject}"] = TABLE[f"kvstore/{Path(subject).parent}"]
+# These folders are subjects and not layers, so each counts as a part of its parent.
+SUBJECTS = {
+    f"kvstore/{each}": f"kvstore/{Path(each).parent}"
+    for each in ("gateway/admission", "gateway/alarms", "gateway/cluster", "node/config", "node/seeded")
+}
+TABLE.update({subject: TABLE[parent] for subject, parent in SUBJECTS.items()})
 
 
 def room_of(path: Path) -> str:
@@ -482,7 +485,8 @@ def _place(module: str) -> str:
     """The folder of a module; a file at the top of a package is a place of its own, as interfaces are."""
     path = Path(*module.split("."))
     is_folder = (ROOT / path).is_dir()
-    return path.as_posix() if is_folder or len(path.parts) == 2 else path.parent.as_posix()
+    place = path.as_posix() if is_folder or len(path.parts) == 2 else path.parent.as_posix()
+    return SUBJECTS.get(place, place)
 
 
 def _circles(edges: dict[str, set[str]]) -> Iterator[list[str]]:
