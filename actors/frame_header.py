@@ -7,7 +7,7 @@ ends remember it as one string. Express frames have their own connection and cou
 their sequence is set.
 
 A zero byte and a label may follow the name of the source actor. Releases before 0.6 take both for that name,
-which they do not use.
+which they do not use. The last zero byte counts, so a name that has one is always followed by another.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ class WrongVersion(MalformedFrame):
 def encode_prefix(header: Header) -> bytes:
     """Encodes the header without its sequence."""
     parts = [_FIXED.pack(MAGIC, HEADER_VERSION, header.cluster_id, header.incarnation, header.storage_id)]
-    actor = f"{header.source.actor}\0{header.label}" if header.label else header.source.actor
+    actor = header.source.actor
+    if header.label or "\0" in actor:
+        actor += f"\0{header.label}"
     for name in (header.source.node, actor, *header.destination):
         encoded = name.encode()
         assert 0 < len(encoded) <= LONGEST_NAME_BYTES, f"a name of {len(encoded)} bytes does not fit a header"
@@ -81,8 +83,10 @@ def decode_prefix(prefix: bytes) -> Header:
         offset = end
     if offset != len(prefix):
         raise MalformedFrame("a header is too long")
-    actor, mark, label = names[1].partition("\0")
-    if mark and not label:
-        raise MalformedFrame("a header has an empty label")
+    actor, label = names[1], ""
+    if "\0" in actor:
+        actor, _, label = actor.rpartition("\0")
+        if not label and "\0" not in actor:
+            raise MalformedFrame("a header has an empty label")
     source, destination = Address(names[0], actor), Address(names[2], names[3])
     return Header(cluster_id, incarnation, source, destination, storage_id, label)

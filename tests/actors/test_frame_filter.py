@@ -44,6 +44,13 @@ def test_a_header_comes_back(
     assert decode_prefix(encode_prefix(header)) == header
 
 
+@pytest.mark.parametrize("label", ["", "-,b,0"])
+@pytest.mark.parametrize("actor", ["\0", "\0a", "a\0"])
+def test_a_zero_byte_in_a_name_begins_no_label(actor: str, label: str) -> None:
+    header = Header(1, 2, Address("n2", actor), HERE, 3, label)
+    assert decode_prefix(encode_prefix(header)) == header
+
+
 @given(st.binary(max_size=100))
 def test_any_bytes_give_a_header_or_malformed_frame(noise: bytes) -> None:
     for prefix in (noise, b"AP" + bytes([HEADER_VERSION]) + noise):
