@@ -59,6 +59,9 @@ class _Tenure(Tenure):
             self._guarding = asyncio.get_running_loop().call_later(UNWATCHED_SECONDS, self._start_task)
 
     def _start_task(self) -> None:
+        if not self.is_held or self.terms.client.lowlevel.is_closed:
+            self.lose("")  # without a task, since the program may stop its loop right after a close
+            return
         task = self._guarding = asyncio.create_task(self.terms.client.lowlevel.run(self._guard()))
         # asyncio.run() cancels all tasks at its end, but a body that still cleans up relies on its lock.
         task.add_done_callback(self._guard_later)

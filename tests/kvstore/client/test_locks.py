@@ -47,7 +47,8 @@ def queued(client: Client, name: str = "/lock/") -> list[bytes]:
 
 
 def guards() -> set[threading.Thread]:
-    return {thread for thread in threading.enumerate() if thread.name == "assent-client-lock"}
+    """enumerate() also has threads that are only being started, and cannot be joined yet."""
+    return {each for each in threading.enumerate() if each.name == "assent-client-lock" and each.is_alive()}
 
 
 def in_background(work: Callable[[], object]) -> threading.Thread:
