@@ -24,8 +24,8 @@ FULL_FOLDERS = [
         "examples",
         "greed",
         "lab",
-        "page",
-        "programs",
+        "kvstore/http/page",
+        "kvstore/client/programs",
         "kvstore/testing",
     )
 ]

@@ -8,11 +8,11 @@ FIGURES := footprint command_line metrics_scrape catch_up distant_elections elec
   encrypted_watcher_storm feature_costs silent_dns archive
 # Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
 # click, because the other tests of the command line need the test runner of click 8.2.
-LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_ports.py raft/test_crc.py kvstore/protocol \
-  kvstore/store kvstore/http kvstore/process kvstore/cli/test_file_formats.py kvstore/cli/test_json_toml_files.py \
-  kvstore/etcd/test_http2_blocks.py kvstore/etcd/test_json_gateway.py kvstore/etcd/test_server.py \
-  kvstore/backup/test_encryption.py archive/test_bucket.py kvstore/recipes/test_timetable.py \
-  kvstore/recipes/test_settings.py kvstore/recipes/test_celery_beat.py cluster/test_short_tour.py docs/test_readme.py
+LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_ports.py raft/core/test_crc.py kvstore/protocol \
+  kvstore/store kvstore/http kvstore/process kvstore/cli/formats kvstore/etcd/http2/test_http2_blocks.py \
+  kvstore/etcd/server/test_json_gateway.py kvstore/etcd/server/test_server.py kvstore/backup/test_encryption.py \
+  archive/test_bucket.py kvstore/recipes/schedules/test_timetable.py kvstore/recipes/test_settings.py \
+  kvstore/recipes/celery_beat cluster/test_short_tour.py docs/test_readme.py
 
 # A campaign is a rule campaign-NAME. The lines with ## above it are its entry in the list.
 
@@ -74,7 +74,7 @@ campaign-greed: $(VENV)/.test
 ## then the requests of a thousand idle schedules are counted
 campaign-schedules: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
-	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/kvstore/recipes/test_schedule.py -k idle
+	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/kvstore/recipes/schedules/test_schedule.py -k idle
 
 ## Send garbage to every socket of a cluster under load, for a minute
 campaign-garbage: $(VENV)/.test
@@ -85,7 +85,7 @@ campaign-garbage: $(VENV)/.test
 campaign-fuzz: $(VENV)/.test
 	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
-	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/test_http2.py tests/kvstore/archive/test_formats.py \
+	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/http2/test_http2.py tests/kvstore/archive/test_formats.py \
 	  tests/kvstore/backup/test_bbolt.py tests/raft/replicated/test_values.py
 
 ## Kill a node a hundred times while it receives snapshots; half a minute
@@ -101,7 +101,7 @@ campaign-coverage: $(VENV)/.test
 	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
 	  --cov-fail-under=97 tests/raft tests/paper tests/interaction tests/golden \
 	  tests/kvstore/node/test_*_cluster.py tests/kvstore/node/test_members.py tests/kvstore/backup \
-	  tests/kvstore/cli/test_disk.py tests/kvstore/cli/test_refused_directories.py
+	  tests/kvstore/cli/admin/test_disk.py tests/kvstore/cli/serve/test_refused_directories.py
 
 ## Compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl
 ## uses a cluster whose leaders are killed; three minutes; needs etcd's binary, which make
@@ -170,7 +170,7 @@ campaign-django: $(VENV)/.test $(VENV)/.psycopg
 # One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
 campaign-lowest: $(VENV)/lowest/.made
 	$(VENV)/lowest/bin/python -m pytest -n $(WORKERS) $(addprefix tests/,$(LIBRARY_TESTS)) \
-	  --deselect tests/kvstore/recipes/test_celery_beat.py::test_a_departure_from_celery_is_logged
+	  --deselect tests/kvstore/recipes/celery_beat/test_celery_beat.py::test_a_departure_from_celery_is_logged
 
 ## [PYTHONS=3.13] A short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.15;
 ## needs micromamba

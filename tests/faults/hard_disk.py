@@ -1,9 +1,9 @@
 """Real files, and a ledger of what of them has reached the platter.
 
 Every call is made for real, by `OsFiles`, in a directory of the test's; the ledger is the simulated disk of
-tests/raft/disk.py, which does the same beside it. When the power is cut, the real files are rewritten to what
-the ledger says a disk may hold. Only what asks the hardware to hurry is left out: the ledger is the hardware.
-Each call is numbered and has a name, and a trap may lie in wait for it.
+tests/raft/disk/simulated.py, which does the same beside it. When the power is cut, the real files are
+rewritten to what the ledger says a disk may hold. Only what asks the hardware to hurry is left out: the
+ledger is the hardware. Each call is numbered and has a name, and a trap may lie in wait for it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from raft.disk.file_system import OsFiles
 from tests.faults import points
-from tests.raft.disk import Inode, PowerLoss, SimulatedDisk
+from tests.raft.disk.simulated import Inode, PowerLoss, SimulatedDisk
 
 Image = dict[Path, bytes | None]  # what is in a directory, by relative path; None: a directory
 

@@ -19,7 +19,7 @@ from tests.faults.hard_disk import HardDisk, Step, Trap, no_space, write_image
 from tests.faults.judge import ENDED, WHOLE, Wrong, after_restart
 from tests.faults.scenes import Told
 from tests.faults.script import Life, Stalled
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 
 WRITES = frozenset({"pwrite"})
 SYNCS = frozenset({"fdatasync", "fsync_directory"})

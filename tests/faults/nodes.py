@@ -31,7 +31,7 @@ from tests.faults.moments import (
     fail_here,
 )
 from tests.harness.memory_cluster import Caller, MemoryCluster
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 
 SEGMENT_BYTES = 16 << 10
 PUTS = 48  # of a life

@@ -1,7 +1,7 @@
 """The mark of a fenced node and the room that is kept for it, under every fault at every call.
 
 They are written outside of the log's life, so the matrix has no points for them. That of a restored directory
-is in tests/raft/test_restore.py, and decay of these files in tests/raft/test_decayed_files.py.
+is in tests/raft/disk/test_restore.py, and decay of these files in tests/raft/disk/test_decayed_files.py.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.fence_mark_file import FileFence
 from raft.fence_mark import FenceMark
 from raft.storage import StorageFailed
-from tests.raft.disk import PowerLoss, SimulatedDisk
+from tests.raft.disk.simulated import PowerLoss, SimulatedDisk
 
 HOME = Path("/d")
 DIFFERS = FenceMark(512, 2**64 - 1, 7, "another state")

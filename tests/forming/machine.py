@@ -18,7 +18,7 @@ from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.wiring import build_system
 from raft.disk.data_directory import DataDirectory
 from raft.storage import StorageError, StorageFailed
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.clocks import NodeClock
 from tests.simulator.cluster import DATE, TURN_SECONDS
 from tests.simulator.disk import HostileDisk

@@ -20,7 +20,7 @@ from raft.disk.directory_from_snapshot import restore_directory
 from raft.state_machine import restore_all
 from tests.forming.machine import Machine
 from tests.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS, THREE, Seen, World, spoiled
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.clocks import Schedule
 from tests.simulator.disk import LANDMARKS, HostileDisk, disk_error
 from tests.simulator.network import FaultyNetwork

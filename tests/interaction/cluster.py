@@ -17,8 +17,8 @@ from raft.core.raft_config import RaftConfig
 from raft.core.ready import Ready, Role, RoleChange
 from raft.storage import MemoryStorage
 from tests.interaction.words import batch_text, configuration_text, entries_text, message_text
-from tests.raft.network import Mail
-from tests.raft.snapshot_network import SnapshotDisk, SnapshotNetwork
+from tests.raft.core.network import Mail
+from tests.raft.core.snapshot_network import SnapshotDisk, SnapshotNetwork
 
 MAX_ROUNDS = 1000
 

@@ -11,7 +11,7 @@ from raft.core.ready import Role
 from tests.interaction.cluster import Cluster
 from tests.interaction.stage import ScenarioError, Stage, command
 from tests.interaction.words import body_of, message_text
-from tests.raft.network import entries_of
+from tests.raft.core.network import entries_of
 
 _OPTIONS = {field.name for field in fields(RaftConfig)} - {"incarnation"}
 _OF_ELECTIONS = {RequestPreVote, PreVoteResponse, RequestVote, VoteResponse}

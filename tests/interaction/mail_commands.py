@@ -12,7 +12,7 @@ from fnmatch import fnmatchcase
 import raft.core.messages
 from tests.interaction.stage import ScenarioError, Stage, command
 from tests.interaction.words import message_text
-from tests.raft.network import Mail
+from tests.raft.core.network import Mail
 
 
 @command("deliver [ROUTE...] [KIND...] [first|last]")

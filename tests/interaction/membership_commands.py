@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.interaction.stage import Stage, command
 from tests.interaction.words import configuration_text
-from tests.raft.network import change as change_membership
+from tests.raft.core.network import change as change_membership
 
 
 @command("join NODE...")

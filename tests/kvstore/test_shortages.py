@@ -24,7 +24,7 @@ from tests.harness.memory_cluster import MemoryCluster, peer_of
 from tests.kvstore.cli.node_process import ROOT, WAIT_SECONDS
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.etcd.real_server import CERTIFICATES
-from tests.raft.descriptors import no_descriptors_left
+from tests.raft.disk.descriptors import no_descriptors_left
 from tests.raft.replicas import HandCluster
 
 NO_DESCRIPTOR = os.strerror(errno.EMFILE)
@@ -33,7 +33,7 @@ CONNECTS_WITH_FEW_DESCRIPTORS = """
 import os, sys, zmq
 from actors import EndpointUnusable, ZeroMqTransport
 from tests.actors.keyed_world import ListGuard
-from tests.raft.descriptors import no_descriptors_left
+from tests.raft.disk.descriptors import no_descriptors_left
 
 for free in range(7):
     transport = ZeroMqTransport(None, ListGuard() if sys.argv[1] == "keys" else None)

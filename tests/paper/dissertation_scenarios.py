@@ -167,7 +167,7 @@ DISSERTATION = (
         (
             f"{SENDING}::test_the_receiver_is_restarted_in_the_middle",
             f"{SENDING}::test_the_leader_changes_in_the_middle",
-            "raft/test_snapshot_faults.py",
+            "raft/disk/test_snapshot_faults.py",
             "interaction/scenarios/snapshot_interrupted.txt",
         ),
     ),
@@ -184,8 +184,8 @@ DISSERTATION = (
         "6.1, 6.2",
         "clients find the cluster and the leader",
         (
-            "kvstore/client/test_links.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
-            "kvstore/client/test_core.py::test_a_redirect_keeps_session_and_sequence_and_costs_no_pause",
+            "kvstore/client/engine/test_links.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
+            "kvstore/client/engine/test_core.py::test_a_redirect_keeps_session_and_sequence_and_costs_no_pause",
             "kvstore/node/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
         ),
     ),
@@ -212,8 +212,8 @@ DISSERTATION = (
         "8",
         "rare events are made frequent",
         (
-            "raft/test_random_membership.py::test_a_cluster_whose_members_change_stays_one_cluster",
-            "raft/test_random_network.py",
+            "raft/core/test_random_membership.py::test_a_cluster_whose_members_change_stays_one_cluster",
+            "raft/core/test_random_network.py",
             "simulator/swarm.py",
         ),
     ),

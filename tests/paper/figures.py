@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from raft.core.entries import NodeId
 from raft.core.messages import PreVoteResponse, RequestPreVote, RequestVote, VoteResponse
 from raft.core.ready import Role
-from tests.raft.network import Network, terms_of
+from tests.raft.core.network import Network, terms_of
 
 ELECTION = (RequestPreVote, PreVoteResponse, RequestVote, VoteResponse)
 

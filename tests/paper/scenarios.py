@@ -27,8 +27,8 @@ TIMING = "paper/test_timing_5_6.py"
 MEMBERSHIP = "paper/test_membership_6.py"
 CLIENTS = "paper/test_clients_8.py"
 TRANSACTIONS = "kvstore/node/test_transaction_cluster.py"
-SNAPSHOTS = "raft/test_snapshots.py"
-SENDING = "raft/test_snapshot_sending.py"
+SNAPSHOTS = "raft/core/test_snapshots.py"
+SENDING = "raft/core/test_snapshot_sending.py"
 PERSISTENCE = "paper/test_dissertation_3_8_persistence.py"
 TRANSFER = "paper/test_dissertation_3_10_transfer.py"
 SERVERS = "paper/test_dissertation_4_membership.py"
@@ -116,7 +116,7 @@ PAPER = (
         "a leader never overwrites its own log",
         (
             f"{REPLICATION}::test_a_leader_only_appends_to_its_log",
-            "raft/test_invariants.py::test_a_leaders_log_never_becomes_shorter",
+            "raft/core/test_invariants.py::test_a_leaders_log_never_becomes_shorter",
         ),
     ),
     Scenario(
@@ -147,14 +147,14 @@ PAPER = (
         "every new leader has all committed entries",
         (
             f"{SAFETY}::test_a_leader_without_a_committed_entry_cannot_be_elected",
-            "raft/test_random_network.py",
+            "raft/core/test_random_network.py",
         ),
     ),
     Scenario(
         "figure 3",
         "the five properties",
         (
-            "raft/test_random_network.py::test_the_five_properties_of_figure_3_hold",
+            "raft/core/test_random_network.py::test_the_five_properties_of_figure_3_hold",
             "simulator/oracles.py",
         ),
     ),
@@ -187,7 +187,7 @@ PAPER = (
             f"{MEMBERSHIP}::test_while_joint_an_entry_needs_a_majority_of_the_old_and_one_of_the_new",
             f"{MEMBERSHIP}::test_while_joint_an_election_needs_both_majorities",
             f"{MEMBERSHIP}::test_once_the_joint_configuration_is_committed_the_leader_goes_on_to_the_new_one",
-            "raft/test_quorum.py::test_while_joint_each_set_must_agree_by_itself",
+            "raft/core/test_quorum.py::test_while_joint_each_set_must_agree_by_itself",
             "interaction/scenarios/joint.txt",
         ),
     ),
@@ -285,7 +285,7 @@ PAPER = (
         "a command that is retried is applied once",
         (
             f"{TRANSACTIONS}::test_g1_a_compare_and_put_is_done_once_though_its_leader_dies",
-            "kvstore/client/test_chaos.py::test_every_write_happens_once_or_is_of_unknown_outcome",
+            "kvstore/client/engine/test_chaos.py::test_every_write_happens_once_or_is_of_unknown_outcome",
         ),
     ),
     Scenario(

@@ -8,8 +8,8 @@ from raft.core.entries import EntryKind
 from raft.core.errors import NotLeader
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, HeartbeatResponse, VoteResponse
 from raft.core.ready import Role
-from tests.raft.cores import round_sent
-from tests.raft.network import (
+from tests.raft.core.cores import round_sent
+from tests.raft.core.network import (
     Network,
     become_candidate,
     drain,

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raft.core.messages import AppendResponse
-from tests.raft.cores import append_of
-from tests.raft.network import (
+from tests.raft.core.cores import append_of
+from tests.raft.core.network import (
     Network,
     drain,
     make_core,

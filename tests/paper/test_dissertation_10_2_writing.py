@@ -5,8 +5,8 @@ from __future__ import annotations
 from raft.core.messages import AppendEntries, AppendResponse
 from raft.core.progress import ProgressState
 from raft.core.raft_config import RaftConfig
-from tests.raft.cores import leader_with_peer_at, replicating
-from tests.raft.network import (
+from tests.raft.core.cores import leader_with_peer_at, replicating
+from tests.raft.core.network import (
     Network,
     drain,
     make_leader,

@@ -8,8 +8,8 @@ from raft.core import Core
 from raft.core.errors import ConfigurationRefused, NotLeader, TransferReason, TransferRefused, Transferring
 from raft.core.messages import AppendResponse, RequestPreVote, RequestVote, TimeoutNow, VoteResponse
 from raft.core.ready import Role
-from tests.raft.cores import core_in, settled_leader
-from tests.raft.network import Network, change, drain, outgoing
+from tests.raft.core.cores import core_in, settled_leader
+from tests.raft.core.network import Network, change, drain, outgoing
 
 
 def led(network: Network) -> list[str]:

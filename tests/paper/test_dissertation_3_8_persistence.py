@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raft.core.messages import PreVoteResponse, RequestVote, VoteResponse
-from tests.raft.network import (
+from tests.raft.core.network import (
     Network,
     drain,
     make_core,

@@ -18,8 +18,8 @@ from raft.core.messages import (
 )
 from raft.core.ready import Role
 from tests.paper.figures import elect
-from tests.raft.cores import core_in
-from tests.raft.network import Network, batch, change, drain, make_core, make_leader, outgoing
+from tests.raft.core.cores import core_in
+from tests.raft.core.network import Network, batch, change, drain, make_core, make_leader, outgoing
 
 
 def heartbeats(network: Network, leader: Core, count: int = 3) -> None:

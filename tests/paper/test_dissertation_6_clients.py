@@ -10,8 +10,8 @@ from raft.core.messages import (
     ReadIndexResponse,
 )
 from raft.core.ready import Role, RoleChange
-from tests.raft.cores import round_sent, settled_leader
-from tests.raft.network import (
+from tests.raft.core.cores import round_sent, settled_leader
+from tests.raft.core.network import (
     Network,
     drain,
     make_leader,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raft.core.messages import RequestPreVote
 from raft.core.ready import Role
-from tests.raft.network import (
+from tests.raft.core.network import (
     Network,
     drain,
     make_core,

@@ -9,7 +9,7 @@ from raft.core.messages import AppendEntries, AppendRejected, RequestVote, VoteR
 from raft.core.progress import ProgressState
 from raft.core.ready import Role
 from tests.paper.figures import drawn, elect, logs
-from tests.raft.network import Disk, Network, drain, entries_of, make_core, outgoing
+from tests.raft.core.network import Disk, Network, drain, entries_of, make_core, outgoing
 
 FIGURE_7 = drawn(
     """

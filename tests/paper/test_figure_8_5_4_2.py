@@ -11,7 +11,7 @@ from raft.core.messages import AppendEntries, AppendRejected, AppendResponse, He
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import Role
 from tests.paper.figures import carry, drawn, elect, logs
-from tests.raft.network import Disk, Network, entries_of
+from tests.raft.core.network import Disk, Network, entries_of
 
 SERVERS = ["s1", "s2", "s3", "s4", "s5"]
 REPLICATION = (AppendEntries, AppendResponse, AppendRejected, Heartbeat, HeartbeatResponse)

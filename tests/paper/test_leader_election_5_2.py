@@ -14,8 +14,8 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.core.ready import Role, RoleChange
-from tests.raft.cores import core_in
-from tests.raft.network import (
+from tests.raft.core.cores import core_in
+from tests.raft.core.network import (
     batch,
     become_candidate,
     drain,

@@ -14,8 +14,8 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.core.ready import Role
-from tests.raft.cores import append_of, disk_of
-from tests.raft.network import (
+from tests.raft.core.cores import append_of, disk_of
+from tests.raft.core.network import (
     Disk,
     Network,
     drain,

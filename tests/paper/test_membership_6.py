@@ -21,7 +21,7 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.core.ready import Role
-from tests.raft.network import Network, become_candidate, change, drain, make_core, make_leader, outgoing
+from tests.raft.core.network import Network, become_candidate, change, drain, make_core, make_leader, outgoing
 
 
 def groups(names: Iterable[NodeId]) -> list[frozenset[NodeId]]:

@@ -6,7 +6,7 @@ import pytest
 
 from raft.core.messages import AppendResponse, PreVoteResponse, RequestPreVote, RequestVote, VoteResponse
 from raft.core.ready import Role
-from tests.raft.network import (
+from tests.raft.core.network import (
     Network,
     drain,
     make_core,

@@ -20,8 +20,8 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.core.ready import Role
-from tests.raft.cores import core_in
-from tests.raft.network import batch, drain, outgoing
+from tests.raft.core.cores import core_in
+from tests.raft.core.network import batch, drain, outgoing
 
 
 @pytest.mark.parametrize("role", list(Role))

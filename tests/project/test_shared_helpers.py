@@ -27,10 +27,10 @@ def test_no_file_imports_a_test_file() -> None:
 @pytest.mark.parametrize(
     "code",
     [
-        "from tests.raft.test_wal import batch",
+        "from tests.raft.disk.test_wal import batch",
         "from tests.raft import (\n    disk,\n    test_wal,\n)",
-        "def late():\n    import tests.raft.test_wal as other",
+        "def late():\n    import tests.raft.disk.test_wal as other",
     ],
 )
 def test_such_an_import_is_seen(code: str) -> None:
-    assert imported_test_files(Path("tests/raft/test_seals.py"), code) == {"test_wal"}
+    assert imported_test_files(Path("tests/raft/disk/test_seals.py"), code) == {"test_wal"}

@@ -27,9 +27,9 @@ from raft.core.messages import (
 from raft.core.ready import Forgotten, Role
 from raft.disk.fence_mark_file import FENCE_NAME
 from raft.replica import Replica
-from tests.raft.cores import append_of
-from tests.raft.fencing_trial import Trial
-from tests.raft.network import Disk, Network, drain, make_core, outgoing
+from tests.raft.applier.fencing_trial import Trial
+from tests.raft.core.cores import append_of
+from tests.raft.core.network import Disk, Network, drain, make_core, outgoing
 
 # -- one core ----------------------------------------------------------------------------------------
 

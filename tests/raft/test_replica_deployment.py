@@ -98,12 +98,6 @@ def test_a_key_file_is_private_and_never_replaced(tmp_path):
     assert guard.admit("peer", bytes(32), 0.0) is None
 
 
-def test_a_key_file_of_format_1_keeps_its_meaning(tmp_path):
-    secret = "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a"
-    (tmp_path / "key").write_text(f"assent-replica-key-1:{secret}\n")
-    assert SharedKey(tmp_path / "key").pair.public.hex().startswith("8520f0098930a754")
-
-
 def test_keys_that_would_not_encrypt_are_refused(site):
     with pytest.raises(FileNotFoundError, match="make_key_file"):
         site.start("n1", keys=site.path / "key")

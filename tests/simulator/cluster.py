@@ -30,7 +30,7 @@ from raft.core import Core, Role
 from raft.disk.data_directory import DataDirectory
 from raft.replication.replication_actor import ReplicationActor
 from raft.storage import Storage, StorageFailed
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of

@@ -12,7 +12,7 @@ from random import Random
 
 from raft.actor_messages import ChangeConfiguration, TransferLeadership
 from raft.changes import Verb
-from tests.raft.disk import PowerLoss
+from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.cluster import Cluster, SimulatedNode, names_of
 from tests.simulator.disk import LANDMARKS, disk_error
 from tests.simulator.lost_disks import LostDisks

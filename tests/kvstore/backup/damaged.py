@@ -24,7 +24,7 @@ from raft.disk.record import RecordType, stored_payload
 from raft.disk.segment import SegmentReader, decode_segment_header, segment_name
 from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader, encode_chunk, snapshot_name
 from tests.kvstore.state_machine.machine_log import Log
-from tests.raft.disk import compact_wholly
+from tests.raft.disk.simulated import compact_wholly
 
 SEGMENT_BYTES = 4096
 STORAGE_ID = "0011223344556677"

@@ -17,7 +17,7 @@ from kvstore.backup.backup_file import BackupFile, DamagedBackup
 from raft.disk.file_system import Descriptor, OsFiles
 from raft.storage import StorageFailed
 from tests.kvstore.backup.backup_bytes import file_bytes
-from tests.raft.disk import PowerLoss, SimulatedDisk
+from tests.raft.disk.simulated import PowerLoss, SimulatedDisk
 
 OLD = b"of last week"
 

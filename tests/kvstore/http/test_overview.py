@@ -12,7 +12,14 @@ from kvstore.http.overview_data import MAX_POINTS, overview
 from kvstore.http.problems import problems
 from kvstore.http.rates import Rates
 from kvstore.remedies import REMEDIES
-from tests.page.pretended_clusters import all_well, disk_full, leader_lost, member_down, node, silent
+from tests.kvstore.http.page.pretended_clusters import (
+    all_well,
+    disk_full,
+    leader_lost,
+    member_down,
+    node,
+    silent,
+)
 
 NOW = 1_800_000_000.0
 

@@ -20,8 +20,8 @@ from kvstore.node.seeded.waiting import Surroundings
 from raft.disk.data_directory import DataDirectory
 from raft.disk.held_directory import hold
 from raft.storage import DirectoryChanged, StorageError, StorageFailed
-from tests.raft.disk import PowerLoss
-from tests.raft.mounts import MountPoint
+from tests.raft.disk.mounts import MountPoint
+from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.clocks import Schedule
 from tests.simulator.cluster import Cluster, Killed, SimulatedNode, settings_of
 from tests.simulator.network import Link

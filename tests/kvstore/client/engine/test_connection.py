@@ -1,0 +1,106 @@
+"""The sockets of clients: as many as a process of many clients needs, and how they lose their nodes."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import zmq
+
+from tests.actors.world import DEADLINE_SECONDS
+from tests.kvstore.client.busy_client import Heard, connect
+from tests.kvstore.client.refusing_host import CODES
+
+ROOT = Path(__file__).resolve().parents[4]
+
+# libzmq's own bound is 1023 sockets, and a connection takes three.
+MANY_CONNECTIONS = """
+import resource, socket
+from kvstore.client.engine.engine import Engine
+hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+holder = socket.socket()
+holder.bind(("127.0.0.1", 0))  # and does not listen
+endpoint = "tcp://127.0.0.1:{}".format(holder.getsockname()[1])
+connections = Engine([endpoint], max_outstanding=1).connections
+for number in range(1000, 1350):
+    connections.open(number, endpoint)
+for number in range(1000, 1350):
+    connections.close(number)
+print("all open")
+"""
+
+
+@pytest.mark.full
+def test_a_process_may_have_more_connections_than_libzmq_allows_by_itself() -> None:
+    ended = subprocess.run(
+        [sys.executable, "-c", MANY_CONNECTIONS], capture_output=True, text=True, timeout=60
+    )
+    assert ended.stdout == "all open\n", ended.stderr
+
+
+def run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """A program of its own, which libzmq may abort."""
+    return subprocess.run(
+        [sys.executable, "-m", module, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=90
+    )
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("queues", ["long queues", "many queues"])
+def test_a_busy_program_lives_when_its_connections_break(queues: str) -> None:
+    """The queue of a watch is full by then. libzmq aborts the process if a heartbeat of ZMTP is due, or if
+    it finds one that a node of version 0.1 sent."""
+    ended = run("tests.kvstore.client.busy_client", queues)
+    assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
+
+
+@pytest.mark.full
+def test_a_busy_program_lives_when_libzmq_replaces_a_connection_whose_queue_is_full() -> None:
+    """libzmq aborts the process if the queue is read then and may be filled again."""
+    ended = run("tests.kvstore.client.busy_client", "reconnect")
+    assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
+
+
+@pytest.mark.full
+def test_only_an_unreachable_protocol_ends_the_program() -> None:
+    """As docs/operations.md says of ICMP. If libzmq no longer aborts the process, correct that page."""
+    ended = run("tests.kvstore.client.refusing_host")
+    if ended.stdout.startswith("no network of its own here: "):
+        return
+    outlived = [int(code) for code in ended.stdout.split()]
+    assert outlived == CODES[:-1], ended.stderr
+    assert ended.returncode == -signal.SIGABRT and "Protocol not available" in ended.stderr
+
+
+@pytest.mark.full
+def test_a_node_that_vanished_without_a_word_is_noticed() -> None:
+    """Though nothing is sent, by a client and by a watch."""
+    heard = Heard()
+    ends = [connect(heard.connections, number) for number in (1, 2)]
+    ends_at = time.monotonic() + DEADLINE_SECONDS
+    while not all(end.is_welcome() for end in ends):
+        assert time.monotonic() < ends_at, "no handshake"
+    for end in ends:
+        end.vanish()
+    while heard.lost != {1, 2}:
+        assert time.monotonic() < ends_at, f"noticed: {heard.lost}"
+        heard.look()
+        time.sleep(0.01)
+    for end in ends:
+        end.close()
+
+
+def test_three_probes_without_an_answer_end_a_connection_where_the_system_has_no_limit_of_time() -> None:
+    """As on macOS. On Linux the limit of time comes first."""
+    connections = Heard().connections
+    ends = [connect(connections, number) for number in (1, 2)]
+    for found in connections._connections.values():
+        assert found.socket.getsockopt(zmq.TCP_KEEPALIVE_CNT) == 3
+    connections.close_all()
+    for end in ends:
+        end.close()
