@@ -1,9 +1,10 @@
-"""Format 1 of the library's envelopes, sessions, calls and values: a snapshot, and the entries around it."""
+"""Format 1 of the library's envelopes, sessions, calls, values and key files."""
 
 from collections import Counter, OrderedDict, deque
 
 import msgpack
 
+from actors.shared_key import SharedKey
 from raft.applier.sessions import SessionRestorer, Sessions
 from raft.replicated.machine import ObjectMachine
 from tests.golden.catalog import HERE
@@ -31,3 +32,8 @@ def test_the_log_and_the_snapshot_give_the_same_state():
             restorer.finish()
         machine.apply(1, [tables[-1].unwrap(index, body) for index, body in entries])
         assert repr(machine.state.items) == repr({"tea": 5, "all": VALUE})
+
+
+def test_a_key_file_keeps_its_meaning():
+    """The secret and its public key are the example of RFC 7748, section 6.1."""
+    assert SharedKey(HERE / "replica-1.key").pair.public.hex().startswith("8520f0098930a754")
