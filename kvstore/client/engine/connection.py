@@ -74,6 +74,12 @@ class Connection:
             self.relay_link.connection.channels.discard(self.number)
         self.number, self.connected_at, self.relay_link = 0, None, None
 
+    def delay_seconds(self, now: float) -> float:
+        """Returns how late another greeting may be, judged by this one. Crowds pass, and distances stay."""
+        if now - self.opened_at < timeouts.BUSY_SECONDS:
+            return self.greeting_seconds
+        return min(self.greeting_seconds, timeouts.SLOW_SECONDS)
+
     def note_refusal(self) -> bool:
         """The wire drops what was sent, and goes on trying. Returns whether this is the first refusal."""
         is_first, self.refused, self.open_probes = not self.refused, True, []

@@ -117,7 +117,7 @@ class RelayedLinks:
             )
         if self.is_confined and direct.node is None:
             return False
-        slowest = max((link.connection.greeting_seconds for link in self._links.ready()), default=0.0)
+        slowest = max((link.connection.delay_seconds(now) for link in self._links.ready()), default=0.0)
         extra_seconds = timeouts.CROWD_FACTOR * slowest + self._links.extra_wait.for_all()
         return now - direct.connection.opened_at < timeouts.DIRECT_SECONDS + extra_seconds
 

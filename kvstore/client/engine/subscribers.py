@@ -178,7 +178,7 @@ class Subscribers:
                     self.close(subscriber)  # a trial has succeeded, and no watch came
             elif link.state is LinkState.READY and link.watch_id != subscriber.watch_id:
                 leaving.append(subscriber)  # the link has reached another node, whose history does not fit
-            elif subscriber.id_topic and now - subscriber.opened_at >= self._patience_seconds(link):
+            elif subscriber.id_topic and now - subscriber.opened_at >= self._patience_seconds(link, now):
                 self.give_up(subscriber, now)
                 leaving.append(subscriber)
         return leaving
@@ -193,10 +193,10 @@ class Subscribers:
             and self._links.relayed.may_redial(each.link)
         ]
 
-    def _patience_seconds(self, link: Link) -> float:
+    def _patience_seconds(self, link: Link, now: float) -> float:
         is_likely = link.is_advertised and not self._links.relayed.is_confined
         extra_seconds = (
-            timeouts.CROWD_FACTOR * link.connection.greeting_seconds + self._links.extra_wait.for_all()
+            timeouts.CROWD_FACTOR * link.connection.delay_seconds(now) + self._links.extra_wait.for_all()
         )
         return (PATIENT_SECONDS if is_likely else timeouts.DIRECT_SECONDS) + extra_seconds
 

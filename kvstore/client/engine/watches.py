@@ -636,6 +636,9 @@ class Watches:
                     if not was_silent:
                         self._core.links.learn_endpoints(now)
                     was_silent = True
+                    if subscriber.id_topic:  # or a new connection would wait for the same port again
+                        self.on_lost(subscriber.connection, now)
+                        break
                     for watch in list(stream.watches):
                         self._move(watch, now)
                 elif (
