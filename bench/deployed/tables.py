@@ -30,13 +30,19 @@ _NONE: Final = "-"
 
 def table(name: str, part: Part) -> str:
     """Returns the table of a part, and below it how it was measured."""
-    header, cells = _FORMS[name]
-    lines = _markdown([title.format(peer=part.peer) for title in header], map(cells, part.rows))
+    # Rates and times have a table each, so that a ratio always follows the two figures that it divides.
+    timed = [row for row in part.rows if _FORMS[name][1] is _speed and row.figure != "rate"]
+    groups = (_FORMS[name], [row for row in part.rows if row not in timed]), (_LATENCY_FORM, timed)
+    tables = [
+        _markdown([title.format(peer=part.peer) for title in header], map(cells, rows))
+        for (header, cells), rows in groups
+        if rows
+    ]
     notes = [f"Left out: {reason}." for reason in part.left_out]
     trials = [each for row in part.rows for each in (*row.ours, *row.base)]
     if disturbed := sum(each.is_disturbed for each in trials):
         notes.append(f"Other work on the machine disturbed {disturbed} of {len(trials)} trials.")
-    return "\n\n".join([lines, part.circumstances, *notes])
+    return "\n\n".join([*tables, part.circumstances, *notes])
 
 
 def headline(parts: dict[str, Part]) -> str:
@@ -78,19 +84,17 @@ def _ratio(row: Measured) -> str:
 
 
 def _speed(row: Measured) -> Sequence[str]:
-    name = row.name if row.figure == "rate" else f"{row.name}: ratio of p50"
     pairs = [" / ".join(_pair(row, figure)) for figure in ("p50_ms", "cpu_us", "busiest_us")]
-    return name, *_pair(row, "rate"), _ratio(row), *pairs
+    return row.name, *_pair(row, "rate"), _ratio(row), *pairs
+
+
+def _latency(row: Measured) -> Sequence[str]:
+    pairs = [" / ".join(_pair(row, figure)) for figure in ("rate", "cpu_us", "busiest_us")]
+    return row.name, *_pair(row, "p50_ms"), _ratio(row), *pairs
 
 
 def _neighbours(row: Measured) -> Sequence[str]:
-    kept = [
-        each.heavy_rate / each.heavy_rate_alone
-        for each in row.middle.ours
-        if each.heavy_rate and each.heavy_rate_alone
-    ]
-    share = f"{median(kept):.2f}" if kept else _NONE
-    heavy = _number(row.middle.ours, "heavy_rate"), share, _number(row.middle.ours, "heavy_errors")
+    heavy = [_number(row.middle.ours, each) for each in ("heavy_rate", "heavy_rate_alone", "heavy_errors")]
     return row.name, *_pair(row, "p50_ms"), _ratio(row), *heavy
 
 
@@ -116,6 +120,10 @@ _SPEED_HEADER: Final = (
     "servers' µs",
     "busiest thread's µs",
 )
+_LATENCY_FORM: Final = (
+    ("latency at a fixed rate", "Assent, p50 ms", "{peer}, p50 ms", "ratio", "ops/s", *_SPEED_HEADER[-2:]),
+    _latency,
+)
 _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]]]] = {
     "idle": (("three idle hosts", "Assent", "{peer}", "ratio"), _idle),
     "proxy": (_SPEED_HEADER, _speed),
@@ -127,7 +135,7 @@ _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]
             "base, p50 ms",
             "ratio",
             "heavy user's ops/s",
-            "share of its rate alone",
+            "its ops/s alone",
             "its refusals",
         ),
         _neighbours,

@@ -42,6 +42,13 @@ def test_a_goal_is_a_floor_for_a_rate_and_a_ceiling_for_a_time(figure, ours, is_
     assert row.is_missed == is_missed
 
 
+def test_a_ratio_of_latencies_stands_beside_the_latencies():
+    ours, base = (replace(figures(300)[0], p50_ms=each) for each in (6, 4))
+    rows = [Measured("proxy", figure, figure, None, [ours], [base]) for figure in ("rate", "p50_ms")]
+    rates, times, _ = tables.table("proxy", Part("etcd 1", "", rows)).replace(" ", "").split("\n\n")
+    assert "|rate|300|300|1.00|" in rates and "|p50_ms|6.00|4.00|1.50|" in times
+
+
 def test_a_table_says_if_other_work_has_disturbed_a_trial():
     part = Part("etcd 1", "", [Measured("own", "put", "rate", None, figures(2), figures(1))])
     assert "disturbed" not in tables.table("own", part)
