@@ -31,7 +31,7 @@ PAGES  := README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs bench/
 
 define HELP
 make run       three nodes on this machine until Ctrl-C, with their data in ./data/;
-               clients at ports 7001 to 7003, clients of etcd at 2379, 22379 and 32379
+               clients at ports 7001 to 7003, etcd clients at 2379, 22379 and 32379
 make test      lint, types and the quick tests; about five minutes
 make full      the documentation, and all tests that `make test` leaves out
 make lint      check Python with ruff and, if npm is installed, JavaScript with Biome

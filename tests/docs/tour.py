@@ -105,7 +105,10 @@ def documented(text: str, endpoints: Mapping[str, str]) -> str:
     writes if it is slow: how fast this machine is at the moment is not what the README tells."""
     text = re.sub(r"^\d+ of \d+ keys\n", "", text, flags=re.MULTILINE)
     text = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d [+-]\d{4}", "2026-05-06 14:05:07 +0200", text)
-    text = re.sub(r"(calls itself 'assent \w+)( by [^']+)?' on \S+", r"\1 by alice' on laptop", text)
+    # The pages show a terminal, and this text went through a pipe.
+    text = re.sub(
+        r"calls itself ('assent \w+)( by [^']+)?' on \S+", r"\1 by alice' (unverified) on laptop", text
+    )
     for name, endpoint in endpoints.items():
         text = text.replace(endpoint, DOCUMENTED_CLIENTS[name])
     return text

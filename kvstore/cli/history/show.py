@@ -35,8 +35,17 @@ def write(text: str, colour: str | None = None) -> None:
     output.write_raw(line.encode() + b"\n")
 
 
+def author(stamp: Stamp) -> str:
+    """A terminal says plainly what nobody has checked. A pipe keeps the words that scripts look for."""
+    if not sys.stdout.isatty():
+        return stamp.author
+    if stamp.user.startswith(("'", '"')):  # a user must not pass for a client without one
+        stamp = stamp._replace(user=f"user {stamp.user!r}")
+    return stamp.author.replace(f"calls itself {stamp.client!r}", f"{stamp.client!r} (unverified)", 1)
+
+
 def when_and_who(stamp: Stamp | None) -> str:
-    return f"{format_time(stamp.time)}  {stamp.author}" if stamp else "(no time and author are recorded)"
+    return f"{format_time(stamp.time)}  {author(stamp)}" if stamp else "(no time and author are recorded)"
 
 
 def write_change(change: KeyChange, *, values: bool, is_planned: bool = False) -> None:

@@ -70,16 +70,16 @@ def _flags(command: Callable[..., Any]) -> Callable[..., Any]:
 def node(ctx: click.Context, /, config: Path | None, **flags: object) -> None:
     """Run one node of a cluster until Ctrl-C or SIGTERM.
 
-    Without any cluster settings, it runs as a single node, with its data in ./assent-data/n1. So
-    `assent node --etcd 127.0.0.1:2379` is enough.
+    Without --name or other settings of a cluster, it runs as a single node, with its data in
+    ./assent-data/n1. So `assent node --etcd 127.0.0.1:2379` is enough.
 
     \b
     The same line on each of three machines:
       assent node --keys cluster.key --data-dir /var/lib/assent --seeds HOST1,HOST2,HOST3
 
     With --seeds, nodes listen at ports 7101, 7001 and 7201 of all their addresses, form their cluster, and
-    rebuild a member that lost its disk. Without it, --cluster names all first members. With neither, the node
-    waits for `assent cluster init` or `assent member add`.
+    rebuild a member that lost its disk. Without it, --cluster names all first members. A node that has a
+    --name and neither of these waits for `assent cluster init` or `assent member add`.
 
     Each option can also be set in the environment (ASSENT_NAME, ASSENT_DATA_DIR, …) or in the file that
     --config names. Options override the environment, which overrides the file.

@@ -70,7 +70,7 @@ def up(
     A node that is killed starts again. So `kill -9` shows how a failure affects your program.
 
     Other nodes and watchers connect to ports 100 and 200 higher than clients, and browsers to ports 300
-    higher. Clients of etcd connect to 2379, 22379 and so on, or with --port to ports 400 higher.
+    higher. etcd clients connect to 2379, 22379 and so on, or with --port to ports 400 higher.
     """
     size = None if nodes is None else int(nodes)
     directory = data_dir.absolute()
@@ -185,7 +185,7 @@ class Proxies:
             click.echo(f"\n{name} does not serve clients of etcd yet. {log} may say why.", err=True)
 
     def _tell(self) -> None:
-        click.echo("\nClients of etcd can use it, too:")
+        click.echo("\netcd clients can use it, too:")
         login = ""
         if self._cluster.is_encrypted:
             login = "--user app "

@@ -11,13 +11,15 @@ import tty
 import unicodedata
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import UTC, datetime
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli import escapes
-from kvstore.client import Client
+from kvstore.cli.history.show import author
+from kvstore.client import Client, Stamp
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.terminal_tricks import TRICKS, WAIT_SECONDS, assert_is_text
 
@@ -93,6 +95,19 @@ def test_files_and_json_are_text_on_a_terminal(nodes: ProcessCluster) -> None:
     shown = on_terminal(nodes, "get", "/plain", "-w", "json")
     assert_is_text(shown)
     assert json.loads(shown)["value"] == VALUE
+
+
+@pytest.mark.parametrize("command", ["log", "log -w table"])
+def test_the_name_of_a_client_is_marked_as_unverified(nodes: ProcessCluster, command: str) -> None:
+    shown = on_terminal(nodes, *command.split())
+    assert " (unverified) on " in shown
+    assert "calls itself" not in shown
+
+
+def test_a_user_does_not_pass_for_an_unverified_client(monkeypatch) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    claim = author(Stamp(1, datetime.now(UTC), client="billing"))
+    assert author(Stamp(1, datetime.now(UTC), user=claim)) == "user \"'billing' (unverified)\""
 
 
 def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:

@@ -245,7 +245,7 @@ def test_users_hear_of_etcd_when_its_clients_can_connect(
         proxies.look(["n1", "n2"])
         proxies.look(["n1", "n2"])
     said = capsys.readouterr()
-    assert said.out == f"\nClients of etcd can use it, too:\n  etcdctl --endpoints={serving} get /greeting\n"
+    assert said.out == f"\netcd clients can use it, too:\n  etcdctl --endpoints={serving} get /greeting\n"
     assert said.err == f"\nn1 does not serve clients of etcd yet. {tmp_path / 'n1.log'} may say why.\n"
 
 
