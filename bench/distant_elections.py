@@ -83,9 +83,7 @@ class FarCluster:
 
     def puts(self) -> list[tuple[float, float]]:
         """When each put began and ended."""
-        lines = self._log(CLIENT).read_text().splitlines(keepends=True)
-        pairs = [line.split() for line in lines if line.endswith("\n")]
-        return [(float(began), float(ended)) for began, ended in pairs]
+        return puts_in(self._log(CLIENT).read_text())
 
     def pause_leader(self) -> bool:
         """Stops the leader for a moment. Returns whether that caused an election."""
@@ -123,6 +121,12 @@ class FarCluster:
 
     def _log(self, name: str) -> Path:
         return self._directory / f"{name}.log"
+
+
+def puts_in(output: str) -> list[tuple[float, float]]:
+    """Reads the times of puts. The client's log is in the same file, and the last line may be unfinished."""
+    pairs = re.findall(r"^([\d.]+) ([\d.]+)\n", output, re.MULTILINE)
+    return [(float(began), float(ended)) for began, ended in pairs]
 
 
 def rows_of(elections: int, pauses: int, outages: Sequence[float], round_trip_ms: float) -> list[Row]:

@@ -126,3 +126,8 @@ def test_a_distant_node_is_to_have_its_snapshot_as_soon_as_one_of_etcd(seconds: 
     assert catch_up.row_of("new member", [0.1, seconds, 9.0], [], None, 35.0).verdict == ""
     found = catch_up.row_of("new member", [0.1, seconds, 9.0], [2.0, 1.0, 2.2], "etcd 3.5.1", 35.0)
     assert (found.name, found.verdict) == ("new member, 35 ms apart", verdict)
+
+
+def test_the_log_of_the_distant_client_is_not_taken_for_times():
+    output = "1.0 1.5\nevent=cluster_recovered endpoints=tcp://10.0.0.1:7001\n2.0 2.5\n3.0 3."
+    assert distant_elections.puts_in(output) == [(1.0, 1.5), (2.0, 2.5)]
