@@ -1,4 +1,4 @@
-"""Replicas of the last release's library are upgraded one by one under load, and then one loses its disk."""
+"""Replicas of a released library are upgraded one by one under load, and then one loses its disk."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ import pytest
 
 from kvstore.testing.ports import free_ports
 from tests.cluster import replica_program
-from tests.golden.releases import unpack_program
+from tests.golden.releases import LAST, unpack_program
 from tests.harness.process_cluster import ROOT
 from tests.harness.waiting import wait_for
 
@@ -106,8 +106,9 @@ def replicas(tmp_path: Path) -> Iterator[Replicas]:
         process.communicate()
 
 
-def test_upgraded_replicas_get_their_storage_ids_and_a_wiped_disk_loses_nothing(replicas, tmp_path):
-    released = unpack_program(tmp_path / "released")
+@pytest.mark.parametrize("version", ["0.5.0", LAST])  # 0.5 recorded no storage ids
+def test_upgraded_replicas_get_their_storage_ids_and_a_wiped_disk_loses_nothing(replicas, tmp_path, version):
+    released = unpack_program(tmp_path / "released", version)
     for name in NAMES:
         replicas.start(name, released)
     with replicas.load():

@@ -41,7 +41,6 @@ def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that
     unpack_archive(PROGRAM, tmp_path / "released")
     with MixedCluster(tmp_path / "nodes", tmp_path / "released") as cluster:
         cluster.begin("n3", "n1", "n2")  # a cluster that a newer node begins has the newest version
-        # A leader of 0.5 records the id of a new voter only after its promotion.
         cluster.wait_for(
             "n1 and n2 to count",
             lambda: all((cluster.status(name) or {}).get("is_counted") for name in ("n1", "n2")),

@@ -89,9 +89,10 @@ def await_storage_ids(cluster: MixedCluster) -> None:
 
 
 def test_an_upgraded_cluster_has_all_storage_ids_and_a_wiped_disk_loses_nothing(tmp_path: Path, kind):
+    """It begins with 0.5, the last release that could leave a voter without its id."""
     is_over = threading.Event()
     with (
-        kind(tmp_path / "nodes", unpack_program(tmp_path / "released")) as cluster,
+        kind(tmp_path / "nodes", unpack_program(tmp_path / "released", "0.5.0")) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS, keys=cluster.client_keys()) as client,
         ThreadPoolExecutor(1) as threads,
     ):

@@ -73,8 +73,8 @@ def test_nodes_with_the_line_of_the_manual_find_each_other_at_new_addresses(tmp_
 
 
 @pytest.mark.full
-def test_a_cluster_of_the_last_release_changes_to_seeds_and_then_repairs_itself(tmp_path):
-    with ChangingCluster(tmp_path / "cluster", unpack_program(tmp_path / "released")) as cluster:
+def test_a_cluster_of_release_0_5_changes_to_seeds_and_then_repairs_itself(tmp_path):
+    with ChangingCluster(tmp_path / "cluster", unpack_program(tmp_path / "released", "0.5.0")) as cluster:
         cluster.wait_for_storage_ids(WAIT_SECONDS)
         with Client(cluster.endpoints, timeout_seconds=30) as client:
             for name in cluster.names:

@@ -35,6 +35,7 @@ MODULES = (
     "raft.changes",
     "raft.rehearsal",
     "raft.replica",
+    "raft.replicated",
     "raft.state_machine",
     "raft.storage",
     "raft.storage_contract",

@@ -8,8 +8,8 @@ from __future__ import annotations
 from pathlib import Path
 from shutil import unpack_archive
 
-LAST = "0.5.0"
-LAST_CLUSTER_VERSION = 4  # the newest that it knows
+LAST = "0.6.0"
+LAST_CLUSTER_VERSION = 5  # the newest that it knows
 PROGRAM = Path(__file__).with_name(f"program-{LAST}.zip")
 
 

@@ -16,7 +16,7 @@ from kvstore.recipes import Cache, Counter, Jobs, Queue, RateLimit, ReadLock, Re
 from tests.golden.left_cluster import WAIT_SECONDS, LeftCluster
 
 
-@pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
+@pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"])
 def left(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, processes: None
 ) -> Iterator[LeftCluster]:
@@ -63,7 +63,7 @@ def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> No
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
 def test_history_limits_jobs_archive_and_cache_file_are_whole(tmp_path: Path, version: str) -> None:
     with LeftCluster(tmp_path, version) as left, left.client("root") as client:
         [entry] = client.history.log("/app/02", limit=1).entries

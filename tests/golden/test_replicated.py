@@ -1,13 +1,21 @@
-"""Format 1 of the library's envelopes, sessions, calls, values and key files."""
+"""Format 1 of the library's envelopes, sessions, calls, values and key files, and what a release stored."""
 
+import json
 from collections import Counter, OrderedDict, deque
+from contextlib import ExitStack
+from shutil import unpack_archive
 
 import msgpack
+import pytest
 
+from actors.memory_transport import MemoryNetwork
 from actors.shared_key import SharedKey
 from raft.applier.sessions import SessionRestorer, Sessions
+from raft.replicated import replicate
 from raft.replicated.machine import ObjectMachine
 from tests.golden.catalog import HERE
+from tests.golden.released_library import BOOKINGS, NAMES, WAIT_SECONDS, Ledger
+from tests.golden.releases import LAST
 from tests.raft.replicated.stock import LEAVES, Box, Label, Point, Stock
 
 VALUE = [
@@ -37,3 +45,24 @@ def test_the_log_and_the_snapshot_give_the_same_state():
 def test_a_key_file_keeps_its_meaning():
     """The secret and its public key are the example of RFC 7748, section 6.1."""
     assert SharedKey(HERE / "replica-1.key").pair.public.hex().startswith("8520f0098930a754")
+
+
+@pytest.mark.parametrize("version", sorted({"0.6.0", LAST}))
+def test_replicas_go_on_with_the_directories_of_each_release(version, tmp_path):
+    """The network is in memory, because the ports that the log names may be taken."""
+    unpack_archive(HERE / f"library-{version}.zip", tmp_path)
+    members = json.loads((tmp_path / "members.json").read_text())
+    network, expected = MemoryNetwork(), Ledger()
+    for booking in BOOKINGS:
+        expected.book(booking)
+    with ExitStack() as stack:
+        ledgers = []
+        for name in NAMES:
+            assert list((tmp_path / name).glob("wal/snapshot-*"))
+            options = {"storage": tmp_path / name, "transport": network.transport(), "joins": True}
+            ledger = replicate(Ledger(), name, members=members, timeout_seconds=WAIT_SECONDS, **options)
+            ledgers.append(stack.enter_context(ledger))
+        for ledger in ledgers:
+            assert ledger.content() == expected.content()
+            assert ledger.book(BOOKINGS[0]) == expected.book(BOOKINGS[0])
+            assert ledger.replica.fenced is None

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-LAST_RELEASE = "14325c3d"  # the commit of 0.5, from which the campaigns upgrade
+LAST_RELEASE = "2ccb2a09"  # the commit of 0.6, from which the campaigns upgrade
 PACKAGES = ("actors", "raft", "kvstore", "assentd")
 
 
