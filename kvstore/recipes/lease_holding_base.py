@@ -171,6 +171,11 @@ class Held(Recipe[Face], OfOneProcess):
         notice_fork()
         return self._held._lease is None
 
+    @property
+    def _is_given_up(self) -> bool:
+        """Whether the work may have stopped because of a loss. The cluster may still have the lease."""
+        return self.lost.is_set() or not (self._is_of_parent or self._held.remaining())
+
     def remaining(self) -> float:
         """Returns the seconds for which this object is certainly still held."""
         seconds: float = self._held.remaining()

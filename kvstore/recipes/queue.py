@@ -209,7 +209,8 @@ class Job(Held[Face]):
     """A job that one worker has claimed: `with job`, or done(), fail() and give_back().
 
     At the end of the block the job is done, or has failed if an exception was raised. An interrupt or a
-    cancellation gives it back. The body of an `async with` is cancelled if the claim is lost.
+    cancellation gives it back. Once `lost` is set, the job stays in the queue, and the end of the block
+    raises NotHeld. The body of an `async with` is cancelled then.
 
     `id` is what put() returned. A job of the queue `dead` has its `last_error` and its `failed_attempts`.
     """
@@ -287,7 +288,7 @@ class Job(Held[Face]):
         self._is_over = True
 
     def _change(self, compares: tuple[Compare, ...], *changes: Operation) -> Steps[None]:
-        if not (yield from commit((self.is_held(), *compares), changes)).succeeded:
+        if self._is_given_up or not (yield from commit((self.is_held(), *compares), changes)).succeeded:
             raise NotHeld(self._held.key)
 
     def _tried_key(self) -> bytes:

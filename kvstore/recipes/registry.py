@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
 
 CHECK_SECONDS: Final = 0.5  # between two health checks of an instance
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to register, after an error
+_MAX_FORMER: Final = 64  # earlier leases that an instance remembers
 
 
 class Registry(Recipe[Face]):
@@ -161,6 +163,8 @@ class Registration(Recipe[Face], OfOneProcess):
         self._ttl_seconds = ttl_seconds
         self._is_healthy = is_healthy
         self._lease: Any = None  # the latest lease, which may be lost. None while the instance is withdrawn
+        # The key may still have one of these, because an outage does not use up a lease.
+        self._former: deque[Any] = deque(maxlen=_MAX_FORMER)
         self._place: _PlaceInLine | None = None  # while another instance has the address
         self._watch: Any = None  # on the key whose next change affects this instance
         self._is_outdated = False  # that key has changed, or nobody can tell
@@ -199,8 +203,8 @@ class Registration(Recipe[Face], OfOneProcess):
 
     @both_faces
     def deregister(self) -> Steps[None]:
-        """Ends the registration. If the cluster cannot be reached, the instance is gone after
-        `ttl_seconds`."""
+        """Ends the registration. If the cluster cannot be reached, the client removes the instance in the
+        background once it can."""
         self._is_over = True
         self._withdrawn_at = monotonic() + self._client.lowlevel.timeout_seconds
         self._bell.ring()
@@ -227,8 +231,9 @@ class Registration(Recipe[Face], OfOneProcess):
         except BaseException:  # nobody gets this object, so nobody could end the registration
             self._is_over = True
             self._unwatch()
+            self._give_up_former()
             if self._lease is not None:
-                self._lease.release()  # the lease expires by itself, with any key it has
+                self._lease._give_up()
             raise
         self._keeping.ensure()
 
@@ -257,16 +262,18 @@ class Registration(Recipe[Face], OfOneProcess):
         """Takes the address, or a place in line. Then watches the key whose next change matters."""
         self._unwatch()
         self._is_outdated = False
-        former = lease = self._lease
+        lease = self._lease
         try:
             while True:
                 if lease is None or lease.remaining() <= 0:
                     self.lost.set()
                     grant = partial(self._client.lease, self._ttl_seconds, on_lost=self._on_loss)
                     lease = yield Do(grant)
+                    if self._lease is not None:
+                        self._former.append(self._lease)
                     self._lease, self._place = lease, None
                 try:
-                    change = yield from self._take(lease, former)
+                    change = yield from self._take(lease)
                     break
                 except (LeaseNotFound, NotHeld):  # somebody revoked the lease
                     self.lost.set()
@@ -278,13 +285,17 @@ class Registration(Recipe[Face], OfOneProcess):
         except BaseException:
             self._is_outdated = True
             raise
-        if former is not lease:
-            yield from self._revoke(former)
+        self._give_up_former()  # only now, so that nobody sees the key go
 
-    def _take(self, lease: Any, former: Any) -> Steps[Change]:
+    def _give_up_former(self) -> None:
+        with suppress(IndexError):  # deregister() may do the same in another thread
+            while True:
+                self._former.pop()._give_up()
+
+    def _take(self, lease: Any) -> Steps[Change]:
         """Puts the instance's key, or joins the line if another instance has the address. Only the first
         registration takes the address from a live instance. Returns the next change to wait for."""
-        own = [each.id for each in (former, lease) if each is not None]
+        own = [each.id for each in (*self._former, lease)]
         expected = 0
         while True:
             place = self._place
@@ -354,12 +365,16 @@ class Registration(Recipe[Face], OfOneProcess):
         lease, self._lease, self._place = self._lease, None, None
         self.lost.set()
         self._unwatch()
+        self._give_up_former()
         yield from self._revoke(lease)
 
     def _revoke(self, lease: Any) -> Steps[None]:
         if lease is not None:
-            with suppress(AssentError):  # the lease expires by itself
-                yield Do(lease.revoke)
+            try:
+                with suppress(AssentError):
+                    yield Do(lease.revoke)
+            finally:
+                lease._give_up()
 
     def _keep(self) -> Steps[None]:
         """The background loop that keeps the instance registered."""

@@ -168,7 +168,9 @@ def _hold(
             else:
                 code = guard.run(held.remaining, command, _environment(ctx.obj, held))
             if code is None:
-                client.close()  # without a request to a cluster that may be out of reach
+                assert held._lease is not None, "this process has acquired the lock"
+                held._lease._give_up()  # the command has ended
+                client.close()  # which revokes it, but does not wait for a cluster that is out of reach
                 raise LockLost(name, command)
     ctx.exit(code)
 

@@ -301,7 +301,9 @@ class AsyncClient(AsyncRequester):
         """
         make_call = partial(lease_calls.grant_call, ttl_seconds, id)
         make_call()  # raises at once if an argument is wrong
-        return AsyncLease(self, self._keeper(), make_call, timeout_seconds, on_lost)
+        lease = AsyncLease(self, self._keeper(), make_call, timeout_seconds, on_lost)
+        lease._is_named = bool(id)
+        return lease
 
     def _keeper(self) -> AsyncLeaseKeeper:
         keeper = self._lease_keeper = self._lease_keeper or AsyncLeaseKeeper(self)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import start_callback
+from kvstore.client.engine.given_up import ANSWER_SECONDS, PAUSE_SECONDS
 from kvstore.client.engine.keepalive import (
     BaseLease,
     Held,
@@ -86,8 +87,11 @@ class AsyncLease(BaseLease):
         return await self._grant()
 
     async def __aexit__(self, *_: object) -> None:
-        with suppress(AssentError):  # the lease expires anyway
-            await self.revoke()
+        try:
+            with suppress(AssentError):
+                await self.revoke()
+        finally:
+            self._give_up()
 
 
 def give_back(client: AsyncClient, granting: asyncio.Future[LeaseGranted]) -> None:
@@ -106,6 +110,7 @@ class AsyncLeaseKeeper(Keeper):
         self._renewal = LeaseRenewal()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = float("inf")  # by the clock of leases, not by that of the event loop
+        self._clearing: asyncio.TimerHandle | asyncio.Future[Any] | None = None  # of the given up leases
         self._is_closed = False
 
     def hold(self, held: Held) -> None:
@@ -118,15 +123,43 @@ class AsyncLeaseKeeper(Keeper):
     def release(self, held: Held) -> None:
         self._renewal.release(held)
 
+    def give_up(self, lease: int, grant: Call | None = None) -> None:
+        if not self._is_closed:
+            self._given_up.add(lease, grant)
+            if self._clearing is None:
+                self._clear_after(0.0)
+
+    def _clear_after(self, seconds: float) -> None:
+        """The collector may end a task anywhere. Outside the client's loop, this is left to go_on()."""
+        if isinstance(self._clearing, asyncio.TimerHandle):
+            self._clearing.cancel()
+        self._clearing, loop = None, asyncio._get_running_loop()
+        if self._given_up.batch() and loop is not None and loop is self._client._loop:
+            self._clearing = loop.call_later(seconds, self._clear_away)
+
+    def _clear_away(self) -> None:
+        batch = self._given_up.batch()
+        asked = [self._client._ask(revoke_call(lease), ANSWER_SECONDS) for lease in batch]
+        self._clearing = answers = asyncio.gather(*asked, return_exceptions=True)
+        answers.add_done_callback(partial(self._on_revoked, batch))
+
+    def _on_revoked(self, batch: list[int], answers: asyncio.Future[list[Any]]) -> None:
+        if answers is self._clearing:  # and not of an earlier event loop
+            settled = [*map(self._given_up.settle, batch, answers.result())]
+            self._clear_after(0.0 if all(settled) else PAUSE_SECONDS)
+
     def close(self) -> list[Call]:
         """Stops all renewals. Returns the last calls to send to the cluster."""
         self._is_closed = True
         self._set_timer(None)
-        return self._last_calls(self._renewal.overdue(float("inf")))
+        given_up = self._given_up.take_all()
+        self._clear_after(0.0)  # which ends it, since nothing is left
+        return self._last_calls(self._renewal.overdue(float("inf")), given_up)
 
     def go_on(self) -> None:
         """The client has moved to another event loop. Requests made in the old loop get no answer."""
         self._renewal.restart()
+        self._clear_after(0.0)
         self._set_timer(self._renewal.next_at())
 
     def _set_timer(self, at: float | None) -> None:

@@ -9,10 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
-from kvstore.client.aio.leases import give_back
 from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.callbacks import start_callback
 from kvstore.client.engine.keepalive import BaseLease
@@ -44,9 +42,6 @@ class _Tenure(Tenure):
         lease: BaseLease = self.terms.client.lease(granted.ttl_seconds, on_lost=self._on_lease_lost)
         lease._hold(granted, asked_at)
         return lease
-
-    def _abandon(self, grant: asyncio.Future[LeaseGranted]) -> None:
-        grant.add_done_callback(partial(give_back, self.terms.client))
 
     def start_guard(self) -> None:
         """Also replaces a guard that has ended with its event loop."""

@@ -303,7 +303,9 @@ class Client(Requester, SharedMethods):
         check_function("on_lost", on_lost, may_be_awaited=False)
         keeper, asked_at = self._keeper(), lease_now()
         granted: LeaseGranted = self._ask(lease_calls.grant_call(ttl_seconds, id), timeout_seconds)
-        return Lease(self, keeper, granted, self.lowlevel.run(renew_if_late(granted, asked_at)), on_lost)
+        lease = Lease(self, keeper, granted, self.lowlevel.run(renew_if_late(granted, asked_at)), on_lost)
+        lease._is_named = bool(id)
+        return lease
 
     def _keeper(self) -> LeaseKeeper:
         self._follow_fork()

@@ -5,17 +5,20 @@ May know: the client, threads and the clock. Which lease to renew when is decide
 
 from __future__ import annotations
 
+import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Self
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import call_back
+from kvstore.client.engine.given_up import ANSWER_SECONDS, PAUSE_SECONDS
 from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, report_lost
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
-from kvstore.client.ops.leases import keep_alive_call
+from kvstore.client.ops.leases import keep_alive_call, revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
 from kvstore.client_lease_clock import lease_now, seconds_to_wait
 from kvstore.errors import AssentError, ClientClosed
@@ -30,7 +33,7 @@ class Lease(BaseLease):
     """A lease that its client renews until it is revoked, released or lost.
 
     `lost` is set as soon as the lease may have ended: no renewal was answered in time, or the cluster does
-    not have it any more. A `with` block revokes it at its end.
+    not have it any more. A `with` block revokes it at its end, or as soon as the cluster answers again.
     """
 
     lost: threading.Event
@@ -59,12 +62,18 @@ class Lease(BaseLease):
         return self
 
     def __exit__(self, *_: object) -> None:
-        with suppress(AssentError):  # the lease expires anyway
-            self.revoke()
+        try:
+            with suppress(AssentError):
+                self.revoke()
+        finally:
+            self._give_up()
 
 
 class LeaseKeeper(Keeper):
-    """Renews the leases of one client. It has a thread while any lease is held."""
+    """Renews the leases of one client. It has a thread while any lease is held.
+
+    A second thread revokes the leases that were given up, so that no renewal waits for a revocation.
+    """
 
     def __init__(self, client: Client) -> None:
         super().__init__()
@@ -72,7 +81,8 @@ class LeaseKeeper(Keeper):
         self._later: dict[int, tuple[float, Callable[[], None]]] = {}  # by lease
         self._wakes_at = self._asked_at = self._used_at = 0.0
         self._renewal = LeaseRenewal()
-        self._changed = threading.Condition()  # guards _renewal
+        self._changed = threading.Condition()  # guards _renewal and _given_up
+        self._is_clearing = False  # the second thread runs
         self._thread: threading.Thread | None = None
         self._is_closed = False
 
@@ -94,6 +104,47 @@ class LeaseKeeper(Keeper):
             self._used_at = lease_now()
             self._wake_by(self._used_at + LINGER_SECONDS)
 
+    def give_up(self, lease: int, grant: Call | None = None) -> None:
+        if sys.is_finalizing():  # no thread starts any more
+            return
+        with self._changed:
+            if self._is_closed:
+                return
+            self._given_up.add(lease, grant)
+            if not self._is_clearing:
+                thread = threading.Thread(target=self._clear_away, name="assent-client-clearing", daemon=True)
+                with suppress(
+                    RuntimeError
+                ):  # the next lease that is given up tries again, and so does close()
+                    thread.start()
+                    self._is_clearing = True
+
+    def _clear_away(self) -> None:
+        while True:
+            with self._changed:
+                if not (batch := self._given_up.batch()):
+                    self._is_clearing = False
+                    return
+            outcomes = self._revoke_all(batch)
+            with self._changed:
+                settled = [*map(self._given_up.settle, batch, outcomes)]
+            if not all(settled):
+                time.sleep(PAUSE_SECONDS)
+
+    def _revoke_all(self, leases: list[int]) -> list[object]:
+        """Returns the result or the error for each lease."""
+        outcomes: list[object] = []
+        try:
+            begun = self._client._usable()._begin_all([*map(revoke_call, leases)], ANSWER_SECONDS)
+        except AssentError as error:
+            return [error] * len(leases)
+        for finish in begun:
+            try:
+                outcomes.append(finish())
+            except AssentError as error:
+                outcomes.append(error)
+        return outcomes
+
     def call_later(self, lease: int, seconds: float, function: Callable[[], None]) -> None:
         """Lets the thread call a function, unless this lease is released before."""
         with self._changed:
@@ -110,9 +161,9 @@ class LeaseKeeper(Keeper):
         with self._changed:
             self._is_closed = True
             self._later.clear()
-            lost = self._renewal.overdue(float("inf"))
+            lost, given_up = self._renewal.overdue(float("inf")), self._given_up.take_all()
             self._changed.notify_all()
-        return self._last_calls(lost)
+        return self._last_calls(lost, given_up)
 
     def _run(self) -> None:
         while True:

@@ -39,9 +39,6 @@ class _Tenure(Tenure):
         client = self.terms.client
         return Lease(client, client._keeper(), granted, asked_at, self._on_lease_lost)
 
-    def _abandon(self, grant: object) -> None:
-        """The lease ends by itself."""
-
     def start_guard(self) -> None:
         self.terms.client._keeper().call_later(self.lease.id, UNWATCHED_SECONDS, self._start_thread)
 
@@ -85,7 +82,7 @@ class Lock(BaseLock):
 
     def acquire(self) -> Self:
         """Waits until all earlier clients have had the lock, and returns the hold. An attempt that fails or
-        is interrupted leaves no key behind.
+        is interrupted leaves no key behind: after an outage, the client removes it in the background.
 
         Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and the
         request's error if the cluster does not answer.
@@ -106,7 +103,8 @@ class Lock(BaseLock):
     def release(self) -> None:
         """Gives the lock to the next client. Raises NotHeld if it was lost, or never held.
 
-        If the cluster cannot be reached, the lock is free when its lease ends, within `ttl_seconds`.
+        If the cluster cannot be reached, the client frees the lock in the background once it can. So release
+        a lost lock, too, when the work has stopped.
         """
         self._client.lowlevel.run(self._release(self._own))
 

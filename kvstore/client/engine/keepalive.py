@@ -17,6 +17,7 @@ from typing import Final, Protocol
 
 from kvstore import protocol
 from kvstore.client.arguments import check_function
+from kvstore.client.engine.given_up import GivenUp
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import Call
@@ -24,7 +25,7 @@ from kvstore.client.ops.leases import keep_alive_call, revoke_call
 from kvstore.client.results import LeaseGranted, LeaseRevoked, LeasesRenewed
 from kvstore.client.steps import Ask, Steps
 from kvstore.client_lease_clock import lease_now
-from kvstore.errors import AssentError, ClientClosed, SessionExpired
+from kvstore.errors import AssentError, ClientClosed, LeaseNotFound, SessionExpired
 
 RENEWALS_PER_TTL: Final = 3
 RETRIES_PER_TTL: Final = 20  # a renewal without an answer is tried again after this part of the TTL
@@ -191,21 +192,24 @@ class Flag(Protocol):
 
 
 class Keeper(ABC):
-    """Renews the leases of one client in the background, with a thread or with a timer of the event loop."""
+    """Renews the leases of one client in the background, and revokes those that it has given up. It uses
+    threads, or timers of the event loop."""
 
     def __init__(self) -> None:
         # By lease, for the claims that were sent before it was granted: makes the call that takes one back.
         self.unsettled: dict[int, Callable[[], Call]] = {}
+        self._given_up = GivenUp()
 
-    def _last_calls(self, lost: Sequence[Held]) -> list[Call]:
-        """Gives up all leases of a client that is closed, and returns the last calls to send.
+    def _last_calls(self, lost: Sequence[Held], given_up: list[int]) -> list[Call]:
+        """Reports all leases of a client that is closed as lost, and returns the last calls to send.
 
         A place in a queue is left at once, because others wait behind it. A lease that was held runs out by
         itself: so whoever relied on it has the rest of its time to stop.
         """
         claims = [make() for make in [*self.unsettled.values()]]
         report_lost(lost)
-        return [*claims, *(revoke_call(held.id) for held in lost if held.is_for_waiting)]
+        places = [held.id for held in lost if held.is_for_waiting]
+        return [*claims, *map(revoke_call, [*places, *given_up])]
 
     @abstractmethod
     def hold(self, held: Held) -> None:
@@ -214,6 +218,14 @@ class Keeper(ABC):
     @abstractmethod
     def release(self, held: Held) -> None:
         """Stops renewing the lease."""
+
+    @abstractmethod
+    def give_up(self, lease: int, grant: Call | None = None) -> None:
+        """Revokes a lease as soon as the cluster answers, unless the client is closed before. Never waits.
+
+        No work may rely on the lease any more. `grant` is the call that asked for it, if nobody has its
+        answer.
+        """
 
 
 class BaseLease(OfOneProcess, ABC):
@@ -229,6 +241,8 @@ class BaseLease(OfOneProcess, ABC):
         self._on_lost = on_lost
         self._held: Held | None = None  # None until it is granted
         self._process_id = os.getpid()
+        self._is_named = False  # the program chose its id, which a later lease may have, too
+        self._is_cleared = False  # it is gone, or the keeper sees to that
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}, {self.remaining():.1f} of {self.ttl_seconds} s left>"
@@ -266,14 +280,31 @@ class BaseLease(OfOneProcess, ABC):
             raise ClientClosed(
                 f"lease {self.id} belongs to the process that made it; revoke_lease() ends it for all"
             )
+        self._stop()
+        try:
+            try:
+                revoked: LeaseRevoked = yield revoke_call(self.id)
+            except SessionExpired:  # once more, in the next session: to revoke it twice does no harm
+                revoked = yield revoke_call(self.id)
+        except LeaseNotFound:
+            self._is_cleared = True
+            raise
+        self._is_cleared = True
+        return revoked
+
+    def _stop(self) -> None:
         if self._held is not None:
             self._keeper.release(self._held)
             self._held.expires_at = float("-inf")
-        try:
-            revoked: LeaseRevoked = yield revoke_call(self.id)
-        except SessionExpired:  # once more, in the next session: to revoke it twice does no harm
-            revoked = yield revoke_call(self.id)
-        return revoked
+
+    def _give_up(self) -> None:
+        """Leaves the lease to the keeper, unless it is revoked already. No work may rely on it any more."""
+        if self._held is None or self._is_cleared or self._is_of_parent:
+            return
+        self._is_cleared = True
+        self._stop()
+        if not self._is_named:
+            self._keeper.give_up(self.id)
 
     def _lose(self) -> None:
         self.lost.set()

@@ -180,7 +180,7 @@ class BaseLock(OfOneProcess, ABC):
                 return holders.begin(tenure, origin)
         except BaseException:  # a signal's handler can raise at any line
             if tenure is not None:
-                tenure.let_expire()
+                tenure.give_up()
             if turn is holders.turn:  # and not that of an earlier event loop
                 holders.acquiring = None
                 holders.open.clear()

@@ -116,6 +116,8 @@ class Holders:
         if is_own and not tenure.is_held:
             for hold in [*self.open]:
                 self.end(hold)
+            if is_callers:  # another caller's work may still go on
+                tenure.give_up()
         return None
 
     def is_callers(self, origin: Origin) -> bool:

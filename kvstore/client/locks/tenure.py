@@ -77,10 +77,6 @@ class Tenure(ABC):
         """Returns the lease, which is renewed from now on, and calls _on_lease_lost()."""
 
     @abstractmethod
-    def _abandon(self, grant: Any) -> None:
-        """Nobody waits for the answer to this grant any more."""
-
-    @abstractmethod
     def start_guard(self) -> None:
         """Carries out _guard() in the background, after UNWATCHED_SECONDS."""
 
@@ -101,7 +97,7 @@ class Tenure(ABC):
                 raise
             except BaseException:
                 self.is_held = False
-                with suppress(AssentError):  # it ends by itself
+                with suppress(AssentError):  # give_up() follows
                     yield from self.lease._revoke()
                 raise
         except HeldByAnother as error:
@@ -132,9 +128,8 @@ class Tenure(ABC):
         except (NotApplied, GeneratorExit):
             raise
         except BaseException:
-            if grant is not None:
-                self._abandon(grant)
-            with suppress(AssentError):  # nobody waits for this, because the cluster may be out of reach
+            client._keeper().give_up(asked.id, None if grant is None else calls[0])
+            with suppress(AssentError):  # for a program that ends now. The cluster may be out of reach
                 yield Send([leave()] if place.is_in_line else [], terms.ttl_seconds)
             raise
         finally:
@@ -151,11 +146,11 @@ class Tenure(ABC):
             assert self.lease._held is not None, "a lease was granted and is not held"
             self.lease._held.is_for_waiting = False
 
-    def let_expire(self) -> None:
-        """Ends the renewals of an attempt that has failed, wherever that was."""
+    def give_up(self) -> None:
+        """Lets the keeper revoke whatever is left. Call it only when no work relies on the lock any more."""
         self.is_held = False
         if hasattr(self, "lease"):
-            self.lease.release()
+            self.lease._give_up()
 
     def stop(self) -> bool:
         """No loss is told from now on. Returns whether the lock was still held. Call it under the mutex."""
@@ -164,16 +159,18 @@ class Tenure(ABC):
 
     def leave(self) -> Steps[bool]:
         """Gives the lock to the next client, after stop(). Returns False if it was lost before."""
-        if self.lease.remaining() <= 0:
-            return False  # without asking the cluster, which may be out of reach
         was_there = True
         try:
+            if self.lease.remaining() <= 0:
+                return False  # without waiting for the cluster, which may be out of reach
             was_there = (yield from self.lease._revoke()).deleted > 0
             yield from self.place.leave()
         except LeaseNotFound:
             return False
         except AssentError as error:
             client_log().debug("event=release_failed key=%r error=%r", self.place.key, error)
+        finally:
+            self.give_up()
         return was_there
 
     def _guard(self) -> Steps[None]:

@@ -44,8 +44,8 @@ class Run(Held[Face]):
     """A due time that one worker has claimed: `with run`, or finish().
 
     `due` is the due time in UTC, and `attempt` counts from 1. `is_manual` tells that somebody asked for this
-    run. The end of the block records the outcome: "ok", or "failed" after an exception. The body of an `async
-    with` is cancelled if the claim is lost.
+    run. The end of the block records the outcome: "ok", or "failed" after an exception. Once `lost` is set,
+    the run counts as dead, and the end of the block raises NotHeld. The body of an `async with` is cancelled.
 
     A run that takes more than `max_seconds`, or that an operator ends, loses its claim and has failed.
     `why_ended` then says why: for an operator's end, only once the run is finished or given up.
@@ -89,7 +89,7 @@ class Run(Held[Face]):
     def finish(self, error: str = "") -> Steps[None]:
         """Records the outcome "ok", or "failed" with an `error`. Raises NotHeld if the run counts as dead."""
         try:
-            yield from self._record(error)
+            yield from self._record_outcome(error)
         finally:
             yield from self._release()
 
@@ -114,9 +114,19 @@ class Run(Held[Face]):
             with suppress(AssentError, ValueError):  # the one that ends the run records it, too
                 yield from self._record(None)
 
+    def _record_outcome(self, error: str) -> Steps[None]:
+        """Nobody can tell work that has stopped at a loss from finished work. So a lost run has no outcome
+        of its own."""
+        if not self._is_given_up:
+            return (yield from self._record(error))
+        with suppress(*OUTAGES):
+            yield from self._record(None)
+        if not self._is_over:
+            raise NotHeld(self.key)
+
     def _record(self, error: str | None) -> Steps[None]:
-        """Outlasts an outage for as long as the claim does. Even a lost claim is recorded if no other worker
-        has noticed the loss, which spares a repetition. With None, it records only a run that was ended."""
+        """Outlasts an outage for as long as the claim does. With None, it records only a run that was
+        ended."""
         self._limit.cancel()
         duration_ms = self._duration_ms()
         attempts, is_sent = 0, False
@@ -154,10 +164,10 @@ class Run(Held[Face]):
         if self._is_of_parent:
             return
         if error is None:
-            yield from self._record("")
+            yield from self._record_outcome("")
         elif isinstance(error, Exception):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
-                yield from self._record(f"{type(error).__name__}: {error}".removesuffix(": "))
+                yield from self._record_outcome(f"{type(error).__name__}: {error}".removesuffix(": "))
         else:
             self._limit.cancel()
             yield from self._record_if_ended()

@@ -117,12 +117,13 @@ def test_a_run_whose_worker_died(worker, connect, clock, died):
     assert Jobs(client).get("job").counts == {"ok": died == "retry", "failed": 0, "died": 1}
 
 
-def test_a_lost_run_that_ends_before_anybody_notices_is_not_repeated(worker, connect, clock):
+def test_a_lost_run_is_repeated_even_if_it_ends_before_another_worker_notices(worker, connect, clock):
     schedule = worker(died="retry")
     clock.now += 10
-    with schedule.claim() as run:
+    with pytest.raises(NotHeld), schedule.claim() as run:
         expire(connect(), run)
-    assert schedule.claim() is None
+        assert run.lost.wait(20)
+    assert schedule.claim().attempt == 2
 
 
 def test_a_run_that_is_over_cannot_begin(worker, clock):
