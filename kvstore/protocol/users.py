@@ -282,3 +282,8 @@ def is_question(read: Any) -> bool:
     if type(read) is not list or _types(read) != (int, *ARGUMENTS[GRANT]):
         return False
     return bool(read[0] == MAY) and right_error(Right(*read[1:])) is None
+
+
+def removed_user(number: int) -> str:
+    """Returns how nodes name the owner of a lease whose user was removed. Its name may be used again."""
+    return f"removed user {number}"

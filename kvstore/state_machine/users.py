@@ -21,6 +21,7 @@ from kvstore.protocol.users import (
     User,
     UserKey,
     decode_user,
+    removed_user,
     split_user_tag,
     user_item,
     user_tag_of,
@@ -144,7 +145,7 @@ class Users:
 
     def name_of(self, owner: int) -> str:
         """Returns the name to show for the owner of a lease or session."""
-        return self._names.get(owner, f"removed user {owner}") if owner else NO_USER
+        return self._names.get(owner, removed_user(owner)) if owner else NO_USER
 
     def names_of(self, number: int) -> tuple[str, str]:
         """Returns the name of a user that exists, and the label if `number` is that of one of its keys."""
