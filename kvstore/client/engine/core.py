@@ -560,6 +560,8 @@ class ClientCore:
         self._drop(link, now, KeyRefused((link.endpoint,), refusal.reason))
         self.links.search_now(now)
         self._follow_leader(now)
+        if self.links.for_reads() is None:
+            self._standing.note_refusal(self.links.rejection, now)
         self._end_if_rejected()
 
     def _end_if_rejected(self) -> None:

@@ -10,10 +10,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Final
 
 from kvstore.client.engine.timeouts import DEAD_SECONDS
-from kvstore.client.logger import log_loss
+from kvstore.client.logger import client_log, log_loss
 from kvstore.client.results import State
+
+REFUSED_SECONDS: Final = 3.0  # a node that hangs up for less time may only be busy or starting
 
 
 class Standing:
@@ -26,6 +29,8 @@ class Standing:
         self._doubted_term = 0
         self._endpoints = ",".join(endpoints)
         self._has_told_of_loss = False  # in the log, and not yet of the recovery
+        self._refused_at: float | None = None  # the first refusal of the key since a leader was in reach
+        self._has_told_of_refusal = False
 
     def note_failure(self, term: int, now: float) -> None:
         """A call that needs the leader of this term was not served."""
@@ -36,8 +41,19 @@ class Standing:
         if has_leader and self.state is State.SUSPENDED:
             self.set(State.CONNECTED)
 
+    def note_refusal(self, rejection: Exception | None, now: float) -> None:
+        """A node has refused the key, and no leader is in reach. A program that only watches makes no call
+        that could fail with the reason, so the log has it, also on the command line."""
+        if self._refused_at is None:
+            self._refused_at = now
+        if rejection and now - self._refused_at >= REFUSED_SECONDS and not self._has_told_of_refusal:
+            self._has_told_of_refusal = True
+            effect = "no change arrives until the key file is replaced or accepted. The client keeps trying"
+            client_log().warning("event=key_refused reason=%r effect=%r", str(rejection), effect)
+
     def note_leader(self, term: int, now: float) -> None:
         """A leader is within reach, as the nodes say."""
+        self._refused_at, self._has_told_of_refusal = None, False
         if self.state is State.SUSPENDED and (term > self._doubted_term or now >= self.doubted_until):
             self.set(State.CONNECTED)
 

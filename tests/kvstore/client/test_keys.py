@@ -16,7 +16,7 @@ import pytest
 import zmq
 
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable
-from kvstore.client.engine import sockets
+from kvstore.client.engine import sockets, standing
 from kvstore.client.engine.probe import WITH_KEYS, Greeting
 from kvstore.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.key_files import new_pair, write_client_keys
@@ -153,6 +153,24 @@ def test_a_client_whose_key_was_removed_is_told(
             client.get("/a")
         doorkeeper.known.add(doorkeeper.client.public)
         assert client.get("/a") is not None
+
+
+def test_a_watcher_whose_key_is_refused_says_so_once_and_goes_on_with_a_new_file(
+    doorkeeper: Doorkeeper,
+    cluster: FakeCluster,
+    key_file: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(standing, "REFUSED_SECONDS", 0.0)
+    with Client(keys=key_file, timeout_seconds=WAIT_SECONDS) as client, client.watch("/a") as watch:
+        doorkeeper.pair = new_pair()
+        renew(cluster)
+        wait_for(lambda: watch.next(timeout_seconds=0.05) or "event=key_refused" in caplog.text)
+        write_client_keys(key_file, doorkeeper.keys(endpoints=tuple(cluster.endpoints)), overwrite=True)
+        client.put("/a", "1")
+        assert watch.next(timeout_seconds=WAIT_SECONDS) is not None
+    assert caplog.text.count("web.key is for another cluster, or from before this one changed") == 1
 
 
 def test_each_wrong_key_is_told_apart(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
