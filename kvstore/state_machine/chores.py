@@ -1,5 +1,4 @@
-"""Long work that the leader proposes in portions: it ends leases of removed users, counts for quotas, and
-lets kept paths age.
+"""Long work that the leader proposes in portions: it counts for quotas, and lets kept paths age.
 
 Pure: it sees the state, and changes nothing. Each command is harmless if it is late or repeated.
 """
@@ -9,10 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore.protocol.history import age_body
-from kvstore.protocol.leases import expire_body
 from kvstore.protocol.limits import count_quotas_body
-from kvstore.state_machine.lease_expiry import MAX_COMMANDS, MAX_KEYS, MAX_LEASES
-from kvstore.state_machine.leases import NEVER_MS
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.store.kept import GRAINS
 
@@ -33,7 +29,7 @@ class Chores:
         machine = self._machine
         counts = range(min(machine.counts_left(), MAX_COUNTS))
         countings = [count_quotas_body(machine.applied_index + each) for each in counts]
-        return [*self._expiries(), *countings, *self._ageing(now_seconds)]
+        return [*countings, *self._ageing(now_seconds)]
 
     def _ageing(self, now_seconds: float) -> list[bytes]:
         """Measures with the monotonic clock, so a jump of the date expires nothing."""
@@ -52,27 +48,3 @@ class Chores:
         # The age always grows, so that every node that has led measures anew from this command on.
         to_ms = kept.age_ms + max(1, int(elapsed * 1000))
         return [age_body(kept.age_ms, to_ms)] if is_behind or elapsed >= pause else []
-
-    def _expiries(self) -> list[bytes]:
-        """Ends the leases of removed users as if all time had passed. Every version knows that command.
-
-        Such an expiry spares a lease that no tick has seen. So it never ends a later lease with the same id.
-        """
-        machine, leases = self._machine, self._machine.leases
-        removed = {owner for owner in leases.holders() if owner not in machine.users}
-        if not removed:
-            return []
-        batches: list[list[int]] = []
-        keys = 0
-        for lease in leases.of_owners(removed):
-            if not leases.has_ended(lease, NEVER_MS):
-                continue
-            count = machine.key_count(lease)
-            if not batches or len(batches[-1]) == MAX_LEASES or keys + count > MAX_KEYS:
-                if len(batches) == MAX_COMMANDS:
-                    break
-                batches.append([])
-                keys = 0
-            batches[-1].append(lease)
-            keys += count
-        return [expire_body(NEVER_MS, batch) for batch in batches]

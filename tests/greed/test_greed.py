@@ -7,6 +7,7 @@ afterwards, so that `doctor` cannot pass by naming the one before.
 from __future__ import annotations
 
 import asyncio
+import shlex
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -15,7 +16,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 
+from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
 from kvstore.etcd.passwords import hashed
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
@@ -71,6 +74,16 @@ class Servers(KeyedCluster):
         self.admin.users.add_key(name, "test", keys.pair.public)
         self.admin.users.set_password(name, self._password)
         return keys
+
+    def remove_with_leases(self, name: str) -> None:
+        """Does what `user remove` advises."""
+        said = self._run("user", "remove", name).stderr
+        self._run(*shlex.split(said.rpartition("run: assent ")[2]))
+
+    def _run(self, *words: str) -> Result:
+        result = CliRunner().invoke(cli, [*self.options, f"--timeout={SECONDS}", *words])
+        assert result.exit_code == 0, result.output
+        return result
 
     async def doctor(self) -> str:
         words = ["-m", "kvstore.cli", *self.options, "doctor"]
@@ -145,8 +158,6 @@ def test_one_user_takes_all_of_a_limit_and_another_one_works(servers: Servers, h
     try:
         asyncio.run(asyncio.wait_for(main(), 10 * SECONDS))
     finally:
-        servers.admin.users.remove(name)
-    servers.wait_for(
-        "the end of the removed user's leases", lambda: len(servers.admin.leases().ids) < 10, SECONDS
-    )
+        servers.remove_with_leases(name)
+    assert len(servers.admin.leases().ids) < 10
     assert servers.is_running("n1") and servers.proxy_process.poll() is None

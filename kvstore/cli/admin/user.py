@@ -22,6 +22,7 @@ from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.durable_files import rename_durably
 from kvstore.errors import RequestFailed, UserExists, UserNotFound
+from kvstore.protocol.users import removed_user
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Limits, User
@@ -188,10 +189,15 @@ def limit(ctx: click.Context, /, name: str, **limits: Any) -> None:
 def remove(ctx: click.Context, name: str) -> None:
     """Remove a user and its keys.
 
-    Whoever is connected with one of them is disconnected. The user's leases and locks end a moment later.
+    Whoever is connected with one of them is disconnected. The user's leases and locks run out, because its
+    programs may rely on them until then. The command shows how to end them sooner.
     """
     with ctx.obj.client() as client:
-        client.users.remove(name)
+        owner = removed_user(client.users.remove(name).number)
+    output.say(
+        f"assent: any leases and locks of {name} run out by themselves. To end them sooner, stop its "
+        f"programs and run: assent lease revoke --user '{owner}'"
+    )
 
 
 @user.command("password")

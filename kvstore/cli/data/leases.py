@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -19,8 +20,10 @@ from kvstore.protocol.limits import NO_USER
 
 if TYPE_CHECKING:
     from kvstore.client import Client
+    from kvstore.client.steps import Steps
 
 FAR_SECONDS = 1e12  # more than the cluster grants, so that its refusal names the limit
+AT_ONCE = 100  # revocations
 RETRY_SECONDS = 0.1  # after a renewal without an answer, while the lease may still be there
 
 
@@ -52,16 +55,43 @@ def grant(ctx: click.Context, ttl: float, lease_id: int | None) -> None:
 
 
 @lease.command("revoke")
-@click.argument("lease_id", type=POSITIVE, metavar="ID")
+@click.argument("lease_id", type=POSITIVE, metavar="[ID]", required=False)
+@click.option("--user", metavar="NAME", help="End all leases of this owner instead.")
 @click.pass_context
-def revoke(ctx: click.Context, lease_id: int) -> None:
-    """End a lease now and delete its keys."""
+def revoke(ctx: click.Context, lease_id: int | None, user: str | None) -> None:
+    """End a lease now and delete its keys.
+
+    If a program still works under a lock with that lease, the next holder works beside it.
+    """
+    if (lease_id is None) == (user is None):
+        raise click.UsageError("give either an ID or --user")
     with ctx.obj.client() as client:
-        result = client.revoke_lease(lease_id)
+        if lease_id is not None:
+            result = client.revoke_lease(lease_id)
+            revision, deleted = result.revision, result.deleted
+        else:
+            ids = [number for number, owner in client.lease_owners().items() if owner == user]
+            if not ids:
+                output.say(f"assent: {user} has no leases. `assent lease list --owners` names the owners")
+            deleted = client.lowlevel.run(_revoke_all(ids))
+            revision = client.leases().revision
     if ctx.obj.write_out == "json":
-        output.write_json({"revision": result.revision, "deleted": result.deleted})
+        output.write_json({"revision": revision, "deleted": deleted})
     else:
-        output.write_line(f"deleted {result.deleted}".encode())
+        output.write_line(f"deleted {deleted}".encode())
+
+
+def _revoke_all(ids: list[int]) -> Steps[int]:
+    """Returns how many keys the leases had."""
+    from kvstore.client.ops.leases import revoke_call
+    from kvstore.client.steps import Finish, Send
+
+    deleted = 0
+    for start in range(0, len(ids), AT_ONCE):
+        for begun in (yield Send([*map(revoke_call, ids[start : start + AT_ONCE])], None)):
+            with suppress(LeaseNotFound):  # it has run out meanwhile
+                deleted += (yield Finish(begun)).deleted
+    return deleted
 
 
 @lease.command("keep-alive")

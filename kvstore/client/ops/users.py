@@ -131,7 +131,7 @@ class Users(Generic[Changed, Found, Listed]):
         return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
     def remove(self, name: str, *, timeout_seconds: Seconds | None = None) -> Changed:
-        """Removes a user, and with it all its keys. Its leases and locks end a moment later."""
+        """Removes a user, and with it all its keys. Its leases and locks run out, unless they are revoked."""
         return self._change([(protocol_codes.REMOVE_USER, _name(name))], timeout_seconds)
 
     def grant(

@@ -240,20 +240,20 @@ def test_a_limit_of_leases_holds_until_it_or_its_user_is_removed() -> None:
     }
 
 
-def test_the_leases_of_a_removed_user_end_and_no_later_one_with_the_same_id() -> None:
+def test_the_leases_of_a_removed_user_run_out_and_no_user_of_its_name_renews_them() -> None:
     log = UserLog()
-    web = user_tag_of(log.add("web", (codes.WRITES, *APP)))
+    number = log.add("web", (codes.WRITES, *APP))
+    web = user_tag_of(number)
     log.apply(web + leases.grant_body(0, 0, 0, 60, 7), web + put_body(0, 0, 0, b"/app/l", b"", lease=7))
-    granted(log, web, 700)
-    log.apply(leases.grant_body(0, 0, 0, 60, 1), leases.tick_body(1, log.machine.applied_index + 1))
-    assert not Chores(log.machine).due_commands(0.0)
-    log.change(codes.REMOVE_USER, "web")
-    log.add("web")
-    late = Chores(log.machine).due_commands(0.0)
+    log.apply(leases.tick_body(1, log.machine.applied_index))
+    assert log.change(codes.REMOVE_USER, "web")[2] == number
+    namesake = user_tag_of(log.add("web", (codes.WRITES, *APP)))
     do_chores(log)
-    assert (log.machine.leases.ids(), log.get(b"/app/l")) == ([1], None)
-    log.apply(leases.grant_body(0, 0, 0, 60, 7), *late)
-    assert log.machine.leases.ids() == [1, 7]
+    assert log.ask(limits.lease_owners_body())[2] == [[f"removed user {number}", [7]]]
+    renewals = log.apply(*(user + leases.keepalive_body([7]) for user in (web, namesake)))
+    assert [result[0] for result in renewals] == [codes.PERMISSION_DENIED] * 2
+    log.apply(leases.expire_body(60_001, [7]))
+    assert (log.machine.leases.ids(), log.get(b"/app/l")) == ([], None)
 
 
 def test_the_owner_of_a_lease_is_told_to_those_who_may_read_one_of_its_keys() -> None:

@@ -43,6 +43,19 @@ def test_a_lease_is_granted_used_and_revoked(cluster: FakeCluster) -> None:
     run(cluster, "get", "/a", expect=4)
 
 
+def test_all_leases_of_one_owner_are_revoked(cluster: FakeCluster) -> None:
+    with Client(cluster.endpoints) as client:
+        for number in range(1, 151):
+            client.grant_lease(60, id=number)
+        client.put("/a", "1", lease=150)
+        assert "web has no leases" in run(cluster, "lease", "revoke", "--user", "web").stderr
+        run(cluster, "lease", "revoke", "1", "--user", "root", expect=2)
+        run(cluster, "lease", "revoke", expect=2)
+        assert len(client.leases().ids) == 150
+        assert run(cluster, "lease", "revoke", "--user", "root").stdout == "deleted 1\n"
+        assert client.leases().ids == []
+
+
 def test_leases_as_json(cluster: FakeCluster) -> None:
     assert json.loads(run(cluster, "-w", "json", "lease", "grant", "60", "--id", "7").stdout) == {
         "id": 7,
