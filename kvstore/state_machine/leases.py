@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from bisect import bisect_left
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias
 
 import msgpack
@@ -162,14 +162,6 @@ class Leases:
     def held_by(self, owner: int) -> int:
         """Returns how many leases a user holds; for 0, how many have no user."""
         return self._held.get(owner, 0) if owner else len(self._ttls) - len(self._owners)
-
-    def holders(self) -> Iterable[int]:
-        """Returns the numbers of the users that hold a lease."""
-        return self._held.keys()
-
-    def of_owners(self, owners: Container[int]) -> Iterator[int]:
-        """Yields the leases of these users. No lease may be granted or dropped meanwhile."""
-        return (lease for lease, owner in self._owners.items() if owner in owners)
 
     def top_holder(self) -> int:
         """Returns the owner with the most leases. Of several, it is the one with the lowest number."""
