@@ -215,10 +215,10 @@ REMEDIES: Final = {
     ),
     "founders_few": Remedy(
         "warning",
-        "The founders of {subject} are no majority of the voters",
-        "Name more than half of the voters in --founders, or in --seeds if you give no --founders. Give all "
-        "nodes the same list, and restart them one by one. If {subject} has --cluster, restart it with "
-        "--join and the client endpoints of the other members instead.",
+        "The founders of {subject} could found a second cluster",
+        "If {subject} has --cluster, restart it with --join and the client endpoints of the other members in "
+        "its place. With seeds, name more than half of the voters in --founders, or in --seeds if you give "
+        "no --founders. Give all nodes the same list, and restart them one by one.",
         alarm_after_seconds=0.0,
     ),
     "founder_missing": Remedy(

@@ -34,6 +34,7 @@ from raft.changes import check_names
 from raft.core import Core
 from raft.core.entries import NodeId
 from raft.core.errors import NotLeader, OutcomeUnknown, TooLarge
+from raft.core.majority import could_found_twin
 from raft.core.membership import Configuration
 from raft.core.ready import Right, Role, RoleChange
 from raft.disk.data_directory import DataDirectory
@@ -112,6 +113,7 @@ class Replica(OperatorApi):
         self.settings = settings or ReplicaSettings()
         self.failure: BaseException | None = None  # what ended the loop, if it was not told to end
         self._forwards = forwards
+        self._listed = () if joins else sorted(members)  # the list with which an empty directory would found
         self._hooks = hooks or Hooks()
         self._clock = clock or SystemClock()
         self._role = RoleChange(Role.FOLLOWER, 0, None)
@@ -138,12 +140,7 @@ class Replica(OperatorApi):
     def _open_storage(self, storage: Storage | DataDirectory | Path | str) -> None:
         self._directory: DataDirectory | None = None
         if isinstance(storage, Path | str):
-            storage = DataDirectory(
-                Path(storage),
-                f"{self.settings.cluster_id:016x}",
-                self.node_id,
-                storage_id=f"{Random().getrandbits(63) or 1:016x}",  # kept, if there is one already
-            )
+            storage = DataDirectory(Path(storage), f"{self.settings.cluster_id:016x}", self.node_id)
         if isinstance(storage, DataDirectory):
             self._directory, storage = storage, storage.open_log(drops_bodies=True)
         self._storage: Storage = storage
@@ -473,7 +470,16 @@ class Replica(OperatorApi):
             call_back(self._hooks.on_role, change)
 
     def _change_members(self, configuration: Configuration) -> None:
+        before, voters = (each.voters | each.incoming for each in (self._configuration, configuration))
         self._configuration = configuration
+        if could_found_twin(self._listed, voters) and not could_found_twin(self._listed, before):
+            log.warning(
+                "event=founders_few replica=%s reason=%r remedy=%r",
+                self.node_id,
+                f"the voters ({', '.join(sorted(voters))}) can serve without a majority of its `members` "
+                f"({', '.join(self._listed)}), which would found a second cluster on empty directories",
+                "start all replicas with joins=True from now on",
+            )
         if self._hooks.on_members is not None:
             call_back(self._hooks.on_members, configuration)
 
@@ -538,7 +544,8 @@ def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
     """Make the stopped replica of `directory` the only voter of a new cluster, with all that its log has.
 
     `members` has its endpoint. Any others in it start empty, and vote once they have caught up. Members of
-    the old cluster are refused from then on. Raises StorageError. After an interruption, call it again.
+    the old cluster are refused from then on. A replica that another leader has fenced is taken, and one with
+    a wrong state is not. Raises StorageError. After an interruption, call it again.
     """
     check_names(members, members)
     members = {node_id: without_wildcard(endpoint, members.values()) for node_id, endpoint in members.items()}

@@ -123,8 +123,10 @@ def _renew(core: Core, message: ChangeConfiguration, newcomer: int, *, is_connec
             raise ConfigurationRefused(Because.UNCHANGED, f"{name} runs with the data that the cluster knows")
         text = (
             f"no node {name} with an empty data directory has called: start it with its usual settings. "
-            "At another address, start it with --peer and without --cluster, and run `assent member update "
-            f"{name} ENDPOINT` first. If it was started with a changed --cluster, empty its directory again"
+            "If it runs, as in a cluster that was restored or recovered, or began with another --cluster, "
+            "empty its directory again, and start it with --join and the client endpoints of the members in "
+            "place of --cluster. At another address, start it with --peer and without --cluster, and run "
+            f"`assent member update {name} ENDPOINT` first"
         )
         raise ConfigurationRefused(Because.NOT_HEARD, text)
     if is_there:

@@ -23,7 +23,6 @@ from kvstore.gateway.cluster.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
 from kvstore.node.repairs import log_asked_rebuild, take_step, view_of
 from kvstore.node.spares import begin_takeover
-from kvstore.node.stuck_leader import StuckLeader
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.admin import MAX_MEMBERS, check_name, join_address, split_address, split_storage
 from kvstore.protocol.endpoints import parse_endpoint
@@ -34,7 +33,7 @@ from kvstore.seeds.autopilot import applicant_for, holds
 from kvstore.seeds.hello import storage_in
 from kvstore.seeds.member import Heard, Held
 from raft import Configuration
-from raft.actor_messages import Campaign, ChangeConfiguration, ChangeRefused, CheckQuorumDue, Propose
+from raft.actor_messages import ChangeConfiguration, ChangeRefused, Propose
 from raft.changes import Verb
 from raft.core import Core, Role
 from raft.core.blank import QUESTION
@@ -51,12 +50,17 @@ _REMEDIES: Final[dict[str, Any]] = {
     "If that is lost, run `assent member replace {name}`, and this node gets all data from the others. Only "
     "if a majority has lost its data for good, restore a backup, or run `assent cluster recover` on the "
     "directory of a member that still has its own",
-    "if_unanswered": "if that member was restored from a backup, restore this node too, into an empty "
-    "directory; otherwise check that the others reach this node's --peer, and that all began with the same "
-    "--cluster; if this node did not, empty its directory",
+    "if_unanswered": "if a cluster exists, start {name} on an empty directory with --join and the client "
+    "endpoints of its members, and run `assent member replace {name}`, or `assent member add` for a new "
+    "name. If a restore by hand is under way, restore this node too, into an empty directory. Otherwise "
+    "start the silent members with the same --cluster, and check that they reach this node's --peer. If "
+    "they are gone for good, restart {name}",
     "if_founded": "start the voters that have had data. If a majority of them has lost it for good, run "
-    "`assent cluster recover` on the directory of one that still has its own. If this node was just "
-    "restored, stop the nodes of the earlier restore, and restore it again",
+    "`assent cluster recover` on the directory of one that still has its own. If the cluster was restored, "
+    "recovered, or began with another --cluster, start {name} on an empty directory with --join and the "
+    "client endpoints of its members, and run `assent member replace {name}`, or `assent member add` for a "
+    "new name. If this node was just restored, stop the nodes of the earlier restore, and restore it again. "
+    "For a new cluster, stop all nodes and empty their directories",
 }
 # Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
 PAUSE_SECONDS: Final = 0.01
@@ -83,7 +87,6 @@ class StoreReplication(ReplicationActor):
         super().__init__(core, storage, home=home._replace(**_REMEDIES), **others)
         self._local[ChangeVoters] = self._change_voters
         self._local[Heard] = self._note_heard
-        self._stuck = StuckLeader(core)
         self._news: tuple[Heard | None, float] = None, -inf
         self._quiet_timeouts = ceil(QUIET_SECONDS / home.connect_seconds)
         self._clocks = clocks
@@ -197,17 +200,6 @@ class StoreReplication(ReplicationActor):
             if peer.sender is not None
         }
         return Stored(core.term, core.commit_index, matches, silent, snapshots)
-
-    def _check_quorum_due(self, message: CheckQuorumDue) -> None:
-        super()._check_quorum_due(message)
-        if self._stuck.gives_up(self.now()):
-            remedy = "check the network from this node to the others, above all its MTU"
-            log.warning("event=leader_stuck reason='no member stores its entries' remedy=%r", remedy)
-            self._core.become_follower(self._core.term, None)
-
-    def _campaign(self, message: Campaign) -> None:
-        if not self._stuck.skips_campaign():
-            super()._campaign(message)
 
     def _check_health(self) -> None:
         super()._check_health()

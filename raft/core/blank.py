@@ -4,11 +4,13 @@ A node is *blank* from a start with an empty log until it takes part. Either it 
 It must not found a second cluster beside the one that it has forgotten. So, while a node is blank:
 
 1. As one of the first members of a cluster, it neither votes nor campaigns until all the others have answered
-   it. It does not wait for members that are out of reach, so that a new cluster can begin without them.
+   it. It does not wait for members that it has never reached, so that a new cluster can begin without them.
 2. It takes entries and terms only from members that have answered it.
 3. A member that knows another storage id for its name refuses it. Then the node is no longer one of the first
    members. It waits until it is given the lost member's place; until then, no member answers it.
-4. A member with another cluster id never answers. So no second cluster begins beside a restored one.
+4. A member with another cluster id never lets it in. So no second cluster begins beside a restored one.
+5. A member whose founding is committed says so, at the endpoint in this node's label. Then this directory
+   never founds a cluster (founding.py).
 
 None of this applies to a node without a storage id, or to one that finds its own in a configuration: its disk
 is the one that the members know.
@@ -92,6 +94,11 @@ class Blank:
         """True if this node is not one of the first members, and waits to be added."""
         return not self._core.configuration.members
 
+    @property
+    def awaited(self) -> set[NodeId]:
+        """The nodes that may have data, for all that this one knows."""
+        return self.unheard | self._doubted
+
     def ask(self) -> None:
         """Ask those that have not answered. The owner repeats this, because messages get lost."""
         for node_id in sorted(self.unheard):
@@ -136,7 +143,7 @@ class Blank:
         if self._unanswered is not None and self._unanswered[0] in self._heard:
             core.step(*self._unanswered)
             self._unanswered = None
-        if not any(map(is_in_reach, self.unheard | self._doubted)):
+        if not any(map(is_in_reach, self.awaited)):
             self._may_vote = True
             for step in self._kept.values():
                 core.step(*step)
@@ -144,5 +151,5 @@ class Blank:
                 core.campaign()
             self._kept.clear()
             self._may_vote = False
-        if core.term > self._term or core.last_index or not (self.unheard or self._doubted or self.waits):
+        if core.term > self._term or core.last_index or not (self.awaited or self.waits):
             core.blank = None  # it has taken part and remembers that, or all have let it in

@@ -71,7 +71,10 @@ class Founding:
         """What this node says of itself, without the receiver's id."""
         core = self._core
         mark = None if self.is_open else core.configuration.founding
-        return Label(mark, self.is_bound, core.storages.right is Right.BY_NAME, self.is_displaced)
+        right = core.storages.right
+        may_found = core.blank is not None and right is Right.NEW
+        endpoint = core.configuration.addresses.get(core.node_id, "") if may_found else ""
+        return Label(mark, self.is_bound, right is Right.BY_NAME, self.is_displaced, endpoint=endpoint)
 
     # -- the founding ----------------------------------------------------------------------------------
 
@@ -142,6 +145,12 @@ class Founding:
         """
         self._core.become_follower(term, None)
         self._core.truncate_from(self._index())
+
+    def hear_answer(self, sender: NodeId, label: Label) -> None:
+        """A node has answered at the endpoint in this node's label. Its cluster id may be another one."""
+        core = self._core
+        if label.is_bound and not core.last_index and sender in core.configuration.members:
+            self.renounce()
 
     def meet_stranger(self, sender: NodeId, message: object, label: Label) -> None:
         if type(message) in FROM_LEADERS and label.is_bound:

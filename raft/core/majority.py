@@ -27,6 +27,15 @@ def has_majority(voters: Collection[NodeId], nodes: Collection[NodeId]) -> bool:
     return sum(node in nodes for node in voters) >= majority(len(voters))
 
 
+def could_found_twin(listed: Collection[NodeId], voters: Collection[NodeId]) -> bool:
+    """Would the voters keep their majority without some majority of a list of first members?
+
+    On empty directories, that part of the list would found a second cluster while the first one serves.
+    """
+    lost_voters = majority(len(listed)) - sum(node not in voters for node in listed)
+    return bool(listed) and len(voters) - max(0, lost_voters) >= majority(len(voters))
+
+
 def majority_value(voters: Collection[NodeId], values: Mapping[NodeId, int]) -> int:
     """The largest value that a majority of the voters has reached; a voter without a value has 0."""
     if not voters:

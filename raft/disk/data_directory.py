@@ -59,7 +59,7 @@ class Founding(NamedTuple):
     """The node's initial settings; written once, when the directory is made."""
 
     cluster_id: str
-    # A random number by which peers recognise this directory; empty if none was given.
+    # A random number by which peers recognise this directory; empty if an earlier release has left none.
     storage_id: str
     # Members and their addresses, which apply until the log has a configuration. Empty for a node that waits
     # to be added, None if none were given.
@@ -109,12 +109,15 @@ class DataDirectory:
         storage_id: str = "",
         members: Mapping[str, str] | None = None,
     ) -> None:
-        """`storage_id` and `members` are for a new directory; an existing one keeps its own."""
+        """`storage_id` and `members` are for a new directory; an existing one keeps its own.
+
+        Without a `storage_id`, a new directory gets a random one.
+        """
         longest = max(len(cluster_id.encode()), len(node_id.encode()))
         assert longest <= MAX_ID_BYTES, f"an id of {longest} bytes is longer than {MAX_ID_BYTES}"
         self.path = path
         self.identity = Identity(cluster_id, node_id)
-        self.founding = Founding(cluster_id, storage_id, members)
+        self.founding = Founding(cluster_id, storage_id or _random_id(), members)
         self.right = Right.NEW
         self._held = make_and_hold(path, OsFiles() if files is None else files)
         self._files = self._held.files
@@ -240,6 +243,10 @@ class DataDirectory:
         if self.founding.members is not None:
             content["members"] = dict(self.founding.members)
         write_fields(disk, self.path, IDENTITY_NAME, content)
+
+
+def _random_id() -> str:
+    return f"{int.from_bytes(os.urandom(8)) >> 1 or 1:016x}"
 
 
 def make_and_hold(path: Path, files: Files) -> Held:

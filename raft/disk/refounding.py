@@ -5,7 +5,7 @@ log from its beginning, and an old configuration would bind it to the old cluste
 
 1. The copy is written to `recovering.tmp`, which a replica ignores.
 2. It is renamed to `recovering`. From here on no replica starts, and a recovery only goes forward.
-3. The old log is renamed to `before-recovery-…`, and the copy takes its place.
+3. The old log is renamed to `before-recovery-…`, with the fence if there is one. The copy takes its place.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from raft.core.entries import EntryBatch, EntryKind, HardState
 from raft.core.membership import RECOVERED, Configuration
 from raft.core.ready import Right
 from raft.disk.data_directory import LOG_NAME, RECOVERING_NAME, DataDirectory, read_identity
+from raft.disk.fence_mark_file import FENCE_NAME
 from raft.disk.file_system import Files, names_in
 from raft.disk.wal import WriteAheadLog
 from raft.storage import WrongDirectory
@@ -44,7 +45,8 @@ class _Survivor(DataDirectory):
         if self.founding.members is not None:
             remedy = "Use `assent cluster recover`."
             raise WrongDirectory(path, "content", expected="a replica's", found="a store's", remedy=remedy)
-        if (mark := self.fence().mark) is not None:
+        # Whose data is the right one in a dispute, a person decides, and does so with this call.
+        if (mark := self.fence().mark) is not None and not mark.is_disputed:
             raise WrongDirectory(path, "fence", expected="none", found=mark.reason, remedy=_TAKE_ANOTHER)
         if log.is_symlink() or log.is_mount():
             remedy = "It cannot be moved aside. Recover a copy that `cp -RL` has made."
@@ -92,6 +94,8 @@ class _Survivor(DataDirectory):
 
     def _exchange(self) -> None:
         self.keep_right(Right.JOINED)  # or it could be taken for a wiped founder, which an old leader stops
+        if FENCE_NAME in self._names():
+            self._rename(FENCE_NAME, f"{LOG_NAME}/{FENCE_NAME}")
         if LOG_NAME in self._names():
             self._rename(LOG_NAME, f"before-recovery-{os.urandom(8).hex()}")
         self._rename(RECOVERING_NAME, LOG_NAME)

@@ -70,8 +70,8 @@ class OperatorApi(ABC):
         return self._send_on(OpenSnapshot(0, b"replica-%d" % next(_NUMBERS)), timeout_seconds, on_end)
 
     def status(self, *, timeout_seconds: float = 10.0, on_end: OnEnd | None = None) -> Errand:
-        """Report on this replica. The answer is a dict: role, term, leader, indexes, log, newest snapshot,
-        disk space, and the state machine's own status()."""
+        """Report on this replica. The answer is a dict: role, term, leader, indexes, `last_term`, log, newest
+        snapshot, disk space, and the state machine's own status()."""
         return self._send_on(QueryStatus(0, {}), timeout_seconds, on_end)
 
     @property

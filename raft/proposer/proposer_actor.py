@@ -273,6 +273,8 @@ class ProposerActor(Actor):
     def _fence(self, message: NodeFenced) -> None:
         """The applier answers no more. Other nodes will apply the commands that are in the log."""
         self._is_fenced, self._fence_reason = True, message.mark.reason
+        if message.mark.is_disputed:
+            self._fence_reason += ". If its data is the right one, stop all replicas and recover() it"
         for ticket in (*self._commands, *self._errands):
             self._abandon(ticket, Abandonment(Reason.OUTCOME_UNKNOWN, True))
         for ticket in list(self._queries):

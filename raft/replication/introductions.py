@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from actors import Address, EndpointUnusable, address_of
-from raft.actor_messages import Campaign, CheckQuorumDue
+from raft.actor_messages import Campaign, CheckQuorumDue, QueryStatus
 from raft.core import Role
 from raft.core.entries import NodeId
 from raft.replica_messages import Introduction
@@ -31,6 +31,10 @@ class IntroducingReplication(ReplicationActor):
         if self._core.role not in (Role.FOLLOWER, Role.LEADER):  # the last campaign has failed
             self._introduce(sorted(self._core.configuration.electorate - {self.node}))
         super()._campaign(message)
+
+    def _report(self, message: QueryStatus) -> None:
+        message.fields["last_term"] = self._core.log.last_term  # it decides first among survivors
+        super()._report(message)
 
     def _introduce(self, nodes: list[NodeId]) -> None:
         core = self._core

@@ -1,19 +1,21 @@
 """Gives the rules for directories and foundings what the core lacks: frames, the clock and who is in reach.
 
-It labels this node's frames, asks for a node without data (raft/core/blank.py), and remembers the nodes of
-other clusters. The core decides everything.
+It labels this node's frames, asks for a node without data (raft/core/blank.py), answers such nodes, and
+remembers the nodes of other clusters. The core decides everything.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from math import inf
 from typing import Final, NamedTuple
 
-from actors import Actor, Address
+from actors import Actor, Address, EndpointUnusable
 from actors.address import Sender
 from raft.core import Core
-from raft.core.blank import QUESTION, note_refused
+from raft.core.blank import QUESTION, Blank, note_refused
 from raft.core.label import Label, decode_label
 from raft.core.membership import RECOVERED
 from raft.core.messages import FROM_LEADERS, Heartbeat
@@ -27,6 +29,7 @@ WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; conn
 WARN_AGAIN_SECONDS: Final = 30.0
 STRANGER_SECONDS: Final = 5.0  # of silence; then a node of another cluster is forgotten
 MAX_STRANGERS: Final = 64
+MAX_CALLS: Final = 16  # connections to founders at one time; the others ask again
 
 
 class Home(NamedTuple):
@@ -41,10 +44,16 @@ class Home(NamedTuple):
         "start {name} on the directory that it had. If that is lost, call change(Verb.RENEW, {name!r}) at "
         "the leader or a member that forwards, and this replica gets all data from the others"
     )
-    if_unanswered: str = "check that the others reach this replica, and that all have the same cluster_id"
+    if_unanswered: str = (
+        "if a cluster exists, start {name} with its cluster_id and joins=True, and add it at the leader. "
+        "Otherwise start the silent members, and check that they reach {name}. If they are gone for good, "
+        "restart {name}"
+    )
     if_founded: str = (
         "start a majority of its voters. If {name} is no member yet, call change(Verb.ADD_VOTER, ...) at the "
-        "leader: a longer list of members adds nobody"
+        "leader: a longer list of members adds nobody. If the cluster has another cluster_id, first start "
+        "{name} with that one on an empty directory. For a new cluster, stop all replicas and empty their "
+        "directories"
     )
 
 
@@ -63,6 +72,8 @@ class Meetings:
         self.home = home
         self._told: tuple[Label, object] | None = None  # the label and the ids that frames have now
         self._strangers: dict[str, _Stranger] = {}
+        self._reached_at: dict[str, float] = {}  # first members: when this node, while blank, first did
+        self._hang_up_at: dict[str, float] = {}  # by the endpoints of the founders that this node answers
         self._is_refused = False
         self._connected_at = self._ask_at = self._warn_at = 0.0
 
@@ -130,12 +141,30 @@ class Meetings:
     def newcomers(self, nodes: Iterable[str]) -> dict[str, int]:
         return {node: storage_id for node in nodes if (storage_id := self.newcomer(node))}
 
+    # -- founders without data -------------------------------------------------------------------------
+
+    def answer(self, sender: Address) -> None:
+        """Tells a founder that a cluster exists. The label says that, and the message promises nothing.
+
+        A call needs no membership, no storage id and no common cluster id.
+        """
+        label, calls = decode_label(getattr(sender, "label", "")), self._hang_up_at
+        if label is None or not label.endpoint or not self._core.founding.is_bound:
+            return
+        if label.endpoint in calls or len(calls) < MAX_CALLS:
+            with suppress(EndpointUnusable):
+                self._host.call(label.endpoint, QUESTION)
+                calls[label.endpoint] = self._host.now() + STRANGER_SECONDS
+
+    def hear_answer(self, sender: Address) -> None:
+        self._core.founding.hear_answer(sender.node, decode_label(getattr(sender, "label", "")) or Label())
+
     # -- while this node has no data -------------------------------------------------------------------
 
     def note_denial(self, node: str, message: object, label: Label) -> None:
         """The sender knows this node under another id. A leader is asked, so that it hears this one."""
-        is_leader = type(message) in FROM_LEADERS
-        if label.is_bound and (is_leader or self._core.storages.right is Right.NEW):
+        is_new = self._core.storages.right is Right.NEW or bool(self._core.configuration.members)
+        if label.is_bound and (is_new or type(message) in FROM_LEADERS):
             self.note_refusal(node, f"{label.receiver_id:016x}")
         if type(message) is Heartbeat and not self._core.is_withdrawn:
             self._core.send(node, QUESTION)
@@ -159,26 +188,39 @@ class Meetings:
         if (blank := self._core.blank) is not None and node in blank.unheard:
             self._ask_at = 0.0
 
-    def is_in_reach(self, node: str) -> bool:
-        return self._host.now() < self._connected_at or self._host.reaches(node)
+    def release(self, blank: Blank) -> None:
+        """A first member that was reached stays in reach: it may have data, and be restarting."""
+        now, host = self._host.now(), self._host
+        for node in filter(host.reaches, sorted(blank.awaited & self._core.configuration.members)):
+            self._reached_at.setdefault(node, now)
+        blank.release(lambda node: now < self._connected_at or node in self._reached_at or host.reaches(node))
 
     @property
     def due_at(self) -> float:
         blank = self._core.blank
-        return self._ask_at if blank is not None and blank.unheard else float("inf")
+        ask_at = self._ask_at if blank is not None and blank.awaited else inf
+        return min(ask_at, *self._hang_up_at.values()) if self._hang_up_at else ask_at
 
-    def ask(self, now: float) -> None:
-        blank = self._core.blank
-        assert blank is not None, "only a node without data asks"
+    def on_time(self, now: float) -> None:
+        for endpoint in [endpoint for endpoint, at in self._hang_up_at.items() if now >= at]:
+            del self._hang_up_at[endpoint]
+            self._host.hang_up(endpoint)
+        if (blank := self._core.blank) is not None and now >= self._ask_at:
+            self._ask(blank, now)
+
+    def _ask(self, blank: Blank, now: float) -> None:
         self._ask_at = now + (ASK_REFUSED_SECONDS if self._is_refused else ASK_SECONDS)
         blank.ask()
-        silent = sorted(filter(self._host.reaches, blank.unheard))
+        silent = sorted(
+            node for node in blank.awaited if now - self._reached_at.get(node, now) >= WARN_SECONDS
+        )
         if silent and not blank.waits and self._core.storages.right is Right.NEW and self._may_warn(now):
             log.warning(
                 "event=may_not_begin silent=%s reason=%r remedy=%r",
                 ",".join(silent),
-                "this node has no data, and a running member that may have some does not answer it",
-                self.home.if_unanswered,
+                "this node has no data, and has reached a member that may have some. It founds no cluster "
+                "until that member answers, or this node restarts",
+                self.home.if_unanswered.format(name=self._core.node_id),
             )
 
     def note_timeout(self) -> None:

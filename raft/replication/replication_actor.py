@@ -58,6 +58,7 @@ from raft.replication.meetings import Home, Meetings
 from raft.replication.pending_reads import PendingReads
 from raft.replication.silent_members import SilentMembers
 from raft.replication.snapshot_manager import SnapshotManager
+from raft.replication.stuck_leader import StuckLeader
 from raft.replication.tickets_by_index import Tickets
 from raft.snapshot_actor_messages import (
     CloseSnapshot,
@@ -110,6 +111,7 @@ class ReplicationActor(Actor):
         self._bodies = self._snapshot_manager.bodies
         self._space = DiskSpace(storage, self.send_local, disk_reserve_bytes)
         self._health = SilentMembers()
+        self._stuck = StuckLeader(core)
         self._arrivals = ArrivalTimes(core.last_index, inf)
         self._commit_delay = CommitDelay(core)
         self._reads = PendingReads(core, self._snapshot_manager, self.hand_over, self.now)
@@ -179,11 +181,20 @@ class ReplicationActor(Actor):
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
         if batch and self.meetings.lets_in(batch[0][0]):
             self.receive(batch)
-            self.on_turn_end()
+        elif batch:
+            self.meetings.answer(batch[0][0])
+        self.on_turn_end()
 
     def receive_foreign(self, batch: list[tuple[Sender, object]]) -> None:
         for sender, message in batch:
             self.meetings.meet_stranger(sender, message)
+            self.meetings.answer(sender)
+        self._drive()
+        self.on_turn_end()
+
+    def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
+        for sender, _ in batch:
+            self.meetings.hear_answer(sender)
         self._drive()
         self.on_turn_end()
 
@@ -191,6 +202,8 @@ class ReplicationActor(Actor):
         core, label = self._core, decode_label(getattr(sender, "label", ""))
         if label is not None and core.storages.is_denied_by(label):
             self.meetings.note_denial(sender.node, message, label)
+        if label is not None and label.endpoint:
+            self.meetings.answer(sender)
         storage_id = getattr(sender, "storage_id", None)
         # A voter that has forgotten its vote gives a term two leaders, whose entries differ only in their
         # bodies. The core may not have those.
@@ -229,7 +242,7 @@ class ReplicationActor(Actor):
     def _next_due(self) -> float:
         """Returns the earliest due time of these parts. on_deadline() calls them in the same order."""
         return min(
-            self.meetings.due_at,  # asks the members, while this node has no data
+            self.meetings.due_at,  # asks the members, while this node has no data; ends answers
             self._commit_delay.due_at,  # announces a commit to peers, or applies it
             self._reads.due_at,  # refuses reads that no quorum has confirmed
             self._snapshot_manager.due_at,  # goes on with a snapshot or a compaction, step by step
@@ -242,7 +255,7 @@ class ReplicationActor(Actor):
         if self._held:
             self.receive([])
         if now >= self.meetings.due_at:
-            self.meetings.ask(now)
+            self.meetings.on_time(now)
         if now >= self._commit_delay.due_at:
             self._commit_delay.end()
         if now >= self._reads.due_at:
@@ -318,7 +331,7 @@ class ReplicationActor(Actor):
     # -- messages from election and from the applier's fence -------------------------------------------
 
     def _campaign(self, message: Campaign) -> None:
-        if message.term == self._core.term:
+        if message.term == self._core.term and not self._stuck.skips_campaign():
             self._core.campaign()
             self.meetings.note_timeout()
 
@@ -344,6 +357,10 @@ class ReplicationActor(Actor):
             self._admit_newcomers()
             self._core.check_quorum()
             self._admin_requests.tell_transfer()  # the core may have begun one to a node of higher priority
+            if self._stuck.gives_up(self.now()):
+                remedy = "check the network from this node to the others, above all its MTU"
+                log.warning("event=leader_stuck reason='no quorum stores its entries' remedy=%r", remedy)
+                self._core.become_follower(self._core.term, None)
 
     def _check_health(self) -> None:
         """To be called before check_quorum(), which forgets who was active."""
@@ -396,7 +413,7 @@ class ReplicationActor(Actor):
         """Carry out what the core wants, until that is nothing or the turn is long enough."""
         core = self._core
         if core.blank is not None:
-            core.blank.release(self.meetings.is_in_reach)
+            self.meetings.release(core.blank)
         for _ in range(MAX_READY_ROUNDS):
             if not core.has_ready():
                 break

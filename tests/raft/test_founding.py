@@ -10,12 +10,13 @@ import pytest
 from examples.counter import Counter
 from raft import Configuration
 from raft.changes import Verb
-from raft.core.errors import ConfigurationRefused
+from raft.core.errors import ConfigurationRefused, Fenced
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
 from raft.rehearsal import Rehearsal
-from raft.replica import Replica
+from raft.replica import Replica, ReplicaSettings, recover
+from raft.replication.meetings import STRANGER_SECONDS, Meetings
 
 
 class World(Rehearsal):
@@ -28,7 +29,7 @@ class World(Rehearsal):
     def directory(self, name):
         return DataDirectory(self.home / name, "0" * 16, name, storage_id=f"{self.rng.getrandbits(63):016x}")
 
-    def start(self, name, *, listed="", joins=False, storage=None):
+    def start(self, name, *, listed="", joins=False, storage=None, cluster_id=0):
         self.machines[name] = Counter()
         self.replicas[name] = Replica(
             name,
@@ -37,6 +38,7 @@ class World(Rehearsal):
             joins=joins,
             storage=storage or self.directory(name),
             transport=self.network.transport(),
+            settings=ReplicaSettings(cluster_id),
             clock=self.clock,
             rng=Random(self.rng.getrandbits(64)),
         )
@@ -163,6 +165,107 @@ def test_replicas_that_have_heard_of_a_cluster_found_none_even_after_a_restart(m
     assert not world.run_until(world.leaders, seconds=3)
 
 
+@pytest.mark.parametrize("cluster_id", [0, 7])
+def test_a_replica_answers_founders_that_it_does_not_know_and_they_never_found(make, cluster_id, caplog):
+    world = make("n1", "n1")
+    world.add(5)
+    world.listed = "n1 n2 n3"
+    for _ in range(2):
+        world.start("n2", cluster_id=cluster_id), world.start("n3", cluster_id=cluster_id)
+        world.run(1)
+        world.stop(*(world.replicas.keys() & {"n1"}))
+        assert not world.run_until(world.leaders, seconds=3)
+        world.stop("n2", "n3")
+    assert "event=not_counted" in caplog.text and "event=may_not_begin" not in caplog.text
+
+
+def test_a_founder_that_was_answered_may_be_added_and_the_answer_leaves_no_connection(make):
+    world = make("n1", "n1")
+    world.add(5)
+    world.start("n2", listed="n1 n2 n3")
+    world.run(0.5)
+    system = world.replicas["n1"]._system
+    assert (world.core("n2").storages.right, system._called) == (Right.JOINED, {"memory://n2"})
+    world.finish(world.leader().change(Verb.ADD_VOTER, "n2", addresses={"n2": "memory://n2"}))
+    world.add(1)
+    assert {*world.totals().values()} == {6}
+    assert world.run_until(lambda: not system._called, seconds=2 * STRANGER_SECONDS)
+
+
+def test_a_member_answers_founders_whose_names_it_knows_with_other_directories(make):
+    world = make()
+    world.add(5)
+    world.finish(world.leader().change(Verb.DEMOTE, "n1"))  # it never campaigns, so it only answers
+    world.run(0.5)
+    world.wipe("n2", "n3")
+    world.start("n2"), world.start("n3")
+    world.run(0.5)
+    world.stop("n1", "n2", "n3")
+    world.start("n2"), world.start("n3")
+    assert not world.run_until(world.leaders, seconds=3)
+
+
+@pytest.mark.parametrize("way_on", ["it answers", "the founders restart"])
+def test_a_member_that_was_reached_and_silent_blocks_the_founding(make, way_on, monkeypatch, caplog):
+    monkeypatch.setattr(Meetings, "answer", lambda *_: None)  # as release 0.6
+    world = make("n1", "n1")
+    world.add(5)
+    world.listed = "n1 n2 n3"
+    world.start("n2"), world.start("n3")
+    world.run(0.1)
+    world.stop("n1")
+    assert not world.run_until(world.leaders, seconds=4)
+    assert "event=may_not_begin silent=n1" in caplog.text
+    if way_on == "it answers":
+        world.wipe("n1")
+        world.start("n1")
+    else:
+        world.stop("n2", "n3")
+        world.start("n2"), world.start("n3")
+    assert world.run_until(world.leaders)
+
+
+@pytest.mark.parametrize("pause_seconds", [0, 0.3, 4])
+@pytest.mark.parametrize(("first", "second"), [("n1", "n3"), ("n3", "n1")])
+def test_two_of_three_found_a_cluster_in_any_order_and_at_any_pace(
+    make, first, second, pause_seconds, caplog
+):
+    world = make(first)
+    world.run(pause_seconds)
+    world.start(second)
+    world.add(5)
+    assert {*world.totals().values()} == {5}
+    assert "may_not_begin" not in caplog.text
+
+
+def test_the_log_tells_once_of_a_list_that_could_found_a_twin(make, caplog):
+    world = make("n1", "n1")
+    world.add(5)
+    for name, warnings in (("n2", 0), ("n3", 1), ("n4", 1)):
+        world.start(name, listed=f"n1 {name}", joins=True)
+        world.finish(world.leader().change(Verb.ADD_VOTER, name, addresses={name: f"memory://{name}"}))
+        assert (
+            caplog.text.count("event=founders_few replica=n1") == caplog.text.count("joins=True") == warnings
+        )
+    for joins, warnings in ((True, 1), (False, 2)):
+        world.stop("n1")
+        world.start("n1", joins=joins)
+        world.run(0.1)
+        assert caplog.text.count("event=founders_few") == warnings
+
+
+def test_status_tells_the_term_of_the_last_entry_which_may_be_older_than_the_present_one(make):
+    world = make()
+    world.add(5)
+    old = world.leader()
+    world.stop(old.node_id)
+    world.add(1)
+    new = world.leader()
+    world.core(new.node_id).become_follower(new.term + 5, None)
+    told = world.finish(new.status())
+    assert told["term"] - 5 == told["last_term"] > old.term
+
+
 def test_a_twin_and_the_survivor_ignore_each_other(make, caplog):
     world = make()
     world.add(5, 0)
@@ -210,6 +313,14 @@ def test_a_sole_founder_stops_for_good_when_it_hears_the_cluster_that_it_had(mak
     twin = world.start("n1")
     assert not world.run_until(world.leaders, seconds=3)
     assert twin.fenced.is_displaced
+    with pytest.raises(Fenced, match=r"recover\(\)"):
+        world.finish(twin.propose(b"1"))
+    world.stop("n1")
+    recover(world.home / "n1", {"n1": "memory://n1"})  # a person decides for its data
+    assert len([*world.home.glob("n1/before-recovery-*/fenced")]) == 1
+    world.start("n1")
+    world.add(7)
+    assert world.totals() == {"n1": 7}
 
 
 def test_a_single_replica_goes_on_when_another_cluster_only_lists_its_name(make):

@@ -7,6 +7,7 @@ to judge.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.cli.admin import doctor_time
@@ -55,6 +56,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _endpoints(cluster)
     if not cluster.statuses:
         return
+    yield from _leaders(cluster)
     yield from _versions(cluster)
     absent = _absent_members(cluster)
     for name, absence in sorted(absent.items()):
@@ -119,6 +121,18 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
     if answering:
         found = "connections are encrypted" if cluster.has_keys else "connections are not encrypted"
         yield CheckResult(OK, "keys", found)
+
+
+def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """A leader of an earlier term of the same founding is no rival: it commits nothing, and steps down."""
+    leaders = [each for each in cluster.statuses if each.role == "leader" and each.founding is not None]
+    if any(
+        one.founding != other.founding or (one.term == other.term and one.node != other.node)
+        for one, other in combinations(leaders, 2)
+    ):
+        names = _listed(each.node for each in leaders)
+        found = f"several nodes lead under the cluster id {leaders[0].cluster_id}, and take writes: {names}"
+        yield CheckResult(ERROR, "leaders", found, _advice("other_cluster", ""))
 
 
 def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:

@@ -38,7 +38,10 @@ def stranger_remedy(statuses: Collection[NodeStatus]) -> str:
             "Remove it from --endpoints. If it belongs here and its data is not needed, stop it, move its "
             "data directory away, and start it again."
         )
-    return "Remove it from --endpoints, or start it with the --cluster and --cluster-token of the others."
+    return (
+        "Remove it from --endpoints. If it belongs here and its data is not needed, start it on an empty "
+        "directory with --join in place of --cluster, and run `assent member replace` or `assent member add`."
+    )
 
 
 def _weight(statuses: Collection[NodeStatus]) -> tuple[bool, int]:

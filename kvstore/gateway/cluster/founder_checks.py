@@ -2,17 +2,21 @@
 
 Founders that are all empty found a new cluster. That is safe only if they are a majority of the voters, since
 the old cluster then cannot serve. And it never happens if one of them does not exist any more.
+Of the names in --cluster, any majority is enough for a founding.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.protocol.member_notes import is_auto, note_of
 from kvstore.remedies import AlarmCause
 from kvstore.seeds.hello import in_order
 from raft import Configuration
+from raft.core.majority import could_found_twin
+
+LIST: Final = "--cluster"
 
 
 class Founders(NamedTuple):
@@ -30,6 +34,14 @@ def founders_at(at_seeds: Mapping[str, Sequence[str]], *, are_all_heard: bool) -
 
 
 def founder_causes(node: str, founders: Founders, now: Configuration) -> Iterator[AlarmCause]:
+    if founders.setting == LIST:
+        if could_found_twin(founders.names, voters := now.voters | now.incoming):
+            text = (
+                f"the voters ({_listed(voters)}) can serve without a majority of the {LIST} of {node} "
+                f"({_listed(founders.names)}), which would found a second cluster on empty disks"
+            )
+            yield AlarmCause("founders_few", node, text)
+        return
     if text := _too_few(node, founders, now):
         yield AlarmCause("founders_few", node, text)
     if text := _missing(node, founders, now):

@@ -19,7 +19,7 @@ from kvstore.gateway.alarms.monitor import Monitor
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice
 from kvstore.gateway.cluster.clocks import ClockReading, Clocks
 from kvstore.gateway.cluster.cluster_version import ClusterVersion, KnownVersion
-from kvstore.gateway.cluster.founder_checks import Founders, founder_causes, founders_at
+from kvstore.gateway.cluster.founder_checks import LIST, Founders, founder_causes, founders_at
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.cluster.peers import Announce, MemberNews, Peers, StorageRefused
 from kvstore.gateway.overview import Overview
@@ -245,9 +245,9 @@ class Gossip:
             self._peers.hear_news(each.name, MemberNews(each.committed_index, each.committed))
 
     def _founders(self, now: float) -> Founders:
-        if self._seeding is None and self._settings.listed == (self._node,):
-            return Founders(self._settings.listed, setting="--cluster")
-        if self._seeding is None or self._seeding.no_founding:
+        if self._seeding is None:
+            return Founders(self._settings.listed, setting=LIST)
+        if self._seeding.no_founding:
             return Founders()
         if self._seeding.founders or not self.member.neighbours.is_list:
             return Founders(self._seeding.founders)

@@ -74,7 +74,7 @@ def test_disks_lost_one_after_the_other_are_known_as_lost_after_any_restart(orde
     assert_nobody_begins(cluster, ("n1", "n2"))
 
 
-def test_nothing_begins_beside_a_member_of_another_cluster_until_it_is_gone() -> None:
+def test_nothing_begins_beside_a_member_of_another_cluster_until_it_is_gone_and_the_others_restart() -> None:
     """It was restored from a backup, say, and the others were not."""
     cluster = MemoryCluster(seed=4)
     cluster.crash("n1")
@@ -83,7 +83,31 @@ def test_nothing_begins_beside_a_member_of_another_cluster_until_it_is_gone() ->
     cluster.run(5.0)
     assert {cluster.status(name)["last_index"] for name in cluster.names} == {0}
     cluster.crash("n1")
+    cluster.run(3.0)
+    for name in ("n2", "n3"):
+        assert cluster.status(name)["last_index"] == 0
+        cluster.crash(name)
+    for name in ("n2", "n3"):
+        cluster.start(name)
     assert cluster.leader() in ("n2", "n3")
+
+
+@pytest.mark.parametrize("is_other_cluster", [False, True])
+def test_nodes_that_a_cluster_has_answered_found_nothing_when_it_is_gone(is_other_cluster: bool) -> None:
+    cluster = begun(5)
+    for name in ("n2", "n3"):
+        cluster.crash(name)
+        cluster.lose_disk(name)
+        if is_other_cluster:  # as with a longer --cluster, or after a restore
+            cluster.cluster_ids[name] = 8
+        cluster.start(name)
+    cluster.run(1.0)
+    for name in cluster.names:
+        cluster.crash(name)
+    for name in ("n2", "n3"):
+        cluster.start(name)
+    cluster.run(3.0)
+    assert {cluster.status(name)["last_index"] for name in ("n2", "n3")} == {0}
 
 
 @pytest.mark.parametrize("absent", [None, "n1", "n3"])
@@ -208,6 +232,7 @@ def test_a_member_that_has_its_data_stays_as_it_is_and_one_that_is_down_is_waite
     code, text, reason = cluster.admin(ReplaceMember(lost, lost, ""))
     assert (code, reason) == (protocol.CHANGE_REFUSED, "not_heard")
     assert "with --peer and without --cluster" in text and "empty its directory again" in text
+    assert "--join" in text  # the only way into a restored cluster
 
 
 def test_another_leader_finishes_what_was_begun() -> None:

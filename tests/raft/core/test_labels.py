@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -14,7 +15,8 @@ from raft.core.membership import Configuration, is_name
 
 IDS = st.integers(1, 2**64 - 1)
 MARKS = st.just("") | IDS.map("{:016x}".format)
-LABELS = st.builds(Label, MARKS, st.booleans(), st.booleans(), st.booleans(), IDS) | st.just(Label())
+FLAGS = [st.booleans()] * 3
+LABELS = st.builds(Label, MARKS, *FLAGS, IDS, st.sampled_from(["", "tcp://a:1"])) | st.just(Label())
 
 
 @given(LABELS)
@@ -22,6 +24,24 @@ def test_a_label_travels_in_a_header(label):
     header = Header(1, 2, Address("a", "gateway"), Address("b", "gateway"), 3, label.encode())
     assert decode_prefix(encode_prefix(header)) == header
     assert decode_label(header.label) == decode_label(f"{header.label},of a later release") == label
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "is_told"),
+    [
+        ("tcp://[::1]:7101", True),
+        ("ipc:///run/my app/n1", True),
+        (f"tcp://{'a' * 185}:7101", True),
+        (f"tcp://{'a' * 250}:7101", False),
+        ("ipc:///a,b", False),
+        ("inproc://gateway", False),
+    ],
+)
+def test_a_founder_tells_an_endpoint_that_fits_a_header(endpoint, is_told):
+    text = Label(receiver_id=2**64 - 1, endpoint=endpoint).encode()
+    header = decode_prefix(encode_prefix(Header(1, 2, *[Address("a", "replication")] * 2, 3, text)))
+    assert decode_label(f"{header.label},of a later release").endpoint == endpoint * is_told
+    assert decode_label("-,,0,inproc://gateway") == Label()
 
 
 @given(st.text("-,bnd01f\0", min_size=1) | st.text(min_size=1))

@@ -215,15 +215,20 @@ def test_what_a_directory_was_made_with_is_kept_for_its_life(tmp_path: Path) -> 
     again = DataDirectory(path, "cluster", "n1", storage_id="beef", members={})
     assert again.founding == made_with
     again.close()
-    empty = DataDirectory(tmp_path / "empty", "cluster", "n1", members={})
-    assert empty.founding == read_founding(empty.path) == Founding("cluster", "", {})
+    empty = DataDirectory(tmp_path / "empty", "cluster", "n1", storage_id="1", members={})
+    assert empty.founding == read_founding(empty.path) == Founding("cluster", "1", {})
     empty.close()
 
 
-def test_a_directory_may_be_made_without_a_storage_id_and_members(tmp_path: Path) -> None:
-    directory = DataDirectory(tmp_path / "data", "cluster", "n1")
-    assert read_founding(directory.path) == directory.founding == Founding("cluster", "", None)
-    directory.close()
+def test_each_new_directory_draws_a_storage_id_and_keeps_it(tmp_path: Path) -> None:
+    ids = []
+    for name in ("one", "one", "other"):
+        directory = DataDirectory(tmp_path / name, "cluster", "n1")
+        directory.close()
+        assert read_founding(directory.path) == directory.founding
+        assert directory.founding.members is None
+        ids.append(int(directory.founding.storage_id, 16))
+    assert all(ids) and ids[0] == ids[1] != ids[2]
 
 
 def test_a_directory_full_of_other_things_is_refused_and_left_alone(tmp_path: Path) -> None:

@@ -253,6 +253,13 @@ def test_only_a_silent_member_that_does_not_answer_is_to_be_started() -> None:
     assert "Start it" in only("alarm", seen(1), seen(2, alarms=misses("n3"))).remedy
 
 
+@pytest.mark.parametrize(("founding", "older", "is_error"), [("b", 1, True), ("a", 0, True), ("a", 1, False)])
+def test_two_leaders_are_an_error_unless_one_is_only_late(founding: str, older: int, is_error: bool) -> None:
+    rival = seen(2, role="leader", leader="n2", founding=founding, term=5 - older)
+    found = troubles(seen(1, founding="a", term=5), rival, seen(3, founding="a", term=5))
+    assert ((ERROR, "leaders") in found) == is_error
+
+
 def test_a_node_that_gives_no_metrics_is_judged_by_its_status() -> None:
     old = [
         AskedNode(ENDPOINTS[number - 1], f"n{number}", status_of(number, "leader")._replace(members=MEMBERS))

@@ -237,6 +237,26 @@ def test_founders_must_be_a_majority_of_the_voters_also_while_one_is_rebuilt() -
         assert founder_names(three, configuration=now) == found
 
 
+@pytest.mark.parametrize(
+    ("listed_names", "voters", "is_raised"),
+    [
+        ("123", "123", False),
+        ("123", "1234", False),
+        ("123", "12345", True),
+        ("12", "12345", True),
+        ("1", "12", False),
+        ("1", "123", True),
+        ("123", "1", True),
+        ("123", "134", True),
+        ("", "123", False),
+        ("123", "", False),
+    ],
+)
+def test_a_list_is_reported_if_the_voters_can_do_without_a_majority_of_it(listed_names, voters, is_raised):
+    found = founder_names(Founders([*listed_names], setting="--cluster"), Configuration(voters))
+    assert found == [("founders_few", "n1")] * is_raised
+
+
 def test_a_silent_seed_is_missed_only_if_it_cannot_be_a_member() -> None:
     at_seeds = {"tcp://a:1": ["n1"], "tcp://b:1": [""]}
     assert founder_names(founders_at(at_seeds, are_all_heard=False)) == []

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvstore.protocol_codes import BEHIND_SECONDS
 from raft.core import Core, Role
 
+PATIENCE_SECONDS: Final = 10.0
 SLOWEST_BYTES_PER_SECOND: Final = 70_000  # large appends get the time that such a link takes
 SKIPPED_CAMPAIGNS: Final = 2  # its log is the longest, so it would win again
 
@@ -19,22 +19,22 @@ class StuckLeader:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._stored = 0, 0  # the term, and the sum of the match indexes, for which `_due_at` was set
+        self._stored = 0, 0  # the term, and the result of _needed(), for which `_due_at` was set
         self._due_at: float | None = None
         # Doubles until this node commits as a leader: if all links are slow, a new leader only begins anew.
-        self._patience_seconds = BEHIND_SECONDS
+        self._patience_seconds = PATIENCE_SECONDS
         self._skips: list[int] = []  # the term, once for each campaign that is left to the others
 
     def gives_up(self, now: float) -> bool:
-        """To be called in each election timeout. True if entries wait, and nobody has stored any for long."""
+        """To be called in each election timeout. True if entries have long waited in vain for a quorum."""
         core = self._core
         if core.role is not Role.LEADER:
             return False
-        peers = core.progress
+        peers = {name: peer for name, peer in core.progress.items() if name in core.configuration.electorate}
         if core.log.term_at(core.commit_index) == core.term:
-            self._patience_seconds = BEHIND_SECONDS
+            self._patience_seconds = PATIENCE_SECONDS
         able = {name for name, peer in peers.items() if peer.is_live and peer.sender is None}
-        stored = core.term, sum(peer.match_index for peer in peers.values())
+        stored = core.term, self._needed({name: peer.match_index for name, peer in peers.items()})
         if core.commit_index == core.last_index or not core.configuration.has_quorum(able):
             self._due_at = None  # nothing waits, or the others could do no better
         elif self._due_at is None or stored != self._stored:
@@ -45,6 +45,15 @@ class StuckLeader:
             self._skips = [core.term] * SKIPPED_CAMPAIGNS
             return True
         return False
+
+    def _needed(self, matches: dict[str, int]) -> int:
+        """Returns a number that changes when a quorum, or a voter that it waits for, has stored more.
+
+        What a minority stores beyond the quorum's index commits nothing.
+        """
+        core = self._core
+        reached = core.configuration.quorum_value({**matches, core.node_id: core.last_index})
+        return reached + sum(min(index, reached) for index in matches.values())
 
     def skips_campaign(self) -> bool:
         return bool(self._skips) and self._skips.pop() == self._core.term
