@@ -163,6 +163,7 @@ def test_a_lock_that_is_taken_away_ends_the_command_and_all_that_it_started(
         said = ended(process, exit_codes.LOCK_LOST)
         assert said.startswith("assent: /lock was lost, and sh was ended")
         wait_for(lambda: not any(is_running(each) for each in running))
+        wait_for(lambda: not client.leases().ids)
 
 
 @pytest.mark.full
