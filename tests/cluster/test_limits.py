@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -75,9 +76,10 @@ def test_an_operator_limits_a_user_and_a_path_and_sees_who_holds_what(tmp_path: 
                 assert [await client.quotas.remove("/app") for _ in range(2)] == [True, False]
 
         asyncio.run(with_asyncio())
-        root.users.remove("web")
-        cluster.wait_for("the end of its leases", lambda: not root.leases().ids, WAIT_SECONDS)
-        assert root.get("/app/lock/4d") is None
+        advice = assent(cluster, "user", "remove", "web").rpartition("run: assent ")[2]
+        assert root.leases().ids == [77, 78]
+        assert assent(cluster, *shlex.split(advice)) == "deleted 1\n"
+        assert not root.leases().ids and root.get("/app/lock/4d") is None
 
 
 def test_quotas_wait_for_the_last_member_and_then_an_old_program_refuses_the_data(tmp_path: Path) -> None:
