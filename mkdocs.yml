@@ -169,3 +169,4 @@ nav:
           - docs/decisions/0032-own-http2-and-protobuf.md
           - docs/decisions/0033-an-import-hook-for-namesakes.md
           - docs/decisions/0034-locks-and-the-call-stack.md
+          - docs/decisions/0035-a-grace-moves-no-end.md

@@ -28,6 +28,10 @@ CAUSES: Final = {
         protocol.TRANSFERRING, "leadership is being handed over: try again in a moment"
     ),
     Reason.OVERLOADED: Cause(protocol.OVERLOADED, "too much is waiting to be committed: try again later"),
+    # With this code, clients of every release take their local reads to another node.
+    Reason.CATCHING_UP: Cause(
+        protocol.OVERLOADED, "this node is still applying its log, or waits for its data: try again later"
+    ),
     Reason.SHUTTING_DOWN: Cause(protocol.SHUTTING_DOWN, "the node is stopping"),
     Reason.FENCED: Cause(protocol.FENCED, "the node's state is wrong: go to another node"),
     Reason.EXPIRED: Cause(protocol.EXPIRED, "the deadline passed before the write was proposed"),

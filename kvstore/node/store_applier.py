@@ -3,6 +3,7 @@
 Adds the deadlines of the watch hub, garbage collection, the name of a snapshot that the store refuses, and
 notifications: replication is told whether clients read or watch here, and the gateway which keys are known.
 It decides who may have another watch, and finds out whose reads and writes are costly.
+It publishes nothing and answers no local read while its store is older than the one that it had before.
 Knows the watch hub, the users, the clock and the snapshots.
 """
 
@@ -42,7 +43,16 @@ from kvstore.state_machine.query_budget import TOO_MUCH_AT_ONCE, QueryBudget, ad
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft import Configuration
-from raft.actor_messages import ApplierAttended, Committed, LocalRead, QueryStatus, StateSize
+from raft.actor_messages import (
+    ApplierAttended,
+    Committed,
+    LocalRead,
+    QueryStatus,
+    ReadReady,
+    Reason,
+    Refused,
+    StateSize,
+)
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreSnapshot
@@ -120,6 +130,12 @@ class StoreApplier(ApplierActor):
         self._addresses: dict[int, str] = {}  # of the store's notes, by index
         self._processor_seconds = processor_seconds or (lambda: 0.0)
         self._usual_entries = self._most_entries
+        self._past_end: Callable[[], int] | None = None  # None from when that index is applied
+        self._held_reads: list[LocalRead] = []  # until then, or the next tick
+
+    def hide_past_until(self, past_end: Callable[[], int]) -> None:
+        """`past_end` returns the index that has to be applied before this node shows its store."""
+        self._past_end = past_end if self.applied_index < past_end() else None
 
     def send_watchers_away_while(self, node: str, is_behind: Callable[[], bool]) -> None:
         self._hub.node, self._hub.is_behind = node, is_behind
@@ -247,7 +263,33 @@ class StoreApplier(ApplierActor):
     def _on_read(self, handler: Callable[[Any], None], message: LocalRead) -> None:
         self._was_read = True
         self._tell_attended()
-        handler(message)
+        if self._past_end is None:
+            handler(message)
+        else:
+            self._held_reads.append(message)
+
+    def _next_stop(self) -> int:
+        """Stops at the end of the past, so that the events of all later entries are published."""
+        end = 0 if self._past_end is None else self._past_end()
+        return min(super()._next_stop(), end) if end > self.applied_index else super()._next_stop()
+
+    def _note_applied(self, message: Committed, index: int) -> bool:
+        is_right = super()._note_applied(message, index)
+        if is_right and self._past_end is not None:
+            self._leave_past_if_due()
+        return is_right
+
+    def _leave_past_if_due(self) -> None:
+        if self._past_end is None or self.applied_index < self._past_end():
+            return
+        self._past_end = None
+        frames = self._hub.resume()
+        self._follow_users()
+        if self._announces:
+            self._publish(frames)
+        held, self._held_reads = self._held_reads, []
+        for read in held:
+            self._waiting_reads.add(ReadReady(0, read.tickets, read.counts, read.bodies, read.owners))
 
     def on_start(self) -> None:
         self._hub.clock = self.now
@@ -302,11 +344,14 @@ class StoreApplier(ApplierActor):
             address = self._addresses.pop(note[0], "")
             if note[0] > self._audited_index:
                 self._audit.note(*note, address)
+        self._follow_users()
+        super()._send_results()
+
+    def _follow_users(self) -> None:
         if self._store.users.revision != self._told_users:
             if self._judge_again is not None:
                 self._judge_again()
             self._tell_users()
-        super()._send_results()
 
     def _tell_users(self) -> None:
         self.channels.follow_users()
@@ -317,6 +362,9 @@ class StoreApplier(ApplierActor):
         self.send_local("gateway", known)
 
     def _tick(self) -> None:
+        if held := [ticket for read in self._held_reads for ticket in read.tickets]:
+            self._held_reads = []
+            self.send_local("gateway", Refused(held, Reason.CATCHING_UP, None))
         self.channels.tick()
         super()._tick()
         self._tell_attended()
@@ -328,6 +376,8 @@ class StoreApplier(ApplierActor):
             self.watchers.sweep()
 
     def _publish(self, frames: list[Frame]) -> None:
+        if self._past_end is not None:
+            return
         at_port = frames
         if frames and self._hub.has_users_watchers:
             # A proxy then knows without asking that the rights of its watchers still hold for these events.
@@ -399,6 +449,7 @@ class StoreApplier(ApplierActor):
 
     def _note_restored(self, index: int) -> None:
         super()._note_restored(index)
+        self._leave_past_if_due()
         self._heap.note_replaced(self._store.stored_bytes)
 
     def _tidy(self) -> bool:

@@ -51,6 +51,7 @@ from kvstore.process.memory_limit import MemoryGauge
 from kvstore.protocol.admin import split_address
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor
+from kvstore.state_machine.lease_clock import outage_seconds
 from kvstore.state_machine.lease_expiry import Household, LeaseExpiry
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.version import VERSION
@@ -117,6 +118,7 @@ def build_system(
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     applier.address_of = gateway.address_of
+    applier.hide_past_until(replication.past_end)
     applier.send_watchers_away_while(settings.name, lambda: gateway.gossip.is_behind())
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
@@ -313,7 +315,9 @@ def _make_applier(
     bump = noted_bump(recovered.snapshot, settings.name) or settings.bump_revision
     raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time_of_majority, bump)
     notes = () if clocks is None else (ClockNotes(machine, clocks),)
-    household = Household(LeaseExpiry(machine), compactor, raising, Chores(machine), *notes)
+    outage = outage_seconds(settings.election_timeout_ms / 1000)
+    expiry = LeaseExpiry(machine, found_index=recovered.last_index, outage_seconds=outage)
+    household = Household(expiry, compactor, raising, Chores(machine), *notes)
     applier = StoreApplier(
         machine,
         snapshots=settings.data_dir / LOG_NAME,

@@ -77,7 +77,7 @@ def list_body() -> bytes:
 
 def tick_body(time_ms: int, seen_index: int, earlier: Sequence[tuple[int, int]] = ()) -> bytes:
     """`seen_index` is the last entry that was applied when the clock showed `time_ms`. `earlier` has such
-    pairs for earlier moments, in order."""
+    pairs for earlier moments, in order. During a grace their times are later than `time_ms`."""
     return INTERNAL_BYTE + _pack((LEASE_TICK, *chain.from_iterable(earlier), time_ms, seen_index))
 
 

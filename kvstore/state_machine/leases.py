@@ -6,6 +6,8 @@ sessions. The time of the cluster is a number in the replicated state. The leade
 A grant or renewal clears a lease's end time, until a later tick sets it. A tick names moments, and what the
 leader had in its log at each. The end is the first moment at which the leader had the renewal, plus the TTL.
 A tick that was proposed before the renewal arrived names earlier moments only, and sets no end.
+
+During a grace (lease_clock.py), a tick's last time stands still, and the one before it is the leader's count.
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ class Leases:
         self._held: dict[int, int] = {}  # how often each user is in _owners, if at all
         self._checksum = 0  # sum of _lease_sum over all leases
         # Not part of the replicated state:
+        self._counted_ms = 0  # the highest time in the last tick
         self._earliest_ms = NEVER_MS  # no lease ends before this time
         self.next_end_ms = NEVER_MS  # the next end after the time of the last call of ended()
         self.tick_index = 0  # position of the last tick
@@ -64,6 +67,11 @@ class Leases:
         The end itself may be almost a millisecond early, because the tick that set it was rounded down.
         """
         return lease in self._ttls and not self.has_ended(lease, self.time_ms - 1)
+
+    @property
+    def counted_ms(self) -> int:
+        """The leader's count at the last tick. It is ahead of `time_ms` only during a grace."""
+        return max(self._counted_ms, self.time_ms)
 
     def ids(self) -> list[int]:
         return sorted(self._ttls)
@@ -112,14 +120,14 @@ class Leases:
     def tick(self, times_ms: Sequence[int], seen_indexes: Sequence[int], index: int) -> None:
         """Moves the time on to the last of `times_ms`, and gives an end to each lease renewed before.
 
-        At `times_ms[i]` the leader had all entries up to `seen_indexes[i]` in its log. Both columns grow.
+        At `times_ms[i]` the leader had all entries up to `seen_indexes[i]` in its log. The indexes grow.
         Times before the present time of the cluster count as the present time.
         """
         self.tick_index = self.touched_index = index
         self.seen_index = seen_index = seen_indexes[-1]
         if times_ms[-1] < self.time_ms:
             times_ms = [self.time_ms] * len(times_ms)
-        self.time_ms = times_ms[-1]
+        self.time_ms, self._counted_ms = times_ms[-1], max(times_ms)
         ttls, ends, renewed, first_end_ms = self._ttls, self._ends, self._renewed, NEVER_MS
         checksum = 0
         for lease, at in [(lease, at) for lease, at in renewed.items() if at <= seen_index]:
@@ -139,6 +147,12 @@ class Leases:
         """Returns whether the lease has ended at that time. A lease renewed since the last tick has not."""
         ends_at_ms = self._ends.get(lease, 0)
         return 0 < ends_at_ms <= time_ms
+
+    def spans(self, lease: int, time_ms: int) -> bool:
+        """Returns whether the lease was last renewed by that time, and was alive then; both within the
+        millisecond of rounding."""
+        ends_at_ms = self._ends[lease]
+        return ends_at_ms - self._ttls[lease] * MILLISECONDS - 1 <= time_ms <= ends_at_ms
 
     def _set_end(self, lease: int, ttl_seconds: int, ends_at_ms: int, renewed_index: int) -> None:
         before_ms, before_index = self._ends[lease], self._renewed.pop(lease, 0)
@@ -176,7 +190,7 @@ class Leases:
         if ttl_seconds is None:
             return -1
         ends_at_ms = self._ends[lease]
-        return max(0, (ends_at_ms - self.time_ms) // MILLISECONDS) if ends_at_ms else ttl_seconds
+        return max(0, (ends_at_ms - self.counted_ms) // MILLISECONDS) if ends_at_ms else ttl_seconds
 
     def ended(self, time_ms: int) -> list[int]:
         """Returns the leases that have ended by then. Scans the leases only if any may have ended."""

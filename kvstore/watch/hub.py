@@ -291,6 +291,10 @@ class WatchHub:
         self.restart(self.revision)
         return self.announcements()
 
+    def resume(self) -> list[Frame]:
+        """Drops what is queued, and greets all subscribers. Nothing was published to them so far."""
+        return self.cut_off() + (self._cluster_state() if self._has_cluster_watchers else [])
+
     def announcements(self) -> list[Frame]:
         """Returns the messages to be published now, in order of revision for each topic."""
         if self._holding:

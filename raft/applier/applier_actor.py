@@ -331,7 +331,7 @@ class ApplierActor(Actor):
         """
         bodies, at = message.bodies, self._queue.done
         while True:
-            most = min(self._state_check.next_check - self.applied_index, self._most_entries)
+            most = min(self._next_stop() - self.applied_index, self._most_entries)
             piece = bodies if not at and len(bodies) <= most else bodies[at : at + most]
             some = self._apply_some(self.applied_index + 1, piece)
             at += len(some)
@@ -344,6 +344,10 @@ class ApplierActor(Actor):
                 return True
             if len(some) < len(piece) or self._share.is_used_up():
                 return False
+
+    def _next_stop(self) -> Index:
+        """Returns an index that ends a piece. It is beyond the applied one."""
+        return self._state_check.next_check
 
     def _note_applied(self, message: Committed, index: int) -> bool:
         """Note that all entries up to `index` are applied. False if the state turns out to be wrong."""

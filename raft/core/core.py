@@ -552,7 +552,7 @@ class Core:
         is_vote_changed = self.term != saved.term or self.voted_for != saved.voted_for
         if batch is not None or is_vote_changed:
             ready.batch, ready.must_sync = batch, True
-            # The commit index is a hint, and not worth a write of its own.
+            # The commit index is a hint, and goes with other writes; see take_commit().
             durable_commit = self.snapshots.durable_commit_index(saved.commit_index)
             if is_vote_changed or durable_commit != saved.commit_index:
                 ready.hard_state = self._saved = HardState(self.term, self.voted_for, durable_commit)
@@ -583,6 +583,21 @@ class Core:
         self.log.confirm_persisted()
         if self.log.stable_index > self.commit_index and isinstance(self._role, Leader):
             self._role.note_persisted()
+
+    @property
+    def saved_commit_index(self) -> Index:
+        """The commit index in the last hard state that was given to the storage."""
+        return self._saved.commit_index
+
+    def take_commit(self) -> HardState | None:
+        """Return the stored hard state with the present commit index, to be stored at once; None if that is
+        no news. The owner decides when that is worth a write of its own."""
+        saved = self._saved
+        index = self.snapshots.durable_commit_index(saved.commit_index)
+        if self._awaits_advance or self.term != saved.term or index <= saved.commit_index:
+            return None
+        self._saved = saved._replace(commit_index=index)
+        return self._saved
 
     def _take_committed(self) -> EntryBatch:
         """The next committed entries to apply, within the limits of one Ready."""

@@ -42,7 +42,6 @@ class Snapshots:
         "_installed",
         "_older",
         "_received",
-        "_replay_end",
         "_tail",
         "damaged_index",
         "free_bytes",
@@ -56,6 +55,7 @@ class Snapshots:
         "newest",
         "purge_index",
         "receiver",
+        "replay_end",
         "state_bytes",
     )
 
@@ -63,7 +63,7 @@ class Snapshots:
         self._core = core
         self.newest = newest  # the newest snapshot that is durable here
         self.index: Index = 0 if newest is None else newest.index  # the last entry that it stands for
-        self._replay_end = replay_end  # the entries up to here were committed before this core began
+        self.replay_end = replay_end  # the entries up to here were committed before this core began
         # Older snapshots whose next entries are in the log, oldest first: (index, bytes of log up to the next
         # snapshot).
         self._older: deque[tuple[Index, int]] = deque()
@@ -134,7 +134,7 @@ class Snapshots:
         a restart takes a time in proportion to the size of the state.
 
         None is due while a restarted node applies its log again: it would delay the node, and be outdated."""
-        if self._core.delivered_index < self._replay_end:
+        if self._core.delivered_index < self.replay_end:
             return False
         config = self._core.config
         entries = self._core.delivered_index - self.index

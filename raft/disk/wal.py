@@ -186,7 +186,7 @@ class WriteAheadLog(BaseStorage):
         return recovered
 
     def append(self, hard_state: HardState | None, batch: EntryBatch | None) -> None:
-        """Buffer the hard state, then the entries. A commit index alone is a hint: it waits for a record."""
+        """Buffer the hard state, then the entries. A commit index alone waits for them, or for sync()."""
         self._disk.check()
         if hard_state is not None:
             old = self._state
@@ -216,7 +216,11 @@ class WriteAheadLog(BaseStorage):
         disk = self._disk
         if not self._pending:
             disk.check()
-            return
+            # The commit index is a hint, so a full disk does without it.
+            if self._commit_unwritten and self._writer and self._has_room_for_a_last_record(self._writer):
+                self._add_state()
+            if not self._pending:
+                return
         writer, descriptor = self._writer, self._descriptor
         assert writer is not None and descriptor is not None, "the log is not open"
         disk.write(self._path, descriptor, b"".join(self._pending), writer.durable)

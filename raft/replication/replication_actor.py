@@ -44,13 +44,16 @@ from raft.actor_messages import (
 )
 from raft.changes import Verb
 from raft.core import Core, Ready, Role, RoleChange
+from raft.core.configuration_history import NEVER
 from raft.core.contradictions import contradict
-from raft.core.entries import EntryBatch, EntryKind
+from raft.core.entries import EntryBatch, EntryKind, Index
 from raft.core.errors import ConfigurationRefused, NotLeader, Overloaded, Transferring
 from raft.core.label import decode_label
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, InstallSnapshot
+from raft.core.ready import Right
 from raft.replication.admin_requests import AdminRequests
 from raft.replication.commit_notice_delay import CommitDelay
+from raft.replication.commit_saving import CommitSaving
 from raft.replication.disk_space_check import DEFAULT_RESERVE_BYTES, DiskSpace
 from raft.replication.entry_arrival_times import ArrivalTimes
 from raft.replication.measurements import Measurements
@@ -114,6 +117,7 @@ class ReplicationActor(Actor):
         self._stuck = StuckLeader(core)
         self._arrivals = ArrivalTimes(core.last_index, inf)
         self._commit_delay = CommitDelay(core)
+        self._commit_saving = CommitSaving(core, storage)
         self._reads = PendingReads(core, self._snapshot_manager, self.hand_over, self.now)
         self._contact_told_at = 0.0
         self._is_idle = False  # as election was last told
@@ -153,7 +157,21 @@ class ReplicationActor(Actor):
         self.on_turn_end()
 
     def on_stop(self) -> None:
-        self._storage.close()
+        try:
+            self._commit_saving.save()
+        finally:
+            self._storage.close()
+
+    def past_end(self) -> Index:
+        """Returns the index up to which this member may have applied the log before; NEVER if not known yet.
+
+        After a restart that is the stored commit index. A new directory may take the place of a lost one,
+        which had applied nothing beyond the configuration that names the new one.
+        """
+        core = self._core
+        named = (index for index, each in core.configurations.after(-1) if core.storages.is_named_in(each))
+        since = 0 if core.storages.right is Right.BY_NAME else next(named, NEVER)
+        return max(core.snapshots.replay_end, since)
 
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         core, own_node = self._core, self._core.node_id
@@ -236,6 +254,7 @@ class ReplicationActor(Actor):
             self._has_handed_over = False
             self._snapshot_manager.take_if_due()
         self._commit_delay.begin_if_due(self.now)
+        self._commit_saving.look(self.now)
         may_go_on = self._held and not self._must_wait(self._held[0])
         self.set_deadline(self.now() if core.has_ready() or may_go_on else self._next_due())
 
@@ -244,6 +263,7 @@ class ReplicationActor(Actor):
         return min(
             self.meetings.due_at,  # asks the members, while this node has no data; ends answers
             self._commit_delay.due_at,  # announces a commit to peers, or applies it
+            self._commit_saving.due_at,  # stores a commit index that no entries have followed
             self._reads.due_at,  # refuses reads that no quorum has confirmed
             self._snapshot_manager.due_at,  # goes on with a snapshot or a compaction, step by step
             self._snapshot_manager.exports.due_at(),  # goes on with snapshots that clients read
@@ -258,6 +278,8 @@ class ReplicationActor(Actor):
             self.meetings.on_time(now)
         if now >= self._commit_delay.due_at:
             self._commit_delay.end()
+        if now >= self._commit_saving.due_at:
+            self._commit_saving.save()
         if now >= self._reads.due_at:
             self._reads.refuse_overdue(now)
         snapshots.on_time(now)

@@ -150,13 +150,20 @@ def test_a_turn_costs_one_write_and_one_sync_and_a_note_that_waits_for_none(tmp_
     assert files.calls[2:] == ["write 4096"]
 
 
+def test_a_commit_index_alone_is_written_by_a_sync(tmp_path: Path) -> None:
+    log, _ = new_log(tmp_path / "wal")
+    write(log, HardState(1, "n1", 0), batch(1, b"x", b"y"))
+    write(log, HardState(1, "n1", 2), None)
+    assert new_log(tmp_path / "wal")[1].hard_state == HardState(1, "n1", 2)
+
+
 def test_a_commit_index_alone_costs_nothing_and_goes_along_with_the_next_record(tmp_path: Path) -> None:
     files = CountingFiles()
     log, _ = new_log(tmp_path / "wal", files)
     write(log, HardState(1, "n1", 0), batch(1, b"x", b"y"))
     settle(log, files)
-    write(log, HardState(1, "n1", 1), None)
-    write(log, HardState(1, "n1", 2), None)
+    log.append(HardState(1, "n1", 1), None)
+    log.append(HardState(1, "n1", 2), None)
     assert files.calls == []
     write(log, None, batch(3, b"z"))
     assert len(files.calls) == 3
