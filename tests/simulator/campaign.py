@@ -14,7 +14,7 @@ from multiprocessing import get_context
 
 from tests.simulator.beginnings.run import OF_THE_LIBRARY, OF_THE_SERVICE
 from tests.simulator.run import Outcome, run_seed
-from tests.simulator.shapes import BEGINNINGS, DRAWN, SEEDED
+from tests.simulator.shapes import BEGINNINGS, DRAWN, RETURNS, SEEDED
 
 # What must have happened at least once in a campaign of a few hundred seeds.
 EXPECTED = (
@@ -66,10 +66,13 @@ EXPECTED = (
     "killed behind a frame",
     "late answer",
     "leader",
+    "lease ended after an outage",
     "lease expired",
     "lease granted",
     "lease renewed",
     "lease revoked",
+    "local read refused during a replay",
+    "local read without a leader",
     "operation given up",
     "partition bridge",
     "partition deaf",
@@ -202,6 +205,8 @@ def missing_coverage(counts: Counter[str], expected: tuple[str, ...] = EXPECTED)
 def usual_shape(seed: int) -> str:
     if seed % 50 == 25:  # only one drawn swarm in 32 has all together, so a short campaign may miss it
         return "together"
+    if seed % 20 == 19:
+        return RETURNS
     if seed % 10 in (1, 4, 7):
         return BEGINNINGS
     if seed % 10 == 3:  # with the drawn timeouts, an idle leader never slows its heartbeats

@@ -30,8 +30,9 @@ from raft.envelope import HEAD, MARK
 from raft.proposer.commands_in_flight import Abandonment
 from raft.proposer.forwarding_proposer import ForwardingProposer
 from tests.simulator.campaign import usual_shape
+from tests.simulator.returns.planted import OF_RETURNS
 from tests.simulator.run import run_seed
-from tests.simulator.shapes import LIBRARY, SERVICE
+from tests.simulator.shapes import LIBRARY, RETURNS, SERVICE
 from tests.simulator.watched import WatchedStorage
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -191,13 +192,15 @@ PLANTS: dict[Plant, str] = {
     a_sole_founder_serves_on: "the twin .* serves",
     no_founding_is_foreign: "another founding|is fenced, and right",
     **OF_LIBRARY,
+    **OF_RETURNS,
     **OF_SERVICE,
 }
 
 
 def search(plant: Plant) -> str:
     """Says which seed is the first to find the fault, or nothing."""
-    shape = SERVICE if plant in OF_SERVICE else LIBRARY if plant in OF_LIBRARY else None
+    shapes = {SERVICE: OF_SERVICE, LIBRARY: OF_LIBRARY, RETURNS: OF_RETURNS}
+    shape = next((shape for shape, plants in shapes.items() if plant in plants), None)
     with pytest.MonkeyPatch.context() as patch:
         plant(patch)
         for seed in range(1, SEEDS + 1):

@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from tests.simulator.beginnings.run import Beginnings, LibraryBeginnings
+from tests.simulator.returns.run import Returns
 from tests.simulator.seeded.run import SeededSimulation
 from tests.simulator.service.run import ServiceSimulation
-from tests.simulator.shapes import BEGINNINGS, DRAWN, LIBRARY, SEEDED, SERVICE
+from tests.simulator.shapes import BEGINNINGS, DRAWN, LIBRARY, RETURNS, SEEDED, SERVICE
 from tests.simulator.simulation import DEFAULT_SECONDS, Simulation, replay_command
 from tests.simulator.tracing import Violation
 
@@ -27,6 +28,7 @@ _KINDS = {
     SEEDED: SeededSimulation,
     BEGINNINGS: Beginnings,
     LIBRARY: LibraryBeginnings,
+    RETURNS: Returns,
     SERVICE: ServiceSimulation,
 }
 

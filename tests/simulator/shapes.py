@@ -282,11 +282,30 @@ def ailing(swarm: Swarm) -> Swarm:
     )
 
 
+def returning(swarm: Swarm) -> Swarm:
+    """For outages, in a world that is otherwise sound. Logs are long, and take their time to apply."""
+    return replace(
+        ailing(swarm),
+        size={1: 1, 7: 5}.get(swarm.size, 3),
+        keep=swarm.keep,
+        clients=2,
+        keys=3,
+        think_seconds=swarm.think_seconds * 4,
+        busy_apply=0.001,
+        snapshot_interval=swarm.snapshot_interval * 10,
+        trailing_entries=swarm.trailing_entries,
+        chunk_bytes=4096,
+        lost_disks=swarm.size in (4, 5),
+        calm=200.0,
+    )
+
+
 DRAWN = "drawn"  # as the seed has it
 SEEDED = "seeded"
 SERVICE = "service"
 BEGINNINGS = "beginnings"
 LIBRARY = "library"
+RETURNS = "returns"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
@@ -308,6 +327,7 @@ SHAPES: dict[str, Shape] = {
     "plain": plain,
     "reshuffled": reshuffled,
     "restless": restless,
+    RETURNS: returning,
     SEEDED: seeded,
     SERVICE: ailing,
     "together": all_together,

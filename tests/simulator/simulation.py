@@ -59,6 +59,7 @@ class Simulation:
         self.schedule = Schedule()
         self.trace = Trace(self.schedule, keep=keep_trace)
         self._acknowledged: dict[str, int] = {}  # writes, by phase
+        self._lease_seconds = LEASE_SECONDS
         self._assemble(rng)
 
     def _assemble(self, rng: Random) -> None:
@@ -150,8 +151,8 @@ class Simulation:
             self._wait(FINISH_TIMEOUTS, lambda: self.workload.acknowledged > enough, "too little was written")
         self.workload.is_closing = True
         self._wait(FINISH_TIMEOUTS, self.workload.is_idle, "some requests are not answered")
-        if not self.schedule.run_until(self.schedule.now + LEASE_SECONDS, self.lessees.are_done):
-            raise Violation(f"{LEASE_SECONDS:.1f} s after the last renewal there are leases")
+        if not self.schedule.run_until(self.schedule.now + self._lease_seconds, self.lessees.are_done):
+            raise Violation(f"{self._lease_seconds:.1f} s after the last renewal there are leases")
         self._wait(CONVERGE_TIMEOUTS, lambda: self._has_converged(spared), "the nodes are not alike")
         self._wait(CONVERGE_TIMEOUTS, self._minds_its_quota, "the leader does not mind its quota")
         self.oracles.check_equal_states(self._members(spared))

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
-from kvstore.state_machine.lease_expiry import Count, LeaseExpiry
+from kvstore.state_machine import lease_expiry
+from kvstore.state_machine.lease_clock import Count, LeaseClock
+from kvstore.state_machine.lease_expiry import LeaseExpiry
 from kvstore.state_machine.leases import Leases
 from raft.actor_messages import Committed
 from raft.applier.applier_actor import ApplierActor
@@ -28,7 +29,7 @@ def renewals_that_are_answered_and_do_not_count(patch: pytest.MonkeyPatch) -> No
 
 def expiry_at_a_moment_that_the_keeper_makes_up(patch: pytest.MonkeyPatch) -> None:
     """Of its own clock, whatever the time of the cluster is."""
-    patch.setattr(LeaseExpiry, "_counting", lambda keeper, leases, now: Count(0, 0.0))
+    patch.setattr(LeaseExpiry, "_counting", lambda keeper, leases, now: LeaseClock(Count(0, 0.0), 0))
     patch.setattr(Timekeeping, "check", lambda *_: None)  # it may be quicker than the oracle of the promises
 
 
@@ -36,12 +37,8 @@ def leases_that_nobody_ends(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leases, "ended", lambda leases, time_ms: [])
 
 
-def leaders_that_do_not_count_the_time_without_one(patch: pytest.MonkeyPatch) -> None:
-    def counting(keeper: Any, leases: Leases, now: float) -> Count:
-        keeper._count = keeper._count or Count(leases.time_ms, now)
-        return keeper._count  # type: ignore[no-any-return]
-
-    patch.setattr(LeaseExpiry, "_counting", counting)
+def leaders_that_stop_counting_between_two_ticks(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(lease_expiry, "SILENT_SECONDS", 0.3)
 
 
 def leaders_that_count_before_they_know_all_that_earlier_ones_told(patch: pytest.MonkeyPatch) -> None:
@@ -75,7 +72,7 @@ def leaders_that_look_now_and_then(patch: pytest.MonkeyPatch) -> None:
         # Its clock may be ahead of the cluster's time, or behind it.
         (expiry_at_a_moment_that_the_keeper_makes_up, "was promised until|after the last renewal there are"),
         (leases_that_nobody_ends, "after the last renewal there are leases"),
-        (leaders_that_do_not_count_the_time_without_one, r"the time at \d+: leases end \d+ ms late"),
+        (leaders_that_stop_counting_between_two_ticks, r"the time at \d+: leases end \d+ ms late"),
         (
             leaders_that_count_before_they_know_all_that_earlier_ones_told,
             r"the tick \d+ says \d+ ms after \d+ ms|(time|lease \d+) at \d+: leases end \d+ ms (early|late)",

@@ -3,7 +3,8 @@
 Held against the very clock of who says so, and against when entries came into its log in its present life. So
 it holds in every run, however clocks drift or jump, that no time is made up. That none is lost is asked for
 where nodes do at once what is due: none is paused, waits for its disk, is busy with commands, or has a clock
-that jumps. And that a lease is given up when it ends, where moreover no proposal is refused.
+that jumps; and only while one leader's ticks follow each other promptly. And that a lease is given up when it
+ends, where moreover no proposal is refused. What outages may cost is judged in `returns/`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgpack
 
 from kvstore.protocol_codes import INTERNAL_BYTE, LEASE_EXPIRE, LEASE_TICK
-from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS, Count
+from kvstore.state_machine.lease_clock import Count
+from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS
 from raft.core.entries import EntryBatch, Index, Term
 from tests.simulator.model import StoreModel
 from tests.simulator.tracing import Violation
@@ -27,6 +29,8 @@ ROUNDING_MS = 1
 # From a look at the clock until what comes of it is in the log, and from a deadline until it is met.
 SLACK_MS = 50
 LATE_MS = round(1000 * LOOK_SECONDS) + SLACK_MS
+PROMPT_SECONDS = 0.2  # a tick that takes longer to be applied may make its leader's count wait
+STEADY_SECONDS = 0.6  # likewise, a longer time between two ticks
 
 
 class Life:
@@ -69,10 +73,12 @@ class Timekeeping:
         self._model = model
         self._lives: dict[str, Life] = {}
         self._told: dict[tuple[Index, bytes], Told] = {}
-        self._tick_index: Index = 0  # of the last tick
+        self.tick_index: Index = 0  # of the last tick
         self._restored_index: Index = 0
         self._counts: dict[Term, Count | None] = {}  # with which its leader should count; None: nobody knows
-        self._is_vague: dict[Term, bool] = {}  # that count may be too far ahead
+        self._last: list[tuple[Index, Told | None]] = []  # the last two ticks
+        self._counted_ms = 0  # by the last tick
+        self._is_in_grace = False  # the last tick's time stood still
         self._end_told: dict[int, Index] = {}  # by lease: the tick that gave it its end
 
     # -- what nodes do ---------------------------------------------------------------------------------
@@ -127,7 +133,7 @@ class Timekeeping:
 
     def begin_again(self, index: Index) -> None:
         """After a restore, nobody knows from when on the first leader counts, or when renewals came."""
-        self._tick_index, self._restored_index = 0, index
+        self.tick_index, self._restored_index, self._last = 0, index, []
 
     def check(self, index: Index, body: bytes, swarm: Swarm) -> None:
         """Of an entry that is applied for the first time anywhere, before the model applies it."""
@@ -140,36 +146,48 @@ class Timekeeping:
             self._counts[told.term] = self._count_of(told)
         if operation == LEASE_TICK:
             self._check_tick(index, told, arguments, is_prompt)
-            self._tick_index = index
+            self.tick_index = index
         elif told is not None:
             self._check_expiry(told, arguments, is_prompt and not (swarm.transfers or swarm.tiny_windows))
 
     def _count_of(self, told: Told) -> Count | None:
         """From the last tick of another leader, since it was in the log here, or in the state."""
-        if not self._tick_index:
+        if not self.tick_index:
             return None
-        vague = [at for last_index, at in (told.found, told.restored) if self._tick_index <= last_index]
-        self._is_vague[told.term] = bool(vague)
-        return Count(self._model.time_ms, max([told.came[self._tick_index - 1], *vague]))
+        vague = [at for last_index, at in (told.found, told.restored) if self.tick_index <= last_index]
+        return Count(self._counted_ms, max([told.came[self.tick_index - 1], *vague]))
+
+    def _steady_count(self, told: Told) -> Count | None:
+        """Returns the count by the last tick, if nothing has given its leader a reason to stop counting."""
+        later_at = told.at
+        for index, before in reversed(self._last):
+            if before is None or before.term != told.term or later_at - before.at > STEADY_SECONDS:
+                return None
+            if told.ticks.get(index, inf) - before.at > PROMPT_SECONDS:
+                return None
+            later_at = before.at
+        return Count(self._counted_ms, self._last[-1][1].at) if len(self._last) == 2 else None
 
     def _check_tick(self, index: Index, told: Told | None, moments: list[int], is_prompt: bool) -> None:
-        time_ms, seen_index = moments[-2:]
-        if time_ms < self._model.time_ms:
-            raise Violation(f"the tick {index} says {time_ms} ms after {self._model.time_ms} ms")
-        count = self._counts[told.term] if told is not None else None
-        if told is not None and count is not None:
-            ahead_ms = time_ms - count.time_at(told.at)
-            _judge(f"the time at {index}", ahead_ms, -SLACK_MS if is_prompt else -inf)
-        if told is not None and (count is None or self._is_vague[told.term]):
-            count = Count(time_ms, told.at)
+        state_ms, seen_index = moments[-2:]
+        time_ms = max(moments[::2])  # the count, which runs on during a grace
+        if state_ms < self._model.time_ms:
+            raise Violation(f"the tick {index} says {state_ms} ms after {self._model.time_ms} ms")
+        steady = self._steady_count(told) if told is not None and is_prompt else None
+        if told is not None and (count := self._counts[told.term]) is not None:
+            _judge(f"the time at {index}", time_ms - count.time_at(told.at), -inf)
+        if told is not None and steady is not None:
+            _judge(f"the time at {index}", min(0, time_ms - steady.time_at(told.at)), -SLACK_MS)
         for lease, known in self._model.leases.items():
             if known.ends_at_ms is None and known.renewed_at <= seen_index:
                 self._end_told[lease] = index
                 since_ms = next(at for at, seen in _pairs(moments) if seen >= known.renewed_at)
-                if told is not None and count is not None and known.renewed_at > self._restored_index:
-                    ahead_ms = count.time_at(told.came[known.renewed_at - 1]) - since_ms
-                    least_ms = -1000 * GRAIN_SECONDS - SLACK_MS if is_prompt else -inf
+                if told is not None and known.renewed_at > self._restored_index:
+                    ahead_ms = Count(time_ms, told.at).time_at(told.came[known.renewed_at - 1]) - since_ms
+                    least_ms = -inf if steady is None else -1000 * GRAIN_SECONDS - SLACK_MS
                     _judge(f"the renewal of lease {lease} at {index}", ahead_ms, least_ms)
+        self._last = [*self._last[-1:], (index, told)]
+        self._counted_ms, self._is_in_grace = time_ms, state_ms < time_ms
 
     def _check_expiry(self, told: Told, arguments: list[int], is_prompt: bool) -> None:
         time_ms, *leases = arguments
@@ -177,12 +195,14 @@ class Timekeeping:
         if count is None:
             return
         _judge(f"the end of {leases}", time_ms - count.time_at(told.at), -inf)
-        for lease in leases if is_prompt else ():
+        count = self._steady_count(told) if is_prompt and not self._is_in_grace else None
+        for lease in leases if count is not None else ():
             known = self._model.leases.get(lease)
             if known is not None and known.ends_at_ms is not None and known.ends_at_ms <= time_ms:
                 known_at = told.ticks.get(self._end_told[lease], told.led_at)
                 due_ms = max(known.ends_at_ms, count.time_at(max(known_at, told.led_at)))
-                if time_ms > due_ms + LATE_MS:
+                # An end before the last ticks may have been delayed by a wait of the count, or by a grace.
+                if time_ms > due_ms + LATE_MS and known.ends_at_ms >= self._counted_ms:
                     raise Violation(f"{told.node} ends lease {lease} at {time_ms} ms, not at {due_ms} ms")
 
 
