@@ -117,9 +117,7 @@ def build_system(
     sources.causes += [replication.causes, raising.causes]
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
-    applier.address_of = gateway.address_of
-    applier.hide_past_until(replication.past_end)
-    applier.send_watchers_away_while(settings.name, lambda: gateway.gossip.is_behind())
+    _acquaint(applier, gateway, replication)
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -132,6 +130,13 @@ def build_system(
         sources.causes.append(lambda _: source_watch.causes(applier.known_archives(origin.cluster_id)))
     _open_ports(system, settings, transport, gateway, replication, applier)
     return system
+
+
+def _acquaint(applier: StoreApplier, gateway: GatewayActor, replication: StoreReplication) -> None:
+    """Gives the applier what it asks of the other actors without a message."""
+    applier.address_of = gateway.address_of
+    applier.hide_past_until(replication.past_end)
+    applier.send_watchers_away_while(gateway.node, lambda: gateway.gossip.is_behind())
 
 
 def _open_ports(
