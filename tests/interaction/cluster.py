@@ -52,20 +52,20 @@ class Cluster(SnapshotNetwork):
         """Start that node from a disk with this on it."""
         disk = self.disks[name] = SnapshotDisk()
         disk.storage = MemoryStorage(recovered)
-        self.start(name)
+        for each in [name, *(other for other, core in self.cores.items() if core.blank is not None)]:
+            self.start(each)
 
     # -- turns -----------------------------------------------------------------------------------------
 
     def take_turns(self) -> None:
         """Every node carries out what its core wants, until none wants anything. Mail stays in the mail."""
         for name in sorted(self.cores):
-            while name not in self.writing and self.cores[name].has_ready():
+            while name not in self.writing and self.has_ready(name):
                 self.turn(name)
         self.check()
 
     def turn(self, name: NodeId) -> Ready:
-        core = self.cores[name]
-        ready = core.ready()
+        ready = self.ready(name)
         if ready.role_change is not None:
             self.note(f"{name} {role_text(name, ready.role_change)}")
         if ready.configuration is not None and ready.configuration != self._members[name]:

@@ -45,6 +45,7 @@ def given(stage: Stage, words: list[str]) -> None:
     vote = fields_found.get("vote", [None])[0]
     commit_index = int(fields_found.get("commit", ["0"])[0])
     entries = entries_of(terms)
+    stage.cluster.agree_on_ids()
     if entries:
         members = stage.cluster.configuration.encode()  # as the first leader of a cluster begins its log
         entries[0] = (terms[0], int(EntryKind.CONFIGURATION), members)

@@ -7,6 +7,7 @@ route and a kind, both optional: "n1->n2", "n1->*", "AppendEntries".
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy as copy_of
 from fnmatch import fnmatchcase
 
 import raft.core.messages
@@ -38,11 +39,7 @@ def drop(stage: Stage, words: list[str]) -> None:
 def copy(stage: Stage, words: list[str]) -> None:
     """The network makes a second copy of this mail, which comes last."""
     wanted = _wanted(stage, words)
-    stage.cluster.mail += [
-        (sender, receiver, message)
-        for sender, receiver, message in stage.cluster.mail
-        if wanted((sender, receiver, message))
-    ]
+    stage.cluster.mail += [copy_of(mail) for mail in stage.cluster.mail if wanted(mail)]
 
 
 @command("send ROUTE KIND NUMBER...")

@@ -19,7 +19,7 @@ def test_a_candidate_that_restarts_remembers_its_vote_for_itself() -> None:
     network["a"].step("b", PreVoteResponse(1, True))
     network.turn("a")
     restarted = network.restart("a")
-    restarted.step("c", RequestVote(1, 9, 9))
+    restarted.step("c", RequestVote(1, 0, 0))
     assert outgoing(drain(restarted), VoteResponse) == [VoteResponse(1, False)]
 
 

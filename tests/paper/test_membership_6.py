@@ -22,6 +22,7 @@ from raft.core.messages import (
 )
 from raft.core.ready import Role
 from tests.raft.core.network import Network, become_candidate, change, drain, make_core, make_leader, outgoing
+from tests.raft.core.shipped import with_ids
 
 
 def groups(names: Iterable[NodeId]) -> list[frozenset[NodeId]]:
@@ -94,7 +95,7 @@ def test_while_joint_an_entry_needs_a_majority_of_the_old_and_one_of_the_new(
 def test_while_joint_an_election_needs_both_majorities(votes: str, wins: bool) -> None:
     """Raft §6, figure 11: an election, too, needs separate majorities of both configurations."""
     core = make_core("a", voters="abc")
-    joint = Configuration("ade", outgoing="abc").encode()
+    joint = with_ids(Configuration("ade", outgoing="abc")).encode()
     core.step("b", AppendEntries(1, 0, 0, 0, EntryBatch(1, [(1, int(EntryKind.CONFIGURATION), joint)])))
     become_candidate(core)
     for voter in votes:

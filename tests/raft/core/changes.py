@@ -11,6 +11,7 @@ from raft.core.errors import ConfigurationReason, ConfigurationRefused
 from raft.core.membership import Configuration
 from raft.core.messages import AppendEntries
 from tests.raft.core.network import Network
+from tests.raft.core.shipped import with_ids
 
 CONFIGURATION = int(EntryKind.CONFIGURATION)
 
@@ -42,4 +43,6 @@ def append_of_configurations(first_index: int, *configurations: Configuration) -
 
 
 def configuration_batch(first_index: int, term: int, *configurations: Configuration) -> EntryBatch:
-    return EntryBatch(first_index, [(term, CONFIGURATION, each.encode()) for each in configurations])
+    return EntryBatch(
+        first_index, [(term, CONFIGURATION, with_ids(each).encode()) for each in configurations]
+    )

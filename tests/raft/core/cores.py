@@ -47,9 +47,11 @@ def append_of(
     return AppendEntries(term, prev_index, prev_term, commit_index, batch(prev_index + 1, terms))
 
 
-def settled_leader(voters: str = "abc", learners: str = "", config: RaftConfig | None = None) -> Core:
+def settled_leader(
+    voters: str = "abc", learners: str = "", config: RaftConfig | None = None, *, by_name: bool = False
+) -> Core:
     """A leader whose first entry is committed, and that has told so."""
-    core = make_leader(voters=voters, learners=learners, config=config)
+    core = make_leader(voters=voters, learners=learners, config=config, by_name=by_name)
     for peer in sorted(core.progress):
         core.step(peer, AppendResponse(1, 1))
     drain(core)

@@ -2,6 +2,9 @@
 
 Everything happens in the order that the test asks for; there is no time and no chance in here. A Disk keeps
 what was written and not synced apart from what was, so that a crash can lose it.
+
+The cores have storage ids and labels. Those of a network with empty disks found their cluster from a list of
+names. Cores that begin with a log, or alone, know all ids beforehand, as nodes with seeds do.
 """
 
 from __future__ import annotations
@@ -12,16 +15,26 @@ from typing import TypeVar
 
 from raft.changes import Change, target_of
 from raft.core import Core
+from raft.core.blank import QUESTION
 from raft.core.entries import Entry, EntryBatch, EntryKind, HardState, NodeId, Recovered
+from raft.core.label import Label
 from raft.core.leader import Leader
 from raft.core.membership import Configuration
 from raft.core.messages import Message, PreVoteResponse, VoteResponse
 from raft.core.raft_config import RaftConfig
-from raft.core.ready import Ready, Role
+from raft.core.ready import Ready, Right, Role
+from tests.raft.core.shipped import ShippedCore, label_of, with_ids
 
 M = TypeVar("M")
 
 Mail = tuple[NodeId, NodeId, Message]  # sender, receiver, message
+
+
+class _Letter(tuple):
+    """Mail that a core has sent, with what its frame's header says."""
+
+    storage_id: int | None
+    label: Label | None
 
 
 def entry(term: int, body: bytes = b"") -> Entry:
@@ -47,12 +60,15 @@ def make_core(
     voted_for: NodeId | None = None,
     commit_index: int = 0,
     config: RaftConfig | None = None,
+    by_name: bool = False,
 ) -> Core:
     """A core just started, with a log of these terms; its term is that of the last entry if not given."""
     if term is None:
         term = log[-1] if log else 0
     recovered = Recovered(HardState(term, voted_for, commit_index), 1, entries_of(log))
-    return Core(node_id, Configuration(voters, learners), recovered, config or RaftConfig())
+    if by_name:
+        return Core(node_id, Configuration(voters, learners), recovered, config)
+    return ShippedCore(node_id, with_ids(Configuration(voters, learners)), recovered, config or RaftConfig())
 
 
 def make_leader(
@@ -63,9 +79,10 @@ def make_leader(
     log: Sequence[int] = (),
     term: int | None = None,
     config: RaftConfig | None = None,
+    by_name: bool = False,
 ) -> Core:
     """A leader, elected by all, whose first entry is on its disk and sent; nobody answered yet."""
-    core = make_core(node_id, voters, learners=learners, log=log, term=term, config=config)
+    core = make_core(node_id, voters, learners=learners, log=log, term=term, config=config, by_name=by_name)
     become_candidate(core)
     for voter in sorted(core.configuration.voters - {node_id}):
         core.step(voter, VoteResponse(core.term, True))
@@ -121,6 +138,8 @@ class Disk:
     def __init__(self, hard_state: HardState | None = None, entries: Iterable[Entry] = ()) -> None:
         self.hard_state = hard_state or HardState()
         self.entries = list(entries)
+        self.storage_id = 0  # 0: the usual one of its node
+        self.right = Right.NEW
         self._unsynced: list[tuple[HardState | None, EntryBatch | None]] = []
 
     def append(self, hard_state: HardState | None, new: EntryBatch | None) -> None:
@@ -157,8 +176,15 @@ class Network:
         learners: Iterable[NodeId] = (),
         disks: dict[NodeId, Disk] | None = None,
         config: RaftConfig | None = None,
+        by_name: bool = False,
+        knows_newcomers: bool = True,
     ) -> None:
+        """Cores that count `by_name` have no storage ids, and send no labels."""
+        self.by_name = by_name
+        self.knows_newcomers = knows_newcomers  # see ShippedCore
         self.configuration = Configuration(voters, learners)
+        if any(disk.load() != Disk().load() for disk in (disks or {}).values()):
+            self.agree_on_ids()
         self.config = config or RaftConfig()
         self.configs: dict[NodeId, RaftConfig] = {}  # of nodes that have one of their own
         self.disks = {name: Disk() for name in sorted(self.configuration.members)} | (disks or {})
@@ -182,9 +208,21 @@ class Network:
         self._starts += 1
         config = replace(self.configs.get(name, self.config), incarnation=self._starts)
         configuration = Configuration() if name in self.joining else self.configuration
-        self.cores[name] = Core(name, configuration, self.disks[name].load(), config)
+        disk = self.disks[name]
+        if self.by_name:
+            self.cores[name] = Core(name, configuration, disk.load(), config)
+        else:
+            self.cores[name] = ShippedCore(
+                name, configuration, disk.load(), config, storage_id=disk.storage_id, right=disk.right
+            )
+            self.cores[name].knows_newcomers = self.knows_newcomers
         self.applied[name], self.reads[name], self.refused_reads[name] = [], [], []
         return self.cores[name]
+
+    def agree_on_ids(self) -> None:
+        """A log that a test has made up has no founding. So the nodes that start from now on know all ids."""
+        if not self.by_name:
+            self.configuration = with_ids(self.configuration)
 
     def join(self, *names: NodeId) -> None:
         """Start nodes that no cluster has yet: they wait until one adds them."""
@@ -216,7 +254,7 @@ class Network:
     def turn(self, name: NodeId) -> Ready:
         """One turn of a node, with a sync that succeeds."""
         core, disk = self.cores[name], self.disks[name]
-        ready = core.ready()
+        ready = self.ready(name)
         self.post(name, ready.messages)
         disk.append(ready.hard_state, ready.batch)
         disk.sync()
@@ -225,11 +263,47 @@ class Network:
         self.take(name, ready)
         return ready
 
+    def ready(self, name: NodeId) -> Ready:
+        """Begins a turn. The right is durable before anything leaves."""
+        self._ask(self.cores[name])
+        ready = self.cores[name].ready()
+        self.disks[name].right = ready.right or self.disks[name].right
+        return ready
+
+    def has_ready(self, name: NodeId) -> bool:
+        self._ask(self.cores[name])
+        return self.cores[name].has_ready()
+
+    def _ask(self, core: Core) -> None:
+        """A node without data asks those in reach. That passes by the mail, and takes no time."""
+        name = core.node_id
+        for other in sorted(core.blank.unheard & self.cores.keys()) if core.blank else ():
+            if self.cut_links.isdisjoint({(name, other), (other, name)}):
+                outbox = self.cores[other].upcoming.messages
+                waiting = len(outbox)
+                self._step(self._letter(name, other, QUESTION))
+                for answer in [each for each in outbox[waiting:] if each[0] == name]:
+                    del outbox[outbox.index(answer, waiting)]
+                    self._step(self._letter(other, *answer))
+        if core.blank is not None:
+            core.blank.release(lambda other: other in self.cores and (name, other) not in self.cut_links)
+
+    def _letter(self, sender: NodeId, receiver: NodeId, message: Message) -> Mail:
+        letter, core = _Letter((sender, receiver, message)), self.cores[sender]
+        letter.storage_id = core.storages.own_id
+        letter.label = label_of(core, receiver) if core.storages.records else None
+        return letter
+
+    def _step(self, mail: Mail) -> None:
+        sender, receiver, message = mail
+        header = (mail.storage_id, mail.label) if isinstance(mail, _Letter) else ()
+        self.cores[receiver].step(sender, message, *header)
+
     def post(self, sender: NodeId, messages: Iterable[tuple[NodeId, Message]]) -> None:
         for receiver, message in messages:
             self.seen.append((sender, receiver, message))
             if (sender, receiver) not in self.cut_links:
-                self.mail.append((sender, receiver, message))
+                self.mail.append(self._letter(sender, receiver, message))
 
     def take(self, name: NodeId, ready: Ready) -> None:
         """What a node's applier would get."""
@@ -240,15 +314,16 @@ class Network:
         self.refused_reads[name] += ready.refused_reads
 
     def deliver(self, mail: Mail) -> None:
-        sender, receiver, message = mail
+        sender, receiver, _ = mail
         if (sender, receiver) not in self.cut_links and receiver in self.cores:
-            self.cores[receiver].step(sender, message)
+            self._step(mail)
+            self._ask(self.cores[receiver])
 
     def settle(self) -> None:
         """Turns and deliveries, in order, until there is nothing more to do."""
         for _ in range(10_000):
-            for name, core in self.cores.items():
-                while core.has_ready():
+            for name in self.cores:
+                while self.has_ready(name):
                     self.turn(name)
             if not self.mail:
                 if not any(core.is_commit_untold() for core in self.cores.values()):

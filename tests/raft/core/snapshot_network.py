@@ -17,6 +17,7 @@ from raft.core.raft_config import RaftConfig
 from raft.core.ready import Ready, Role, SnapshotWork
 from raft.storage import MemoryStorage, snapshot_content
 from tests.raft.core.network import Disk, Mail, Network, drain, entries_of
+from tests.raft.core.shipped import with_ids
 
 SMALL = RaftConfig(snapshot_chunk_bytes=20, trailing_entries=0, max_inflight_snapshot_chunks=3)
 
@@ -51,13 +52,14 @@ class SnapshotNetwork(Network):
         *,
         learners: Iterable[NodeId] = (),
         config: RaftConfig = SMALL,
+        **mode: bool,
     ) -> None:
         names = [*voters, *learners]
         self.slow_restore: set[NodeId] = set()  # their state machines are not done until restore() is called
         self.are_chunks_lost = False
         self.storages: dict[NodeId, MemoryStorage] = {}
         disks: dict[NodeId, Disk] = {name: SnapshotDisk() for name in names}
-        super().__init__(voters, learners=learners, disks=disks, config=config)
+        super().__init__(voters, learners=learners, disks=disks, config=config, **mode)
 
     def start(self, name: NodeId) -> None:  # type: ignore[override]  # nobody here needs the core
         disk = self.disks[name]
@@ -89,7 +91,7 @@ class SnapshotNetwork(Network):
 
     def turn(self, name: NodeId) -> Ready:
         core, storage = self.cores[name], self.storages[name]
-        ready = core.ready()
+        ready = self.ready(name)
         self.post(name, ready.messages)
         storage.append(ready.hard_state, None)
         if ready.snapshots is not None:
@@ -131,8 +133,8 @@ class SnapshotNetwork(Network):
     def pump(self, rounds: int = 1) -> None:
         """So many rounds of turns and deliveries, and no more."""
         for _ in range(rounds):
-            for name, core in self.cores.items():
-                while core.has_ready():
+            for name in self.cores:
+                while self.has_ready(name):
                     self.turn(name)
             mail, self.mail = self.mail, []
             for each in mail:
@@ -188,7 +190,7 @@ def converge(network: SnapshotNetwork) -> None:
     assert len(set(states.values())) == 1, {name: len(state) for name, state in states.items()}
 
 
-WHO = Configuration("abc").encode()
+WHO = with_ids(Configuration("abc")).encode()
 
 
 def snapshot_of(terms: list[int]) -> tuple[SnapshotMeta, bytes]:

@@ -277,7 +277,7 @@ def test_a_whole_new_topology_at_once() -> None:
 
 
 def test_a_new_member_is_not_taken_for_a_lost_quorum() -> None:
-    core = settled_leader(voters="ab")
+    core = settled_leader(voters="ab", by_name=True)  # with ids, not even force makes a stranger a voter
     core.step("b", HeartbeatResponse(1, 0))
     core.check_quorum()
     core.step("b", HeartbeatResponse(1, 0))
@@ -395,9 +395,12 @@ def test_a_newcomer_that_caught_up_and_died_takes_nobodys_place() -> None:
 # -- members that lost their disks -----------------------------------------------------------------------
 
 
+NEW_DISK = 7
+
+
 def renew(leader: Core, name: str) -> None:
     target = target_of(leader.configuration, Change("renew", [name], {name: f"{name}, new disk"}))
-    leader.propose_configuration(target, renewed=[name])
+    leader.propose_configuration(target.with_storage_ids({name: NEW_DISK}), renewed=[name])
 
 
 def test_what_a_lost_disk_had_acknowledged_counts_no_more() -> None:
@@ -421,9 +424,10 @@ def test_a_lost_disk_is_filled_again_before_it_votes() -> None:
     leader.propose([b"x"] * 9)
     network.settle()
     network.isolate("c")
+    network.joining.add("c")
     network.disks["c"] = Disk()
-    network.cores["c"] = Core("c", Configuration(), network.disks["c"].load())
-    network.applied["c"] = []
+    network.disks["c"].storage_id = NEW_DISK
+    network.start("c")
     renew(leader, "c")
     network.settle()
     network.heal()
@@ -445,7 +449,7 @@ def test_a_leader_that_is_told_to_begin_anew_leads_until_it_has_lost_its_vote() 
 
 def test_a_node_neither_votes_nor_campaigns_in_the_place_of_one_with_another_disk() -> None:
     """It has a part of the log, in which its name stands for what it was."""
-    core = make_core("b", log=[1, 1])
+    core = make_core("b", log=[1, 1], by_name=True)
     core.is_same_member = lambda configuration: configuration.addresses.get("b") == "new"
     core.step("c", RequestPreVote(5, 9, 4))
     core.step("c", RequestVote(5, 9, 4))

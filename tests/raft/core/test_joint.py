@@ -9,8 +9,11 @@ from raft.core.entries import HardState, NodeId, Recovered
 from raft.core.membership import Configuration
 from raft.core.messages import (
     AppendResponse,
+    Heartbeat,
     HeartbeatResponse,
     PreVoteResponse,
+    ReadIndexRequest,
+    ReadIndexResponse,
     RequestPreVote,
     VoteResponse,
 )
@@ -19,7 +22,7 @@ from tests.raft.core.changes import (
     configuration_batch,
 )
 from tests.raft.core.cores import settled_leader
-from tests.raft.core.network import Network, drain
+from tests.raft.core.network import Network, drain, outgoing
 
 # -- joint -----------------------------------------------------------------------------------------------
 
@@ -106,3 +109,16 @@ def test_4_3_a_new_leader_that_finds_a_joint_configuration_leaves_it(successor: 
     network.heartbeats()
     assert network.leader().node_id in "de" and network["b"].role == Role.FOLLOWER
     assert network["d"].committed_configuration == Configuration("ade", removed="bc")
+
+
+@pytest.mark.parametrize(("asker", "other"), [("d", "b"), ("b", "d")])
+def test_a_followers_read_needs_both_majorities(asker: NodeId, other: NodeId) -> None:
+    """The leader and the asker are a majority of one set. The rest of the other may have a new leader."""
+    core = joint_leader()
+    core.step(asker, ReadIndexRequest(1, 7))
+    ready = drain(core)
+    round_ = max((each.round for each in outgoing(ready, Heartbeat)), default=0)
+    core.step(asker, HeartbeatResponse(1, round_))
+    assert not outgoing(ready, ReadIndexResponse) + outgoing(drain(core), ReadIndexResponse)
+    core.step(other, HeartbeatResponse(1, round_))
+    assert outgoing(drain(core), ReadIndexResponse, asker) == [ReadIndexResponse(1, 7, 1)]

@@ -51,7 +51,9 @@ class Chaos:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.network = GrowingNetwork("abc", config=tight(self.rng))
+        self.network = GrowingNetwork(
+            "abc", config=tight(self.rng), by_name=seed % 4 == 0, knows_newcomers=seed % 4 == 1
+        )
         self.network.join(*NAMES[3:])
         self.leaders: dict[Term, NodeId] = {}
         self.history: list[Entry] = []  # the longest that any state machine has applied
@@ -101,7 +103,7 @@ class Chaos:
                 self.network.deliver(each)
 
     def turn(self) -> None:
-        waiting = [name for name in NAMES if self.network[name].has_ready()]
+        waiting = [name for name in NAMES if self.network.has_ready(name)]
         if waiting:
             name = self.rng.choice(waiting)
             self.network.turn(name)

@@ -109,7 +109,7 @@ class Chaos:
 
     def __init__(self, seed: int, voters: str) -> None:
         self.rng = random.Random(seed)
-        self.network = Network(voters, config=tight(self.rng))
+        self.network = Network(voters, config=tight(self.rng), by_name=seed % 4 == 0)
         self.names = sorted(voters)
         self.oracle = Oracle(len(voters))
         self.in_turn: dict[NodeId, Ready] = {}  # a turn has begun: its Ready is not carried out yet
@@ -163,11 +163,11 @@ class Chaos:
         return each[1]
 
     def begin_turn(self) -> NodeId | None:
-        waiting = [name for name in self.names if name not in self.in_turn and self.network[name].has_ready()]
+        waiting = [name for name in self.names if name not in self.in_turn and self.network.has_ready(name)]
         if not waiting:
             return None
         name = self.rng.choice(waiting)
-        ready = self.in_turn[name] = self.network[name].ready()
+        ready = self.in_turn[name] = self.network.ready(name)
         self.post(name, ready, ready.messages)
         self.network.disks[name].append(ready.hard_state, ready.batch)
         return name

@@ -18,14 +18,17 @@ from tests.raft.core.changes import (
 )
 from tests.raft.core.cores import settled_leader
 from tests.raft.core.network import Network, drain, entry, make_core, make_leader
+from tests.raft.core.shipped import with_ids
 
 # -- in force when appended ------------------------------------------------------------------------------
 
 
-def test_the_first_leader_begins_with_the_founding_members() -> None:
-    network = Network("abc", learners="l")
-    network.elect("a")
-    founding = (1, CONFIGURATION, Configuration("abc", "l").encode())
+@pytest.mark.parametrize("by_name", [False, True])
+def test_the_first_leader_begins_with_the_founding_members(by_name: bool) -> None:
+    network = Network("abc", learners="l", by_name=by_name)
+    mark, first = network.elect("a").configuration.founding, Configuration("abc", "l")
+    assert bool(mark) != by_name
+    founding = (1, CONFIGURATION, (first if by_name else with_ids(first).founded(mark)).encode())
     for name in "abcl":
         assert network[name].log.slice(1, 1) == [founding]
     network.elect("b")
@@ -188,6 +191,8 @@ def test_the_bug_of_single_server_changes_cannot_happen(is_heard_by_d: bool) -> 
     network = Network("abcd")
     first = network.elect("a")
     network.join("e")
+    ask(first, "add_learner", "e")
+    network.settle()
     network.isolate("a")
     first.propose_configuration(Configuration("abcde"), force=True)
     network.settle()  # appended at a alone
@@ -196,7 +201,7 @@ def test_the_bug_of_single_server_changes_cannot_happen(is_heard_by_d: bool) -> 
         network.elect("b")
         ask(second, "remove", "a")
         network.settle()
-        assert second.committed_configuration == Configuration("bcd", removed="a")
+        assert second.committed_configuration == Configuration("bcd", "e", removed="a")
     else:
         for core in network.cores.values():
             core.leader_silent()
@@ -206,7 +211,7 @@ def test_the_bug_of_single_server_changes_cannot_happen(is_heard_by_d: bool) -> 
                 network.turn(name)
             mails, network.mail = network.mail, []
             for mail in mails:
-                if mail[1] != "d" or not isinstance(mail[2], AppendEntries):
+                if mail[1] not in "de" or not isinstance(mail[2], AppendEntries):
                     network.deliver(mail)
         assert refused(second, Configuration("bcd")) is ConfigurationReason.NO_COMMIT_IN_TERM
     network.heal()
