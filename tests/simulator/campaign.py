@@ -175,6 +175,7 @@ EXPECTED_OF_BEGINNINGS = (
     "deaf to one kind",
     "disk lost",
     "disk returns",
+    "first leader unheard",
     "founding given up",
     "most disks lost",
     "query answered",

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from types import SimpleNamespace
 
 import pytest
 
+from raft.applier.sessions import Sessions
+from raft.replication.meetings import Meetings
 from tests.simulator import planted
 from tests.simulator.run import first_failure, merged, passed, run_seed
-from tests.simulator.shapes import BEGINNINGS
+from tests.simulator.shapes import BEGINNINGS, LIBRARY
 
 ONE_LIFE_SECONDS = 4.0
 
@@ -47,3 +50,38 @@ def test_a_planted_fault_still_fits_the_code(plant, monkeypatch):
     plant(monkeypatch)
     outcome = run_seed(3, 1.0, shape="leasing")
     assert outcome.failure is None or re.search(planted.PLANTS[plant], outcome.failure)
+
+
+def a_no_op_binds(monkeypatch):
+    monkeypatch.setattr("raft.core.founding.EntryKind", SimpleNamespace(NOOP=None))
+
+
+def a_snapshot_forgets_when_sessions_were_used(monkeypatch):
+    decode = Sessions.decode
+
+    def forgetful(sessions, form, content):
+        decode(sessions, form, content)
+        for key, session in sessions.by_id.items():
+            session.used_index = key
+
+    monkeypatch.setattr(Sessions, "decode", forgetful)
+
+
+def a_founder_goes_by_whom_it_reaches_now(monkeypatch):
+    release = Meetings.release
+    monkeypatch.setattr(Meetings, "answer", lambda *_: None)
+    monkeypatch.setattr(Meetings, "release", lambda it, blank: it._reached_at.clear() or release(it, blank))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("plant", "complaint"),
+    [
+        (a_no_op_binds, "is bound to a founding that is not committed"),
+        (a_snapshot_forgets_when_sessions_were_used, "has other sessions at"),
+        (a_founder_goes_by_whom_it_reaches_now, "founds a cluster after it has reached"),
+    ],
+)
+def test_a_wrong_state_is_seen_before_it_does_harm(plant, complaint, monkeypatch):
+    plant(monkeypatch)
+    assert complaint in first_failure(range(1, 200), ONE_LIFE_SECONDS, LIBRARY)

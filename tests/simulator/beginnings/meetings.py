@@ -19,6 +19,8 @@ from tests.simulator.tracing import Violation
 if TYPE_CHECKING:
     from tests.simulator.beginnings.cluster import ListedCluster
 
+NOTICE_SECONDS = 0.1  # a founder looks more often whom it reaches
+
 
 class Meetings:
     """Owned by the cluster, whose Watcher it is."""
@@ -32,6 +34,9 @@ class Meetings:
         self._bound: set[tuple[str, int]] = set()  # the lives in which a node has known its cluster
         self._answering: dict[str, set[tuple[str, int]]] = {}  # those that were running at each node's start
         self._fenced: set[Directory] = set()
+        # For each life of an empty founder: the bound members that it has reached, since when, and for long.
+        self._reached_at: dict[tuple[str, int, str], float] = {}
+        self._warned: set[tuple[str, int, str]] = set()
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         """The other events of a Watcher are left to the witnesses."""
@@ -43,6 +48,9 @@ class Meetings:
     def recovered(self, node: SimulatedNode, recovered: Recovered) -> None:
         self._answering[node.name] = self._running()
         founding = node.data.founding
+        if founding is None or not founding.is_committed:  # it may now say that it has no cluster
+            self._reached_at = {key: at for key, at in self._reached_at.items() if key[2] != node.name}
+            self._warned &= self._reached_at.keys()
         for index in range(len(founding.committed) if founding else 0, recovered.last_index, -1):
             if node.data.holds(index, founding.term_at(index)) and index > founding.root.index + 1:
                 raise Violation(f"{node.data} has lost the committed entry {index}")
@@ -63,6 +71,15 @@ class Meetings:
             self._check_raise(node)
         if node.witness.is_bound:
             self._bound.add((node.name, node.life))
+        elif node.core.blank is not None:
+            self._note_reach(node)
+
+    def _note_reach(self, node: SimulatedNode) -> None:
+        now, running = self._cluster.now(), {name for name, _ in self._running()}
+        for name in node.core.blank.unheard & node.core.configuration.members & running:
+            key = node.name, node.life, name
+            if node.system.reaches(name) and now - self._reached_at.setdefault(key, now) >= NOTICE_SECONDS:
+                self._warned.add(key)
 
     def _check_founding(self, node: SimulatedNode, founding: Founding) -> None:
         if self._cluster.main not in (None, founding):
@@ -70,6 +87,8 @@ class Meetings:
         there = {name for name, _ in self._answering[node.name] & self._running()}
         if not founding.root.index and (listed := there & node.witness.configuration(0).members):
             raise Violation(f"{node.data} founds a cluster while {sorted(listed)} run in another one")
+        if reached := sorted(name for *own, name in self._warned if own == [node.name, node.life]):
+            raise Violation(f"{node.data} founds a cluster after it has reached {reached} of another one")
 
     def _check_news(self, node: SimulatedNode) -> None:
         index, told = news = node.gateway._peers._news

@@ -3,6 +3,7 @@
 Disks are lost at any moment, and some return. Nothing waits until ids are known, and now and then a majority
 loses its data. A link may stall right at a message, so that rare messages come late, too. A node may miss all
 messages of one kind for a while, and the last words of a lost disk may arrive after its successor's.
+First leaders may go unheard, so that their foundings get rivals.
 """
 
 from __future__ import annotations
@@ -67,6 +68,8 @@ class YoungNemesis(StrikingNemesis):
         self._kinds += [(mean / unit, begin) for mean, begin in self._own]
         self._events = {name: most for name, most in EVENTS.items() if rng.random() < 0.4}
         self._stalls = {kind: most for kind, most in STALLS.items() if rng.random() < 0.5}
+        self.rivals = 0  # so many more leaders of uncommitted foundings go unheard
+        self._first_leaders: dict[tuple[str, int], set[str]] = {}  # by name and term: who never hears each
         cluster.leaving = self._see_off
 
     def keep_away(self, node: SimulatedNode) -> None:
@@ -88,13 +91,28 @@ class YoungNemesis(StrikingNemesis):
         if self._is_over:
             return
         self._last_words[frame.source, frame.destination, type(message)] = frame
-        if self._cluster.now() < self._deaf_until.get((frame.destination, type(message)), 0.0):
+        is_deaf = self._cluster.now() < self._deaf_until.get((frame.destination, type(message)), 0.0)
+        if is_deaf or (type(message) in m.FROM_LEADERS and self._is_unheard(frame, message.term)):
             self._cluster.network.doomed = frame
         elif self._rng.random() < self._stalls.get(type(message), 0.0):
             network, link = self._cluster.network, (frame.source, frame.destination)
             self._trace.say(frame.source, "stall", f"at {type(message).__name__} to {frame.destination}")
             network.clog(link)
             self._later(self._timeout * self._rng.uniform(0.2, 3), lambda: network.unclog(link))
+
+    def _is_unheard(self, frame: MemoryFrame, term: int) -> bool:
+        """Each link of such a leader loses all that it says, or delivers that after later elections."""
+        cluster, rng, name = self._cluster, self._rng, frame.source
+        founding = cluster.nodes[name].data.founding
+        if self.rivals and founding and not founding.is_committed and (name, term) not in self._first_leaders:
+            self.rivals -= 1
+            self._trace.say(name, "first leader unheard", f"term={term}")
+            others = sorted(cluster.nodes.keys() - {name})
+            deaf = self._first_leaders[name, term] = {other for other in others if rng.random() < 0.6}
+            for link in [(name, other) for other in others if other not in deaf]:
+                cluster.network.clog(link)
+                self._later(self._timeout * rng.uniform(1, 6), partial(cluster.network.unclog, link))
+        return frame.destination in self._first_leaders.get((name, term), ())
 
     def _change(self) -> None:
         """Not before the raise: with other voters, most clocks might be wrong."""

@@ -24,7 +24,7 @@ from tests.simulator.bounds import bounds_of
 from tests.simulator.cluster import CLUSTER_ID, SimulatedNode
 from tests.simulator.disk import directory_of
 from tests.simulator.nemesis import MAX_NODES
-from tests.simulator.rules.ledger import Directory
+from tests.simulator.rules.ledger import Directory, Founding
 from tests.simulator.rules.witness import Witness
 from tests.simulator.tracing import Violation
 from tests.simulator.watched import WatchedStorage
@@ -44,6 +44,7 @@ class LibraryCluster(ListedCluster):
         self._replicas: dict[str, Replica] = {}
         self._calls = Calls(self.trace)
         self._ended: list[tuple[Call, Command | Query]] = []  # a replica would swallow a callback's Violation
+        self._sessions: dict[tuple[Founding, int], object] = {}  # as the first replica had them at an index
         rng = self._rng
         self._forwarding_share = rng.choice([0.0, 0.7, 1.0, 1.0, 1.0])  # of the starts
         self._kind = rng.choice(MACHINES)
@@ -120,6 +121,18 @@ class LibraryCluster(ListedCluster):
         if len(kept) > self._max_sessions:
             raise Violation(f"{node.data} has {len(kept)} sessions")
         self.trace.counts["session of a replica evicted"] += len(before - kept.keys())
+        self._check_sessions(node)
+
+    def _check_sessions(self, node: SimulatedNode) -> None:
+        """They decide which commands are applied. A difference does harm only at a later eviction."""
+        applier, batch = node.applier, node.applier._unwrapped
+        index = applier.applied_index
+        if batch is not None and batch.first_index + len(batch.bodies) - 1 > index:
+            return  # the sessions run ahead within a batch
+        if index and node.data.founding is not None and applier._state_check.fence.mark is None:
+            own = {key: (it.name, it.used_index, it.last) for key, it in applier._sessions.by_id.items()}
+            if self._sessions.setdefault((node.data.founding, index), own) != own:
+                raise Violation(f"{node.data} has other sessions at {index} than others had")
 
     def _judge_ended(self, node: SimulatedNode) -> None:
         while self._ended:

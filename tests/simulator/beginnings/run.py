@@ -25,7 +25,8 @@ from tests.simulator.tracing import Trace, Violation
 
 LIST, LATE, GROWN, OLD = "a list", "a late founder", "one node", "an earlier release"
 RECOVERED, RESTORED = "a recovery", "a restore"
-OF_THE_LIBRARY = (LIST, LATE, GROWN, OLD, RECOVERED)
+RIVALS, OUTGROWN, LONGER = "rival first leaders", "a part of the nodes", "a longer list"
+OF_THE_LIBRARY = (LIST, LATE, GROWN, OLD, RECOVERED, RIVALS, OUTGROWN, LONGER)
 OF_THE_SERVICE = (*OF_THE_LIBRARY, RESTORED)
 LIFE_SECONDS = 8.0  # of trouble
 LIVES_PER_SECOND = 0.25  # of the trouble of other runs, which then cost about as much
@@ -96,10 +97,15 @@ class Life:
     def _begin(self) -> None:
         cluster, how, rng = self._cluster, self._how, self._rng
         nodes = list(cluster.nodes.values())
-        if how in (GROWN, RECOVERED, RESTORED) and (how == GROWN or rng.random() < 0.3):
-            cluster.listed = cluster.addresses_of([nodes[0].name])
-            for node in nodes[1:]:
+        if how in (GROWN, OUTGROWN, LONGER) or (how in (RECOVERED, RESTORED) and rng.random() < 0.3):
+            count = len(nodes) // 2 + 1 if how == OUTGROWN else 1
+            cluster.listed = cluster.addresses_of(node.name for node in nodes[:count])
+            for node in nodes[count:]:
                 node.is_founder = False
+        if how == RIVALS or rng.random() < 0.2:
+            self._nemesis.rivals = rng.randint(1, 3)
+        if how == LONGER:
+            self._lengthen_list(nodes)
         if how == OLD:
             leave_old_data(cluster, rng)
         if how in (RECOVERED, RESTORED):
@@ -112,6 +118,21 @@ class Life:
             if node in late:
                 self._nemesis.keep_away(node)
             self._nemesis.see_to_restart(node)
+
+    def _lengthen_list(self, nodes: list[SimulatedNode]) -> None:
+        """It is rolled out to the new nodes first. The old one restarts, and the operator is late."""
+        cluster, operator, rng = self._cluster, self._operator, self._rng
+        cluster.start(nodes[0])
+        self._schedule.run_until(self._schedule.now + REPAIR_SECONDS, lambda: not self._lacks_leader())
+        operator.is_away = True
+        cluster.listed = cluster.addresses_of(cluster.nodes)
+        for node in nodes[1:]:
+            node.is_founder = True
+            cluster.start(node)
+        self._schedule.run_until(self._schedule.now + rng.random())
+        self._nemesis.keep_away(nodes[0])
+        self._schedule.run_until(self._schedule.now + rng.uniform(1, 4))
+        operator.is_away = False
 
     def _start_over(self, how: str = "") -> None:
         if (survivor := self._survivor()) is not None:

@@ -85,6 +85,10 @@ class Witness:
         logged, used = self._logged(self.core.log.last_index), self.core.configuration
         if logged is not None and (logged, logged.marks) != (used, used.marks):
             raise self.broken(f"goes by {used}, and its log has {logged}")
+        founding = self.directory.founding
+        # Foundings without a mark cannot be told apart, so nobody is bound to one of them in particular.
+        if used.founding and self.core.founding.is_bound and not (founding and founding.is_committed):
+            raise self.broken("is bound to a founding that is not committed")
 
     def check_snapshot(self, index: Index, term: Term, configuration: bytes) -> None:
         """A snapshot stands for committed entries, and has the configuration of its index (Raft §7)."""
