@@ -140,6 +140,7 @@ nav:
   - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md
+      - docs/departures.md
       - docs/testing.md
       - tests/README.md
       - docs/releasing.md
