@@ -82,7 +82,8 @@ class TreeDeleted(NamedTuple):
 class Event(NamedTuple):
     """One change of one key. A delete has only `key` and `mod_revision`.
 
-    `previous` is the key's earlier state, if the watch asked for it and it is not compacted.
+    `previous` is the key's earlier state, if the watch asked for it and it is not compacted. The events of
+    one revision have at most 4 MiB of these; read the others with `get(key, revision=mod_revision - 1)`.
     """
 
     type: int  # protocol.EVENT_PUT or protocol.EVENT_DELETE

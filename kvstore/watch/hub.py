@@ -175,12 +175,16 @@ class WatchHub:
 
         Many messages may wait for a subscriber that does not read, so none may be large. A heartbeat takes
         the place of a large message. It has the next number in the sequence, so the watchers see that they
-        missed events, and ask for the history.
+        missed events, and ask for the history. An ordinary heartbeat precedes it, so that they ask only from
+        this revision on: what lies before may be compacted.
         """
         if bodies is None or stream.held_bytes + len(bodies) > MAX_PUBLISHED_BYTES:
             self._release(stream)
         if bodies is None or len(bodies) > MAX_PUBLISHED_BYTES:
             self.counters["large_frames"] += 1
+            if not self._was_behind:
+                header = watch.encode_stream_header(stream.epoch, stream.sequence, revision - 1)
+                self._queue([stream.topic, header, _NO_EVENTS])
             self._publish(stream, revision, _NO_EVENTS)
             return
         if self.clock is None:

@@ -43,6 +43,7 @@ class Phase(Enum):
     SUBSCRIBING = "subscribing"  # waits for the first message of the stream
     HISTORY = "history"  # waits for a page of history, and keeps the messages of the stream meanwhile
     STREAMING = "streaming"
+    POLLING = "polling"  # no node has room for its stream, so it reads the history again and again
     FULL = "full"  # its consumer is behind, so it ignores the stream
     ENDED = "ended"
 
@@ -73,6 +74,7 @@ class Watch:
         self._unwanted = None if puts and deletes else EVENT_DELETE if puts else EVENT_PUT
         self.phase = Phase.PLACELESS
         self.is_established = False  # the first page of history came: from here on nothing is missed
+        self.is_continuation = False  # of an established watch, and so it is not refused for lack of room
         self.error: Exception | None = None  # why it ENDED; None if it was cancelled
         self.queue: deque[WatchBatch] = deque()
         self.queued_bytes = 0
@@ -82,6 +84,7 @@ class Watch:
         self.store_revision = 0  # the highest that a node has reported
         self.wants_progress = progress
         self.is_progress_asked = False  # one batch without events is to come, as soon as possible
+        self.is_asking_progress = False  # its stream had no gap when the page in flight was asked for
         self.on_ready: Callable[[], None] = _nothing  # called when a batch or the end has come
         self.subscriber: Subscriber | None = None
         self.epoch = 0
@@ -96,6 +99,7 @@ class Watch:
         self.refused: dict[str, errors.Compacted | errors.Overloaded] = {}
         self.leaderless_since: dict[str, float] = {}  # by endpoint: when the node first knew no leader
         self.placeless_since = 0.0  # when it last began to look for a node
+        self.polled_at = 0.0  # while POLLING: when its last page came; infinite while one is on its way
 
     @property
     def is_tree(self) -> bool:

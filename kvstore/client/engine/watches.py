@@ -8,6 +8,8 @@ epoch, silence or a lost connection. It can do so on any node, from the first re
 
 So a consumer gets each revision once and in order, even if the publishing node drops messages, until the
 history itself is compacted.
+
+If no node has room for the stream of an established watch, as after the loss of one, it polls the history.
 """
 
 from __future__ import annotations
@@ -56,6 +58,9 @@ MAX_ASKED: Final = 256
 # While a connection delivers, the message of one stream may wait behind those of all the others. So a stream
 # may be silent this much longer for each stream of its connection.
 QUEUEING_SECONDS: Final = 0.001
+POLL_SECONDS_PER_WATCH: Final = 0.001  # a watch that polls pauses this long for each one that does
+MAX_POLL_SECONDS: Final = 2.0
+POLLING_SECONDS: Final = 10.0  # until it asks for a stream again
 
 
 class Watches:
@@ -147,6 +152,7 @@ class Watches:
         watch.is_progress_asked = True
         if watch.phase is Phase.STREAMING:
             self._ask_history(watch, now)
+            watch.is_asking_progress = True
 
     def cancel(self, watch: Watch) -> None:
         self._end(watch, None)
@@ -223,7 +229,12 @@ class Watches:
         ):
             return None  # another node may answer yet
         if watch.refused:
-            self._end(watch, _reason(list(watch.refused.values())))
+            reason = _reason(list(watch.refused.values()))
+            if isinstance(reason, errors.Overloaded) and (watch.is_established or watch.is_continuation):
+                watch.phase, watch.placeless_since = Phase.POLLING, now
+                self._poll(watch, now)
+            else:
+                self._end(watch, reason)
             return None
         watch.failed.clear()
         watch.placeless_since = now
@@ -271,27 +282,31 @@ class Watches:
     def _ask_history(self, watch: Watch, now: float) -> None:
         """Asks for the next page of history, or for the node's status if this is a watch of the cluster."""
         assert watch.subscriber is not None, f"history wanted while {watch.phase.value}"
-        watch.phase = Phase.HISTORY
+        watch.phase, watch.is_asking_progress = Phase.HISTORY, False
         watch.attempt += 1
         if isinstance(watch, ClusterWatch):
             watch.wants_status = False
-            call = status_call()
+            self._ask(watch, status_call(), now)
+            return
+        leaderless_since = watch.leaderless_since.get(watch.subscriber.link.endpoint, now)
+        # "From now on": a node that lags would name a past revision.
+        is_linearizable = not watch.next_revision and now - leaderless_since < LEADER_WAIT_SECONDS
+        self._ask_page(watch, now, is_linearizable=is_linearizable)
+
+    def _ask_page(self, watch: Watch, now: float, *, is_linearizable: bool) -> None:
+        span = watch.key, watch.range_end, watch.next_revision
+        call = history_call(*span, HISTORY_BYTES, is_full=watch.is_full, is_tree=watch.is_tree)
+        if is_linearizable:
+            call.kind = protocol.READ
+        lacks_room = watch.next_revision and (self._put_off or not self.has_room(self._asked))
+        if lacks_room or self._asked >= MAX_ASKED:
+            self._put_off[watch] = watch.attempt, call
         else:
-            span = watch.key, watch.range_end, watch.next_revision
-            call = history_call(*span, HISTORY_BYTES, is_full=watch.is_full, is_tree=watch.is_tree)
-            leaderless_since = watch.leaderless_since.get(watch.subscriber.link.endpoint, now)
-            if not watch.next_revision and now - leaderless_since < LEADER_WAIT_SECONDS:
-                call.kind = protocol.READ  # "from now on": a node that lags would name a past revision
-            lacks_room = watch.next_revision and (self._put_off or not self.has_room(self._asked))
-            if lacks_room or self._asked >= MAX_ASKED:
-                self._put_off[watch] = watch.attempt, call
-                return
-        self._ask(watch, call, now)
+            self._ask(watch, call, now)
 
     def _ask(self, watch: Watch, call: Call, now: float) -> None:
-        """Sends a call to the node of a watch."""
-        assert watch.subscriber is not None, "a watch that is on no node has nobody to ask"
-        call.pinned = watch.subscriber.link
+        """Sends a call to the node of a watch, or to any node if it polls."""
+        call.pinned = None if watch.subscriber is None else watch.subscriber.link
         call.deadline = now + watch.page_seconds
         attempt = watch.attempt
         # The core may be in the middle of something when the answer comes, so on_time() takes it later.
@@ -323,18 +338,25 @@ class Watches:
                 self._move(watch, now)
         elif error is None:
             self._on_page(watch, call.value, now)
+        elif isinstance(error, errors.Compacted) and watch.is_asking_progress:
+            self._stream(watch, now)  # its next message shows whether the compaction took anything
         elif isinstance(error, errors.Compacted):
             # Each node keeps as much history as it has in memory, so another one may have more.
             watch.refused[watch.subscriber.link.endpoint] = error
             self._move(watch, now)
-        elif isinstance(error, errors.RequestFailed) and not isinstance(
+        elif self._outlives(watch, error):
+            self._move(watch, now)
+
+    def _outlives(self, watch: Watch, error: Exception) -> bool:
+        """Takes the error of a page. Ends the watch, unless another attempt may succeed."""
+        if isinstance(error, errors.RequestFailed) and not isinstance(
             error, errors.TooLarge | errors.FutureRevision
         ):
             self._end(watch, error)
-        else:
-            if isinstance(error, errors.DeadlineExceeded):  # the node or the network is slow
-                watch.page_seconds = min(2 * watch.page_seconds, MAX_PAGE_SECONDS)
-            self._move(watch, now)
+            return False
+        if isinstance(error, errors.DeadlineExceeded):  # the node or the network is slow
+            watch.page_seconds = min(2 * watch.page_seconds, MAX_PAGE_SECONDS)
+        return True
 
     def _ask_rights(self, watch: Watch, now: float) -> None:
         """Asks whether the user may read the range. A node sends no stream messages to a user who may not.
@@ -369,6 +391,15 @@ class Watches:
             watch.on_ready()
 
     def _on_page(self, watch: Watch, page: History, now: float) -> None:
+        self._take_page(watch, page)
+        if watch.has_enough:
+            self._fill(watch)
+        elif page.more:
+            self._ask_history(watch, now)
+        else:
+            self._stream(watch, now)
+
+    def _take_page(self, watch: Watch, page: History) -> None:
         watch.page_seconds = PAGE_SECONDS
         watch.failed.clear()
         watch.refused.clear()
@@ -389,17 +420,17 @@ class Watches:
         watch.epoch, watch.sequence = page.epoch, page.sequence
         if is_first or (was_empty and watch.queue):
             watch.on_ready()
-        if watch.has_enough:
-            self._fill(watch)
-        elif page.more:
-            self._ask_history(watch, now)
-        else:
-            watch.phase = Phase.STREAMING
-            kept, watch.buffer = watch.buffer, []
-            watch.buffered_bytes = 0
-            for header, batches in kept:
-                if watch.phase is Phase.STREAMING:
-                    self._advance(watch, header, batches, now)
+
+    def _stream(self, watch: Watch, now: float) -> None:
+        """Goes on with the stream, beginning with the messages that were kept."""
+        watch.phase = Phase.STREAMING
+        kept, watch.buffer = watch.buffer, []
+        watch.buffered_bytes = 0
+        for header, batches in kept:
+            if watch.phase is Phase.STREAMING:
+                self._advance(watch, header, batches, now)
+            elif watch.phase is Phase.HISTORY:
+                self._keep(watch, header, batches)
 
     def _fill(self, watch: Watch) -> None:
         """The consumer is too far behind: drops the stream until it has taken most of the queue."""
@@ -422,6 +453,36 @@ class Watches:
     def _queue(self, watch: Watch, batch: WatchBatch) -> None:
         watch.queue.append(batch)
         watch.queued_bytes += size_bytes_of(batch)
+
+    # -- without a stream --------------------------------------------------------------------------------
+
+    def _poll(self, watch: Watch, now: float) -> None:
+        """The read is linearizable, because no heartbeats would tell of a node that is cut off."""
+        watch.attempt += 1
+        watch.polled_at = float("inf")
+        self._ask_page(watch, now, is_linearizable=True)
+
+    def _on_poll(self, watch: Watch, call: Call, now: float) -> None:
+        watch.polled_at = now
+        if call.error is not None:
+            self._outlives(watch, call.error)
+            return
+        self._take_page(watch, call.value)
+        if watch.has_enough:
+            self._fill(watch)
+        elif call.value.more:
+            self._poll(watch, now)
+
+    def _poll_due(self, now: float) -> None:
+        polling = [watch for watch in self._watches if watch.phase is Phase.POLLING]
+        pause_seconds = min(len(polling) * POLL_SECONDS_PER_WATCH, MAX_POLL_SECONDS)
+        for watch in polling:
+            if now < watch.polled_at + pause_seconds:
+                continue
+            if now - watch.placeless_since < POLLING_SECONDS:
+                self._poll(watch, now)
+            else:
+                watch.phase, watch.placeless_since = Phase.PLACELESS, now
 
     # -- the stream --------------------------------------------------------------------------------------
 
@@ -545,15 +606,17 @@ class Watches:
         watch.sequence = sequence
         watch.next_revision = revision + 1
         watch.store_revision = max(watch.store_revision, revision)
-        was_empty = not watch.queue
+        queued = len(watch.queue)
         for batch in batches:
             if batch.revision >= first_revision:
                 self._queue_wanted(watch, batch)
-        if not batches and watch.wants_progress:
+        if watch.wants_progress and len(watch.queue) == queued:  # a heartbeat, or only unwanted events
             self._queue_progress(watch)
         if watch.has_enough:
             self._fill(watch)
-        if was_empty and watch.queue:
+        elif watch.is_progress_asked:  # a compaction has foiled the last attempt
+            self.request_progress(watch, now)
+        if not queued and watch.queue:
             watch.on_ready()
 
     def _on_rejected(self) -> None:
@@ -590,6 +653,8 @@ class Watches:
                     self._on_history(watch, call, now)
                 elif watch.attempt == attempt and watch.phase is Phase.SUBSCRIBING:
                     self._on_rights(watch, call)
+                elif watch.attempt == attempt and watch.phase is Phase.POLLING:
+                    self._on_poll(watch, call, now)
         self._ask_put_off(now)
         if self._tick_at is not None and now >= self._tick_at:
             # A process that was stopped or blocked has yet to read what came meanwhile. But one that always
@@ -651,6 +716,7 @@ class Watches:
             # The silent node may have left the cluster, and another one may have joined. A client that only
             # watches would never learn of it.
             self._core.links.ask_around(now, ASK_AGAIN_SECONDS)
+        self._poll_due(now)
         for watch in list(self._watches):
             if watch.phase is Phase.PLACELESS:
                 self._place(watch, now)

@@ -29,7 +29,9 @@ def test_a_watch_that_no_node_takes_ends_with_a_reason_and_never_goes_silent() -
     desk.mute = {"a"}
     desk.run(5.0)
     assert len(lost) == 2
-    assert [watch for watch in watches if isinstance(watch.error, errors.Overloaded)] == lost
+    revisions = [desk.store(f"/{number}/key") for number in range(6)]  # those that were accepted go on
+    desk.run(1.0)
+    assert [desk.revisions(watch) for watch in watches] == [[revision] for revision in revisions]
 
 
 def test_a_revision_is_gone_only_if_no_node_may_have_it() -> None:

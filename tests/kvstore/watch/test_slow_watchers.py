@@ -53,6 +53,7 @@ def test_events_that_are_too_large_leave_a_gap_that_shows_at_once() -> None:
     ]
     assert [(header.sequence, header.revision, len(events)) for header, events in told] == [
         (1, 2, 1),
+        (1, 2, 0),  # a heartbeat, behind which the history is needed
         (2, 3, 0),
         (3, 4, 1),
     ]

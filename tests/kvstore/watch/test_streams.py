@@ -139,7 +139,7 @@ def test_no_message_is_large_and_one_large_revision_keeps_its_place() -> None:
     frames = hub.put(b"/app/b", b"/app/c", value=half)
     assert seen(frames, APP) == [(2, 3, [b"/app/b"])], "both together would be too large"
     frames = hub.put(b"/app/d", value=2 * half)
-    assert seen(frames, APP) == [(3, 4, [b"/app/c"]), (4, 5, [])]
+    assert seen(frames, APP) == [(3, 4, [b"/app/c"]), (3, 4, []), (4, 5, [])]
 
 
 def test_what_all_streams_hold_together_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -77,7 +77,7 @@ def test_large_records_before_are_not_encoded_to_be_thrown_away(monkeypatch: pyt
     change = (2, [(key, b"", 0, 2, 0, 0) for key in keys])
     hub.feed([change], lambda key, _: (key, value, 1, 1, 1, 0))
     assert encoded == [1]
-    assert hub.status()["large_frames"] == 7 and len(hub.announcements()) == 8
+    assert hub.status()["large_frames"] == 7 and len(hub.announcements()) == 1 + 2 * 7
 
 
 @pytest.mark.parametrize("count", [7_000, 20_000], ids=["too many for a message", "too many for a turn"])
