@@ -42,6 +42,7 @@ from kvstore.recipes.uwsgi_master import is_uwsgi_master
 CHECK_SECONDS: Final = 5.0  # how often the cluster is asked whether the copy is up to date
 STALE_SECONDS: Final = 2 * CHECK_SECONDS  # a copy that is followed is younger
 ANSWER_SECONDS: Final = 1.0  # timeout of that check; changes wait meanwhile
+ROUND_TRIP_SECONDS: Final = 0.25  # what catch_up() gives the cluster to answer, even with a shorter timeout
 AGAIN_SECONDS: Final = 0.5  # pause before the next attempt to follow, after an error
 _VOIDING: Final = ClusterMismatch, RevisionWentBack, AmbiguousPath  # the copy is of the wrong keys
 
@@ -240,7 +241,14 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """Waits until all that was written before this call is in the cache. Returns False on timeout."""
         timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         ends_at = monotonic() + timeout_seconds
-        wanted = yield from self._ask_revision(None)
+        # Without a timeout of its own, it has that of the client for the question.
+        seconds = None if timeout_seconds == float("inf") else max(timeout_seconds, ROUND_TRIP_SECONDS)
+        try:
+            wanted = yield from self._ask_revision(seconds)
+        except (RequestRefused, Unreachable):
+            if monotonic() < ends_at:
+                raise
+            return False
         if self._watch is not None and self._revision < wanted:
             with suppress(ClientClosed):  # the watch may be that of a parent process
                 self._watch.request_progress()

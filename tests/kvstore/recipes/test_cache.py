@@ -307,3 +307,11 @@ def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(face, clust
             look()
     assert "event=cache_void" in caplog.text
     cache.close()
+
+
+def test_catch_up_returns_false_if_the_cluster_does_not_answer_in_time(face, cluster):
+    with started(face, "/app") as following:
+        cluster.lead(None)
+        assert face.do(following.catch_up, timeout_seconds=0.1) is False
+        cluster.lead("n1")
+        assert caught_up(face, following) == {}
