@@ -128,6 +128,8 @@ class SharedFeed(Feed):
             self.stop_sharing()
             self._queue.clear()
             self._next_revision = self._start_revision
+        if self._wants_progress:
+            self.request_progress()
 
     def add(self, batch: WatchBatch) -> None:
         if batch.revision >= self._next_revision:
@@ -136,6 +138,12 @@ class SharedFeed(Feed):
             self._news.set()
             if len(self._queue) >= MAX_UNTAKEN_BATCHES:
                 self.stop_sharing(batch.revision)
+
+    def add_progress(self, batch: WatchBatch) -> None:
+        if self._wants_progress and not self._awaits_past:
+            self._wants_progress = False
+            self._queue.append(batch)
+            self._news.set()
 
     def stop_sharing(self, revision: int = 0) -> None:
         """The shared watch has handed out all events up to `revision`, by default up to its own."""
@@ -171,9 +179,11 @@ class SharedFeed(Feed):
             super().take()
 
     def request_progress(self) -> None:
+        """The shared watch answers: a new watch would begin with history, which may be compacted."""
         self._wants_progress = True
-        self.stop_sharing()
-        if self._own is not None:
+        if self._shared is not None:
+            self._shared.request_progress(self)
+        elif self._own is not None:
             super().request_progress()
 
     def cancel(self) -> None:
@@ -191,6 +201,7 @@ class SharedWatch:
         self.used_at = monotonic()  # when it last had a feed, or ended
         self._watch: AsyncWatch | None = None  # while it is established
         self._feeds: dict[bytes, dict[SharedFeed, None]] = {}  # by key
+        self._asking: set[SharedFeed] = set()  # for progress
         self._credit_bytes = FIRST_CREDIT_BYTES
         self.running = asyncio.create_task(self._run(directory, client, contact))
 
@@ -211,8 +222,14 @@ class SharedWatch:
         self._feeds.setdefault(feed.key, {})[feed] = None
         self._credit_bytes = min(self._credit_bytes + WATCH_CREDIT_BYTES, MAX_CREDIT_BYTES)
 
+    def request_progress(self, feed: SharedFeed) -> None:
+        assert self._watch is not None, "it has a feed"
+        self._asking.add(feed)
+        self._watch.request_progress()
+
     def detach(self, feed: SharedFeed) -> None:
         self.used_at = monotonic()
+        self._asking.discard(feed)
         del self._feeds[feed.key][feed]
         if not self._feeds[feed.key]:
             del self._feeds[feed.key]
@@ -235,6 +252,10 @@ class SharedWatch:
             self._watch, self.used_at = None, monotonic()
 
     def _hand_out(self, batch: WatchBatch) -> None:
+        if not batch.events:
+            while self._asking:
+                self._asking.pop().add_progress(batch)
+            return
         self._credit_bytes -= size_bytes_of(batch)
         for event in batch.events:  # a revision changes a key once
             if event.key in self._feeds:

@@ -202,3 +202,37 @@ def test_the_right_of_one_user_is_not_that_of_another():
     readers = feeds.Readers()
     readers.note(7, b"/db/", b"/db0", 3)
     assert [readers.may_read(user, b"/db/1", 3) for user in (7, 8)] == [True, False]
+
+
+def test_a_progress_request_after_a_compaction_cancels_no_watch_of_a_shared_one():
+    async def scenario(proxy):
+        await shared_for(proxy)
+        stream = proxy.converse("Watch/Watch")
+        await created(stream, key=KEY, start_revision=await put(proxy, KEY))
+        assert (await stream.next()).events
+        for _ in range(2):
+            await put(proxy, b"/elsewhere")
+            await proxy.call(
+                "KV/Compact", CompactionRequest(revision=(last := await put(proxy, b"/elsewhere")))
+            )
+            stream.ask(WatchRequest(progress_request=WatchProgressRequest()))
+            assert shown(await stream.next()) == (watch.NO_WATCH, last, [])
+        stream.running.cancel()
+
+    with_proxy(scenario)
+
+
+def test_a_watch_goes_on_if_its_shared_watch_ends_and_no_node_has_room_for_its_own():
+    async def scenario(proxy):
+        shared = await shared_for(proxy)
+        stream = proxy.converse("Watch/Watch")
+        await created(stream, key=KEY, start_revision=await put(proxy, KEY))
+        assert (await stream.next()).events
+        proxy.cluster.nodes["n1"].machine.watch_hub._max_streams = 0
+        shared.running.cancel()
+        for _ in range(2):
+            last = await put(proxy, KEY)
+            assert await revisions_until(stream, last) == [last]
+        stream.running.cancel()
+
+    with_proxy(scenario)

@@ -25,6 +25,7 @@ from kvstore.etcd.proto.messages import (
 from kvstore.etcd.services import watcher
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.watch.limits import WATCH_LIMITS
+from kvstore.watch.streams_by_key import Subscriptions
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.watch_calls import create, created, put, shown
 
@@ -394,5 +395,18 @@ def test_a_stream_that_fails_leaves_no_requests_to_the_garbage_collector() -> No
         with pytest.raises(ExceptionGroup):
             await proxy.proxy.converse(BY_PATH["/etcdserverpb.Watch/Watch"], requests, send, caller)
         assert requests.ag_frame is None  # it is closed
+
+    with_proxy(scenario)
+
+
+def test_a_range_that_is_watched_by_its_prefix_is_told_the_compacted_revision() -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        proxy.cluster.nodes["n1"].machine.watch_hub._plain = Subscriptions(0)
+        await put(proxy, b"a2")
+        await proxy.proxy.client.compact(revision := await put(proxy, b"a2"))
+        stream = proxy.converse("Watch/Watch")
+        assert not (await created(stream, key=b"a1", range_end=b"a9", start_revision=1)).canceled
+        assert (await stream.next()).compact_revision == revision
+        stream.running.cancel()
 
     with_proxy(scenario)
