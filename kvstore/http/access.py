@@ -98,7 +98,12 @@ class Access:
 
     async def _read(self, path: str, request: Request) -> Response:
         visitor, _ = await self._admit(request, only_reads=True)
-        return await visitor.reads[path](request)
+        session = self._sessions.unconfirmed(self._token(request))
+        is_in_doubt = session is not None and session.is_in_doubt
+        response = await visitor.reads[path](request)
+        if is_in_doubt:  # the data may come from a node that is further on, and knows a new password
+            await self._admit(request, only_reads=True)
+        return response
 
     async def _act(self, path: str, request: Request) -> Response:
         _, csrf = await self._admit(request, only_reads=False)

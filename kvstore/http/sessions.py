@@ -44,6 +44,7 @@ class Session:
     users_revision: int  # as of which `visitor` was made
     began_at: float
     used_at: float
+    is_in_doubt: bool = False  # only a single node has confirmed it last
     token: str = field(default_factory=secrets.token_urlsafe, repr=False)  # for the cookie
     csrf: str = field(default_factory=secrets.token_urlsafe, repr=False)
     ends_at: float = field(default_factory=lambda: time.time() + SESSION_SECONDS)  # Unix time, for people
@@ -135,6 +136,7 @@ class Sessions:
         if (session := self.unconfirmed(token)) is None:
             return None
         user, revision = await self._look_up(session.user.name, reading)
+        session.is_in_doubt = reading["consistency"] == "local"
         if revision > session.users_revision:  # a lower one is from a node that lags
             if user is None or (user.number, user.password) != (session.user.number, session.user.password):
                 self.end(token)

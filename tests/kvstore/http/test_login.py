@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.client import Right
+from kvstore.client import Right, Unreachable
 from kvstore.http import attempts, server, sessions
 from kvstore.http.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
 from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from kvstore.node.config.settings import SettingsError, load_settings
+from kvstore.process.passwords import hashed
 from kvstore.process.tls import Certificate
 from kvstore.protocol_codes import KEY_RANGE, READS
 from kvstore.testing.ports import free_ports
@@ -39,13 +40,13 @@ def test_guesses_are_slowed_down_where_they_come_from() -> None:
 @pytest.mark.full
 def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attempts, "FOR_ONE_NAME", Pace(1, 1000.0))
-    hashed = []
-    monkeypatch.setattr(sessions, "is_right", lambda *given: hashed.append(given))
+    checked = []
+    monkeypatch.setattr(sessions, "is_right", lambda *given: checked.append(given))
     names = ("ann", "nobody", "root", "", "a\nb", "\ud800", "n" * 1000)
     with world.site() as site:
         first, second = ([site.browser().log_in(name, "guess") for name in names] for _ in range(2))
     assert first == [first[0]] * len(names) and first[0].refusal == (401, "password") and not first[0].cookie
-    assert {reply.refusal for reply in second} == {(429, "slow_down")} and len(hashed) == len(names)
+    assert {reply.refusal for reply in second} == {(429, "slow_down")} and len(checked) == len(names)
 
 
 def test_a_user_with_many_sessions_ends_only_its_own(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,6 +65,23 @@ def test_rights_count_at_once_and_also_for_what_was_cached(world: World, site: S
     eve.ok("jobs")
     users.exclude("eve", "role")
     assert eve.ask("jobs").refusal == (403, "denied") and not eve.ok("session")["may_operate"]
+
+
+def test_a_session_that_only_a_lagging_node_confirms_gets_no_newer_data(
+    world: World, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.add_user("late", read_prefix="")
+    late, look_up = site.browser("late"), sessions.Sessions._look_up
+    past = [(world.root.users.show("late"), 0)]
+    world.root.users.set_password("late", hashed("another"))
+
+    async def without_majority(self, name, reading):
+        if reading["consistency"] != "local":
+            raise Unreachable("no leader is within reach")
+        return past.pop() if past else await look_up(self, name, sessions.SURELY)  # the node has caught up
+
+    monkeypatch.setattr(sessions.Sessions, "_look_up", without_majority)
+    assert late.ask("keys").refusal == (401, "login")
 
 
 def test_the_page_is_told_where_its_user_may_read_and_write(world: World, site: Site) -> None:
