@@ -56,6 +56,8 @@ DENIED: Final = PERMISSION_DENIED, "etcdserver: permission denied"
 NO_NAME: Final = INVALID_ARGUMENT, "etcdserver: user name is empty"
 WRONG_PASSWORD: Final = INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
 INVALID_TOKEN: Final = UNAUTHENTICATED, "etcdserver: invalid auth token"
+# Ends a call or stream that began without a login. Clients that know a password log in, and go on.
+LOG_IN_NOW: Final = UNAVAILABLE, "etcdserver: clients have to log in from now on"
 
 _LEASE_LIMITS: Final = FULL_LEASE_TEXT, MANY_LEASES_TEXT  # etcd has no such limits, and so no texts
 

@@ -6,6 +6,10 @@ what this user may do: a proxy only looks up the user's number.
 A proxy caches the cluster's answer about a user for FRESH_SECONDS. So it notices within this time that logins
 are now required, or that a password has changed. A single node is asked only for callers that accept stale
 data: that node may have caught up only to a point at which no login was required.
+
+A call may take long, and may read at another node. So "no login is needed", and all that a single node has
+said, is checked again when the data has come. It must be known for the revision of that data, or be a
+majority's answer from within FRESH_SECONDS, which is how long `auth enable` waits before it returns.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from kvstore.client import AsyncClient, User, UserList
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.users import decode_limits, users_call
-from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal
+from kvstore.etcd.errors import DENIED, INVALID_TOKEN, LOG_IN_NOW, NO_NAME, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.seals import Seals
 from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
@@ -30,6 +34,7 @@ from kvstore.protocol.users import ROLE, ROOT
 log = logging.getLogger("assent.audit")
 
 FRESH_SECONDS: Final = 1.0
+LAG_SECONDS: Final = 0.02  # until nodes are asked again whose answer did not reach far enough
 TOKEN_SECONDS: Final = 300.0  # how long a token stays valid after its last use, as in etcd
 MAX_USERS: Final = 1000  # in the cache
 MAX_TOKENS: Final = 10_000  # whose last use is remembered
@@ -109,6 +114,37 @@ class Logins:
         caller.password_hash = b"" if token is None else user.password
         return True
 
+    def is_confirmed(self, caller: Caller, revision: int = 0) -> bool:
+        """Whether confirm() has nothing to do."""
+        if self.needs_login is False or (caller.user != 0 and not caller.takes_old):
+            return True  # the cluster has judged its calls, for a user that a majority has named
+        now = monotonic()
+        if now - self._known_at > FRESH_SECONDS / 2 and not self._asking:
+            self._begin_lookup(ROOT, "linearizable")  # a stream identifies nobody, and so refreshes here
+        return caller.user == 0 and not self.must_log_in and self._knows(revision, now)
+
+    async def confirm(self, caller: Caller, revision: int = 0) -> None:
+        """Returns if the caller may have the data that has just come for it, and otherwise raises Refusal.
+
+        With the `revision` of that data, any node that has it can decide. There is no deadline.
+        """
+        if self.is_confirmed(caller, revision):
+            return
+        came_at = monotonic()
+        while not self._knows(revision, came_at):
+            lookups = [self._begin_lookup(ROOT, "linearizable")]
+            if revision:
+                lookups.append(self._begin_lookup(ROOT, "local"))
+            await asyncio.wait(lookups, return_when=asyncio.FIRST_COMPLETED)
+            if not self._knows(revision, came_at):
+                await asyncio.sleep(LAG_SECONDS)
+        if caller.user == 0 and self.must_log_in:
+            raise Refusal(*LOG_IN_NOW)
+        await self.check_password(caller)
+
+    def _knows(self, revision: int, came_at: float) -> bool:
+        return came_at - self._known_at <= FRESH_SECONDS or 0 < revision <= self.store_revision
+
     async def check_password(self, caller: Caller) -> None:
         """Raises Refusal if the caller has logged in with a password that its user no longer has."""
         if caller.password_hash and self.must_log_in:
@@ -155,10 +191,15 @@ class Logins:
         await asyncio.shield(self._begin_asking(caller))
 
     def _begin_asking(self, caller: Caller) -> asyncio.Task[User | None]:
-        """Starts a lookup of the caller's user. Callers that need the same lookup share it."""
+        """Starts a lookup of the caller's user."""
         token = Token.parse(caller.token)
         name = (caller.certified_name if token is None else token.name) or ROOT
-        consistency: Consistency = "local" if caller.takes_old else "linearizable"
+        if caller.takes_old:
+            self._begin_lookup(ROOT, "linearizable")  # a node that lags counts only until a majority answers
+        return self._begin_lookup(name, "local" if caller.takes_old else "linearizable")
+
+    def _begin_lookup(self, name: str, consistency: Consistency) -> asyncio.Task[User | None]:
+        """Callers that need the same lookup share it."""
         question = name, consistency
         if question not in self._asking:
             self._asking[question] = asking = asyncio.create_task(self._look_up(question))

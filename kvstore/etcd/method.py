@@ -25,7 +25,8 @@ class Caller:
     metadata: Mapping[str, str] = field(default_factory=dict)  # headers that are not the protocol's own
     certified_name: str = ""  # the common name in the client's certificate, if it needs one
     address: str = ""  # of the client, for the log
-    takes_old: bool = False  # the request accepts stale data
+    takes_old: bool = False  # the request accepts stale data, so a single node may have identified it
+    local_revision: int = 0  # the highest that a local read for it was answered with
     user: int | None = None  # the number of its user; 0: nobody has to log in; None: Logins was not asked
     user_name: str = ""  # empty if nobody has to log in
     password_hash: bytes = b""  # that its token was checked with; empty if it has none
@@ -96,6 +97,8 @@ class Method:
     # Raises an error if the request is invalid in itself. This check comes before all other refusals.
     check: Callable[[Any], object] = lambda request: None
     is_open: bool = False  # also for clients that have not logged in
+    # Its answer leaves only after Proxy.confirm(). A stream has to call that by itself, before it sends data.
+    needs_confirmation: bool = True
     needs_cluster: bool = True  # otherwise the proxy answers by itself, also before a node has answered
     # Whether the request accepts stale data. Then no leader is needed, not even to find the user. A stream is
     # asked with None.

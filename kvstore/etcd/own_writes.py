@@ -18,6 +18,7 @@ from kvstore.client.ops.call import Call
 from kvstore.etcd.contact import revision_call
 from kvstore.etcd.counters import WRITTEN_REVISION, CallCounters
 from kvstore.etcd.errors import NO_LEADER, Refusal
+from kvstore.etcd.method import Caller
 from kvstore.etcd.shares import Callback, Share, resolve
 from kvstore.protocol_codes import READ, STALE_READ
 
@@ -51,25 +52,21 @@ class OwnWrites:
             task.cancel()
         await asyncio.gather(*self._repeating, return_exceptions=True)
 
-    def ask(
-        self, share: Share, call: Call, timeout_seconds: float | None, answer_bytes: int = 0
-    ) -> asyncio.Future[Any]:
+    def ask(self, share: Share, call: Call, caller: Caller, answer_bytes: int = 0) -> asyncio.Future[Any]:
         """As ask() of the share, for a call of any kind."""
         if call.kind != STALE_READ:
-            return share.ask(call, timeout_seconds, answer_bytes)
+            return share.ask(call, caller.wait_seconds, answer_bytes)
         future = call.token = asyncio.get_running_loop().create_future()
         try:
-            self.submit(share, call, resolve, timeout_seconds, answer_bytes)
+            self.submit(share, call, resolve, caller, answer_bytes)
         except assent.AssentError as error:
             future.set_exception(error)
         return future
 
-    def submit(
-        self, share: Share, call: Call, done: Callback, timeout_seconds: float | None, answer_bytes: int = 0
-    ) -> None:
-        """As submit() of the share, for a local read."""
-        seconds = self._timeout_seconds if timeout_seconds is None else timeout_seconds
-        read = _Read(share, call, self._traffic.highest(WRITTEN_REVISION), seconds, answer_bytes)
+    def submit(self, share: Share, call: Call, done: Callback, caller: Caller, answer_bytes: int = 0) -> None:
+        """As submit() of the share, for a local read. Notes the revision of its answer in the caller."""
+        seconds = self._timeout_seconds if caller.wait_seconds is None else caller.wait_seconds
+        read = _Read(share, call, caller, self._traffic.highest(WRITTEN_REVISION), seconds, answer_bytes)
         share.submit(read.attempt(STALE_READ), partial(self._on_end, read, done), seconds, answer_bytes)
 
     def _on_end(self, read: _Read, done: Callback, attempt: Call) -> None:
@@ -86,21 +83,27 @@ class OwnWrites:
 class _Read:
     """A local read whose answer must have at least `revision`. Its call is never sent: copies are."""
 
-    def __init__(self, share: Share, call: Call, revision: int, seconds: float, answer_bytes: int) -> None:
+    def __init__(
+        self, share: Share, call: Call, caller: Caller, revision: int, seconds: float, answer_bytes: int
+    ) -> None:
         self.call = call
+        self._caller = caller
         self._share = share
         self._revision = revision
         self._deadline = monotonic() + seconds
         self._answer_bytes = answer_bytes
 
     def attempt(self, kind: int) -> Call:
-        attempt = Call(kind, self.call.decode if kind == READ else self._decode, self.call.size_bytes)
+        attempt = Call(kind, partial(self._decode, kind), self.call.size_bytes)
         attempt.body = self.call.body
         return attempt
 
-    def _decode(self, result: list[Any]) -> Any:
-        is_old = len(result) > 1 and type(result[1]) is int and result[1] < self._revision
-        return _TOO_OLD if is_old else self.call.decode(result)
+    def _decode(self, kind: int, result: list[Any]) -> Any:
+        if len(result) > 1 and type(result[1]) is int:
+            if result[1] < self._revision and kind != READ:
+                return _TOO_OLD
+            self._caller.local_revision = max(self._caller.local_revision, result[1])
+        return self.call.decode(result)
 
     async def repeat(self, done: Callback) -> None:
         try:

@@ -16,7 +16,7 @@ from kvstore.client.ops.call import Call
 from kvstore.etcd.alarms import Alarms
 from kvstore.etcd.contact import Contact, revision_call
 from kvstore.etcd.counters import CallCounters
-from kvstore.etcd.errors import NO_LEADER, TOO_MANY_REQUESTS, Refusal
+from kvstore.etcd.errors import LOG_IN_NOW, NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Refusal
 from kvstore.etcd.feeds import Readers, SharedWatches
 from kvstore.etcd.identity import Logins
 from kvstore.etcd.lists import Lists
@@ -247,13 +247,39 @@ class Proxy:
         await self.password_checks.close()
         self.passwords.close()
 
-    def answer(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any]:
+    async def answer(self, method: Method, request: Any, caller: Caller) -> Any:
         """Calls a method, once its user is known. Raises Refusal."""
-        return self._awaitable(self.begin(method, request, caller), method, request, caller)
+        answer = await self._awaitable(self.begin(method, request, caller), method, request, caller)
+        return (
+            answer if self.may_send(method, caller) else await self.confirmed(answer, method, request, caller)
+        )
+
+    def may_send(self, method: Method, caller: Caller) -> bool:
+        """Whether the answer that has just come may leave without confirmed()."""
+        return self.logins.is_confirmed(caller) or not method.needs_confirmation
+
+    async def confirmed(self, answer: Any, method: Method, request: Any, caller: Caller) -> Any:
+        """Returns the answer if the caller may have it. A local read is repeated as whoever it is now."""
+        is_local = method.may_be_old(request)
+        try:
+            await self.confirm(caller, caller.local_revision if is_local else 0)
+        except Refusal as refusal:
+            if is_local and (refusal.code, refusal.text) == LOG_IN_NOW:
+                return await self.answer(method, request, caller)
+            raise
+        return answer
+
+    async def confirm(self, caller: Caller, revision: int = 0) -> None:
+        """As confirm() of Logins, with the deadline of a request."""
+        try:
+            async with asyncio.timeout(caller.wait_seconds or self.client.lowlevel.timeout_seconds):
+                await self.logins.confirm(caller, revision)
+        except TimeoutError:
+            raise Refusal(*TIMED_OUT) from None  # "no leader" would say that nothing was written
 
     def begin(self, method: Method, request: Any, caller: Caller) -> Awaitable[Any] | Call:
         """As answer(), but may return a call that is not sent yet. That is for the caller's share of
-        `shares`."""
+        `shares`. The answer has yet to pass may_send() or confirmed()."""
         assert method.answer is not None
         method.check(request)
         self.contact.check(caller)
@@ -349,7 +375,7 @@ class Proxy:
 
     def ask(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Sends any Call for the caller's user, when the caller has its turn."""
-        return self.own_writes.ask(self.shares.of(caller), call, caller.wait_seconds)
+        return self.own_writes.ask(self.shares.of(caller), call, caller)
 
     def ask_at_once(self, call: Call, caller: Caller) -> asyncio.Future[Any]:
         """Like ask(), for a call that must not wait behind the caller's others."""
@@ -365,9 +391,7 @@ class Proxy:
 
     async def _read_page(self, share: Share, call: Call, caller: Caller) -> assent.RangeResult:
         if call.kind != READ or caller.wait_seconds == caller.timeout_seconds:
-            page: assent.RangeResult = await self.own_writes.ask(
-                share, call, caller.wait_seconds, share.page_bytes
-            )
+            page: assent.RangeResult = await self.own_writes.ask(share, call, caller, share.page_bytes)
         else:
             async with self.contact.guard():
                 page = await share.ask(call, caller.timeout_seconds, share.page_bytes)

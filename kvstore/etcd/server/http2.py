@@ -308,11 +308,11 @@ class Http2Protocol(Connection):
             )
             if isinstance(answer, Call):
                 answer.token = stream_id, call
-                share, seconds = self._proxy.shares.of(call.caller), call.caller.wait_seconds
+                share = self._proxy.shares.of(call.caller)
                 if answer.kind == STALE_READ:
-                    self._proxy.own_writes.submit(share, answer, self._on_call_end, seconds)
+                    self._proxy.own_writes.submit(share, answer, self._on_call_end, call.caller)
                 else:
-                    share.submit(answer, self._on_call_end, seconds)
+                    share.submit(answer, self._on_call_end, call.caller.wait_seconds)
                 return
         except Exception as error:
             self._flush_soon()  # and not now: more requests may have come with this one
@@ -352,6 +352,14 @@ class Http2Protocol(Connection):
     def _answer(self, stream_id: int, call: _Unary, message: Any, error: BaseException | None) -> None:
         """Sends the answer or the refusal, unless the client has cancelled the call."""
         method, code = call.method, OK
+        if error is None and not (self._proxy.may_send(method, call.caller) or call.is_confirmed):
+            if self._is_awaited(stream_id):
+                call.is_confirmed = True  # when it comes here again
+                self._await(
+                    stream_id, call, self._proxy.confirmed(message, method, call.decoded(), call.caller)
+                )
+                return
+            message, error = None, Refusal(CANCELLED, "context canceled")
         if isinstance(message, LongAnswer):
             self._work[stream_id] = sending = self._loop.create_task(self._send_long(stream_id, message))
             sending.add_done_callback(partial(self._on_long_end, stream_id, method))
@@ -597,6 +605,7 @@ class _Unary:
         "data",
         "encoding",
         "heard_at",
+        "is_confirmed",
         "is_repeated",
         "kept_bytes",
         "method",
@@ -609,6 +618,7 @@ class _Unary:
         self.encoding = encoding
         self.data = b""  # all of it, until it is decoded
         self._request: Any = None
+        self.is_confirmed = False  # its answer has been through Proxy.confirmed()
         self.is_repeated = False  # retried because the cluster was overloaded
         self.parts: list[bytes] = []
         self.kept_bytes = 0  # the size of these parts

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
@@ -333,7 +334,7 @@ def _method(name: str, gateway_name: str, answer: Answer, *, is_open: bool = Fal
 
 METHODS: Final = (
     _method("AuthStatus", "status", status, is_open=True),
-    _method("AuthEnable", "enable", enable),
+    replace(_method("AuthEnable", "enable", enable), needs_confirmation=False),  # it tells no data
     _method("AuthDisable", "disable", disable),
     _method("Authenticate", "authenticate", authenticate, is_open=True),
     _method("UserAdd", "user/add", user_add),

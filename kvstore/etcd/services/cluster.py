@@ -207,6 +207,7 @@ METHODS: Final = (
         MemberAddResponse,
         member_add,
         check=lambda request: _place(request.peerURLs),
+        needs_confirmation=False,  # these calls tell only the members, and may end this proxy's own node
     ),
     Method(
         "/etcdserverpb.Cluster/MemberRemove",
@@ -214,6 +215,7 @@ METHODS: Final = (
         MemberRemoveRequest,
         MemberRemoveResponse,
         member_remove,
+        needs_confirmation=False,
     ),
     Method(
         "/etcdserverpb.Cluster/MemberUpdate",
@@ -221,6 +223,7 @@ METHODS: Final = (
         MemberUpdateRequest,
         MemberUpdateResponse,
         member_update,
+        needs_confirmation=False,
     ),
     Method(
         "/etcdserverpb.Cluster/MemberPromote",
@@ -228,5 +231,6 @@ METHODS: Final = (
         MemberPromoteRequest,
         MemberPromoteResponse,
         member_promote,
+        needs_confirmation=False,
     ),
 )

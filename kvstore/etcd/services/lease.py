@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
+from time import monotonic
 from typing import Final
 
-from kvstore.client import LeaseNotFound, PermissionDenied
+from kvstore.client import AssentError, LeaseNotFound, PermissionDenied
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
 from kvstore.etcd.method import Caller, Method
@@ -31,13 +33,18 @@ from kvstore.etcd.proxy import Proxy, lease_number
 from kvstore.etcd.services import ownerless
 
 MAX_OPEN_RENEWALS: Final = 1000  # of one stream
+SLOW_GRANT_SECONDS: Final = 0.5  # a lease whose grant took longer is renewed before the answer
 
 
 async def grant(proxy: Proxy, request: LeaseGrantRequest, caller: Caller) -> LeaseGrantResponse:
     ttl_seconds = min(max(request.TTL, 0), lease_calls.MAX_TTL_SECONDS)
+    asked_at = monotonic()
     granted: LeaseGranted = await proxy.ask(
         lease_calls.grant_call(ttl_seconds, lease_number(request.ID)), caller
     )
+    if monotonic() - asked_at > SLOW_GRANT_SECONDS:  # clients of etcd count the TTL from the answer
+        with suppress(AssentError):  # the lease is granted all the same
+            await proxy.ask_at_once(lease_calls.keep_alive_call([granted.id]), caller)
     return LeaseGrantResponse(header=proxy.header(granted.revision), ID=granted.id, TTL=granted.ttl_seconds)
 
 
@@ -104,6 +111,7 @@ async def keep_alive(
         while (renewal := await open_renewals.get()) is not None:
             number, renewing = renewal
             renewed = await renewing
+            await proxy.logins.confirm(caller)
             header = proxy.header(renewed.revision)
             await send(LeaseKeepAliveResponse(header=header, ID=number, TTL=renewed.ttls[0]))
 

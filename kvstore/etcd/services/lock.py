@@ -1,7 +1,7 @@
 """The services Lock and Election. Both are queues of keys, which Assent's own library and etcdctl share.
 
 A contender is known by its lease, so a client that asks again finds its place in the queue. The rules of the
-queue are in `client/locks/queue.py`.
+queue are in `client/locks/queue.py`, and `contender.py` says which call may delete a key.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 from kvstore.client import AsyncClient, Compare, NotHeld, Operation
 from kvstore.client.locks import queue
 from kvstore.client.locks.contenders import find_first
-from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.locks.queue import KeptLease
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.txn import Tree, TxnResult, transaction_call
@@ -40,9 +40,9 @@ from kvstore.etcd.proto.messages import (
     UnlockResponse,
 )
 from kvstore.etcd.proxy import Proxy, lease_number, record
+from kvstore.etcd.services.contender import Contender, LeaseOfClient
 
 TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
-LOOK_AGAIN_SECONDS: Final = 60.0  # while waiting: the contender's lease may have ended
 OBSERVE_SECONDS: Final = 4.0  # until an observer reads again: perhaps no node serves its watch
 
 TIMED_OUT: Final = DEADLINE_EXCEEDED, "context deadline exceeded"
@@ -72,21 +72,11 @@ def _with_unknown_code(answer: Callable[[Proxy, Any, Caller], Awaitable[Any]]) -
 # ---------------------------------------------------------------- the queue
 
 
-class _LeaseOfClient:
-    """A lease that the contender itself keeps alive. The proxy does not know how long it lasts."""
-
-    def __init__(self, number: int) -> None:
-        self.id = number
-
-    def remaining(self) -> float:
-        return LOOK_AGAIN_SECONDS
-
-
 @asynccontextmanager
 async def _lease_of(proxy: Proxy, number: int, caller: Caller) -> AsyncIterator[KeptLease]:
     """Yields the contender's lease, or grants one that is renewed while it waits and once afterwards."""
     if number:
-        yield _LeaseOfClient(lease_number(number))
+        yield LeaseOfClient(lease_number(number))
         return
     client = proxy.client_of(caller)
     lease = await client.lease(TTL_SECONDS, timeout_seconds=caller.wait_seconds)
@@ -99,16 +89,25 @@ async def _lease_of(proxy: Proxy, number: int, caller: Caller) -> AsyncIterator[
     lease.release()
 
 
-async def _wait_for_turn(proxy: Proxy, place: Place, caller: Caller, lost: tuple[int, str]) -> None:
+async def _wait_for_turn(proxy: Proxy, place: Contender, caller: Caller, lost: tuple[int, str]) -> None:
     """Raises `lost` if the place was lost meanwhile."""
+    run = proxy.client_of(caller).lowlevel.run
+    entering = asyncio.ensure_future(run(place.enter()))
+
+    async def withdraw() -> None:
+        await asyncio.gather(entering, return_exceptions=True)  # only its outcome tells what this call made
+        await run(place.withdraw())
+
     try:
         async with asyncio.timeout(caller.timeout_seconds):
-            await proxy.client_of(caller).lowlevel.run(place.wait_for_turn(lambda: FOREVER))
+            await asyncio.shield(entering)
+            await run(place.take_turn())
+            await proxy.logins.confirm(caller)  # here, so that a refusal leaves no key
     except NotHeld:
         raise Refusal(*(lost if place.token else LEASE_NOT_FOUND)) from None
     except BaseException as error:  # the client has gone, and others wait behind it
-        if place.token and place.former is None:
-            _leave(proxy.ask(_deletion(place.key, place.token), Caller(user=caller.user)))
+        place.is_given_up = True
+        _leave(withdraw())
         if isinstance(error, TimeoutError):
             raise Refusal(*TIMED_OUT) from None
         raise
@@ -129,7 +128,7 @@ def _deletion(key: bytes, token: int) -> Call:
 @_with_unknown_code
 async def lock(proxy: Proxy, request: LockRequest, caller: Caller) -> LockResponse:
     async with _lease_of(proxy, request.lease, caller) as lease:
-        place = Place(request.name, b"", lease, LOOK_AGAIN_SECONDS)
+        place = Contender(request.name, None, lease)
         await _wait_for_turn(proxy, place, caller, LOCK_LOST)
     return LockResponse(header=proxy.header_of_write(place.revision), key=place.key)
 
@@ -146,10 +145,8 @@ async def unlock(proxy: Proxy, request: UnlockRequest, caller: Caller) -> Unlock
 @_with_unknown_code
 async def campaign(proxy: Proxy, request: CampaignRequest, caller: Caller) -> CampaignResponse:
     async with _lease_of(proxy, request.lease, caller) as lease:
-        place = Place(request.name, request.value, lease, LOOK_AGAIN_SECONDS)
+        place = Contender(request.name, request.value, lease)
         await _wait_for_turn(proxy, place, caller, NOT_LEADER)
-    if place.former is not None and place.former.value != request.value:
-        await _proclaim(proxy, place.key, place.token, request.value, caller)
     leader = LeaderKey(name=request.name, key=place.key, rev=place.token, lease=lease.id)
     return CampaignResponse(header=proxy.header_of_write(place.revision), leader=leader)
 
@@ -157,16 +154,11 @@ async def campaign(proxy: Proxy, request: CampaignRequest, caller: Caller) -> Ca
 @_with_unknown_code
 async def proclaim(proxy: Proxy, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
     leader = _named(request.leader)
-    revision = await _proclaim(proxy, leader.key, leader.rev, request.value, caller)
-    return ProclaimResponse(header=proxy.header_of_write(revision))
-
-
-async def _proclaim(proxy: Proxy, key: bytes, token: int, value: bytes, caller: Caller) -> int:
-    change = transaction_call(queue.proclamation(key, token, value), "linearizable")
+    change = transaction_call(queue.proclamation(leader.key, leader.rev, request.value), "linearizable")
     done: TxnResult = await proxy.ask(change, caller)
     if not done:
         raise Refusal(*NOT_LEADER)
-    return done.revision
+    return ProclaimResponse(header=proxy.header_of_write(done.revision))
 
 
 def _named(leader: LeaderKey | None) -> LeaderKey:
@@ -207,6 +199,7 @@ async def observe(
         first = queue.first_of(found)
         if first is not None and first != told:
             told = first
+            await proxy.logins.confirm(caller, found.revision)
             if caller.password_hash:
                 await proxy.logins.learn_up_to(found.revision)
                 await proxy.logins.check_password(caller)
@@ -223,7 +216,15 @@ def _first_of_queue(
 
 
 METHODS: Final = (
-    Method("/v3lockpb.Lock/Lock", "/v3/lock/lock", LockRequest, LockResponse, lock, may_wait_long=True),
+    Method(
+        "/v3lockpb.Lock/Lock",
+        "/v3/lock/lock",
+        LockRequest,
+        LockResponse,
+        lock,
+        may_wait_long=True,
+        needs_confirmation=False,
+    ),
     Method("/v3lockpb.Lock/Unlock", "/v3/lock/unlock", UnlockRequest, UnlockResponse, unlock),
     Method(
         "/v3electionpb.Election/Campaign",
@@ -232,6 +233,7 @@ METHODS: Final = (
         CampaignResponse,
         campaign,
         may_wait_long=True,
+        needs_confirmation=False,
     ),
     Method(
         "/v3electionpb.Election/Proclaim",

@@ -187,6 +187,7 @@ async def snapshot(
             saved = await proxy.client_of(caller).cluster.save_snapshot(file, on_progress=check_room)
         except (assent.NoLeader, assent.NotLeader, assent.DeadlineExceeded, assent.SnapshotBroken) as error:
             raise Refusal(UNAVAILABLE, f"etcdserver: {error}") from None  # the text says what to do
+        await proxy.confirm(caller)  # by a majority: the backup has users, which no revision dates
         file.write(bytes(-saved.file_bytes % BLOCK_BYTES))
         left_bytes = file.tell()
         file.seek(0)

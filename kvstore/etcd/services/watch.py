@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from kvstore import client
 from kvstore.etcd.counters import WATCHES
-from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, UNAVAILABLE, Refusal
+from kvstore.etcd.errors import COMPACTED, INVALID_ARGUMENT, LOG_IN_NOW, Refusal
 from kvstore.etcd.feeds import Feed
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller, Method
@@ -33,8 +33,6 @@ from kvstore.etcd.watch_counts import Range
 
 NO_WATCH: Final = -1  # the id in an answer that is about no watch, or about all of a stream
 HOLD_SECONDS: Final = 2.0  # how long events may wait for the answer to a progress request
-# Ends a stream. Clients that know a password log in, and go on where they were.
-LOG_IN_NOW: Final = UNAVAILABLE, "etcdserver: clients have to log in from now on"
 
 
 async def watch(proxy: Proxy, requests: AsyncIterator[WatchRequest], send: Send, caller: Caller) -> None:
@@ -251,7 +249,10 @@ async def _begin(proxy: Proxy, request: WatchCreateRequest, caller: Caller) -> t
             raise
         common = takewhile(lambda pair: pair[0] == pair[1], zip(key, end))
         prefix = b"" if end == ALL_FROM_KEY else bytes(byte for byte, _ in common)
-        return await proxy.contact.tie(proxy.client.watch(prefix, prefix=True, **options), caller.guard), True
+        watching = proxy.contact.tie(proxy.client.watch(prefix, prefix=True, **options), caller.guard)
+        with suppress(client.Compacted):
+            await watching
+        return watching, True
     return watching, False
 
 

@@ -108,6 +108,7 @@ def shared_feed(proxy: Proxy, caller: Caller, request: WatchCreateRequest) -> Fe
 
     def watch_from(revision: int) -> client.AsyncWatch:
         watching = proxy.client.watch(key, start_revision=revision, timeout_seconds=NO_DEADLINE)
+        watching._watch.is_continuation = True
         return proxy.contact.tie(watching, caller.guard)
 
     past = proxy.shares.of(caller).ask(kv.history_call(key, b"", start_revision, PAST_BYTES), None)
@@ -251,6 +252,8 @@ class Watcher:
         outlet, logins, revision = self._outlet, self._proxy.logins, batches[-1].revision
         if self._request.prev_kv and any(map(_lacks_previous, chain(*map(_events_of, batches)))):
             batches = [await self._with_previous(WatchBatch(revision, [*chain(*map(_events_of, batches))]))]
+        if not logins.is_confirmed(outlet.caller, revision):
+            await logins.confirm(outlet.caller, revision)
         if outlet.caller.user and (
             logins.store_revision < revision or logins.revision != self._users_revision
         ):

@@ -28,6 +28,7 @@ from kvstore.etcd.proto.messages import (
     TxnRequest,
 )
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
+from kvstore.protocol_codes import LEASE_KEEPALIVE
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 
 NOT_THERE = (NOT_FOUND, "etcdserver: requested lease not found")
@@ -163,5 +164,19 @@ def test_a_limit_of_leases_is_not_called_a_large_request(monkeypatch) -> None:
         await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))
         code, text = await proxy.refused("Lease/LeaseGrant", LeaseGrantRequest(TTL=60))
         assert code == 8 and "leases, and cannot be more" in text
+
+    with_proxy(scenario)
+
+
+@pytest.mark.parametrize(("slow_seconds", "renewals"), [(0.0, 1), (1000.0, 0)])
+def test_a_lease_whose_grant_was_slow_is_renewed_before_the_answer(
+    slow_seconds, renewals, monkeypatch
+) -> None:
+    monkeypatch.setattr("kvstore.etcd.services.lease.SLOW_GRANT_SECONDS", slow_seconds)
+
+    async def scenario(proxy: CalledProxy) -> None:
+        assert (await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=5))).TTL == 5
+        operations = [write[3] for write in proxy.cluster.nodes["n1"].writes()]
+        assert operations.count(LEASE_KEEPALIVE) == renewals
 
     with_proxy(scenario)

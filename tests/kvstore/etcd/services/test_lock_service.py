@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import pytest
+
 from kvstore.etcd.errors import DEADLINE_EXCEEDED, UNAVAILABLE, UNKNOWN
 from kvstore.etcd.proto.messages import (
     CampaignRequest,
@@ -21,6 +23,7 @@ from kvstore.etcd.proto.messages import (
     ResignRequest,
     UnlockRequest,
 )
+from kvstore.etcd.services import contender, lock
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 
 LOCK, UNLOCK = "/v3lockpb.Lock/Lock", "/v3lockpb.Lock/Unlock"
@@ -53,7 +56,7 @@ def test_contenders_hold_a_lock_one_after_the_other() -> None:
         first = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         assert first.key == b"L/b"
         again = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
-        assert (again.key, again.header.revision) == (b"L/b", first.header.revision)
+        assert (again.key, again.header.revision) == (b"L/b", first.header.revision + 1)  # put again
         second = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
         await queue_of(proxy, 2)
         assert not second.done()
@@ -179,5 +182,129 @@ def test_an_election_is_refused_in_the_words_of_etcd() -> None:
             ("Campaign", CampaignRequest(name=b"E", lease=99), "etcdserver: requested lease not found"),
         ]:
             assert await proxy.refused(f"{ELECTION}/{name}", request) == (UNKNOWN, text)
+
+    with_leases(scenario)
+
+
+# ---------------------------------------------------------------- calls that share a key
+
+both_services = pytest.mark.parametrize(
+    ("path", "kind"), [(LOCK, LockRequest), (f"{ELECTION}/Campaign", CampaignRequest)]
+)
+
+
+@pytest.fixture
+def cleanups(monkeypatch) -> list[Awaitable[None]]:
+    """The cleanups of calls, which wait for the test, as at a proxy that hangs."""
+    monkeypatch.setattr(lock, "_leave", (held := []).append)
+    return held
+
+
+async def give_up(call: asyncio.Future[Any]) -> None:
+    call.cancel()
+    await asyncio.wait([call])
+
+
+async def give_up_unanswered(proxy: CalledProxy, path: str, request: Message, writes: int) -> None:
+    """Gives a call up when the cluster has applied this many of its writes, before the last answer comes."""
+    lowlevel, outcomes = proxy.proxy.client.lowlevel, []
+    take, is_applied, may_come = type(lowlevel)._take, asyncio.Event(), asyncio.Event()
+
+    async def take_late(*arguments: Any) -> Any:
+        outcomes.append(outcome := await take(*arguments))
+        if len(outcomes) == writes:
+            is_applied.set()
+            await may_come.wait()
+        return outcome
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(lowlevel), "_take", take_late)
+        call = asyncio.ensure_future(proxy.call(path, request))
+        await is_applied.wait()
+        await give_up(call)
+        may_come.set()
+
+
+async def wait_for_version(proxy: CalledProxy, key: str, version: int) -> None:
+    while not (item := await proxy.proxy.client.get(key)) or item.version < version:
+        await asyncio.sleep(0.005)
+
+
+@both_services
+@pytest.mark.parametrize("winner", ["a later call", "an earlier call"])
+def test_a_late_cleanup_does_not_free_what_another_call_has_won(path, kind, winner, cleanups) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        def contend() -> asyncio.Future[Any]:
+            return asyncio.ensure_future(proxy.call(path, kind(name=b"L", lease=12)))
+
+        held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        calls = [contend()]
+        await queue_of(proxy, 2)
+        if winner == "an earlier call":
+            calls.append(contend())
+            await wait_for_version(proxy, "L/c", 2)
+        await give_up(calls.pop())
+        await proxy.call(UNLOCK, UnlockRequest(key=held.key))
+        await (calls.pop() if calls else contend())
+        await cleanups.pop()
+        assert await proxy.proxy.client.get("L/c")
+
+    with_leases(scenario)
+
+
+@both_services
+def test_a_repeated_call_that_gives_up_removes_the_key_of_a_proxy_that_died(path, kind, cleanups) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        await proxy.proxy.client.put("L/c", "", lease=12)
+        repeated = asyncio.ensure_future(proxy.call(path, kind(name=b"L", lease=12)))
+        await wait_for_version(proxy, "L/c", 2)
+        await give_up(repeated)
+        await cleanups.pop()
+        assert not await proxy.proxy.client.get("L/c")
+
+    with_leases(scenario)
+
+
+@both_services
+@pytest.mark.parametrize("writes", [1, 2], ids=["at its claim", "at its put"])
+def test_a_call_of_the_holder_that_gives_up_leaves_the_key(path, kind, writes, cleanups) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        await proxy.call(path, kind(name=b"L", lease=11))
+        await give_up_unanswered(proxy, path, kind(name=b"L", lease=11), writes)
+        await cleanups.pop()
+        assert (await proxy.proxy.client.get("L/b")).version == writes
+
+    with_leases(scenario)
+
+
+@both_services
+def test_a_call_that_gives_up_before_its_claim_is_answered_leaves_no_key(path, kind, cleanups) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        await give_up_unanswered(proxy, path, kind(name=b"L", lease=11), 1)
+        assert await proxy.proxy.client.get("L/b")
+        await cleanups.pop()
+        assert not await proxy.proxy.client.get("L/b")
+
+    with_leases(scenario)
+
+
+def test_an_outage_longer_than_a_look_refuses_no_waiter_and_loses_no_cleanup(monkeypatch) -> None:
+    monkeypatch.setattr(contender, "LOOK_AGAIN_SECONDS", 0.05)
+
+    async def scenario(proxy: CalledProxy) -> None:
+        held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        leaving = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
+        await queue_of(proxy, 2)
+        staying = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=13)))
+        await queue_of(proxy, 3)
+        monkeypatch.setattr(proxy.proxy.client, "_timeout_seconds", 0.05)
+        proxy.cluster.lead(None)
+        await give_up(leaving)
+        assert (await proxy.refused(UNLOCK, UnlockRequest(key=held.key), 0.3))[0] == UNAVAILABLE
+        proxy.cluster.lead("n1")
+        monkeypatch.setattr(proxy.proxy.client, "_timeout_seconds", 30.0)
+        await proxy.call(UNLOCK, UnlockRequest(key=held.key))
+        assert (await staying).key == b"L/d"
 
     with_leases(scenario)
