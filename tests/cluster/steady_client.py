@@ -16,7 +16,7 @@ import threading
 from kvstore.client import Client, Compare, Operation
 
 TIMEOUT_SECONDS = 30.0
-TTL_SECONDS = 30.0
+TTL_SECONDS = 15.0
 
 
 class Writer:

@@ -34,6 +34,7 @@ from tests.harness.waiting import wait_for
 CLIENTS = "released", "present"
 PATHS = "/load", "/locks", "/alive", "/over"
 ROOT_KEY = "--keys", "root.key", "--timeout", "30"
+DEAD_TTL_SECONDS = 2
 
 
 def run_command(program: Path, cluster: MixedCluster, *words: str) -> subprocess.CompletedProcess[str]:
@@ -93,7 +94,7 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
     tmp_path: Path,
 ) -> None:
     """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
-    versions lead and follow."""
+    versions lead and follow. The clients keep their leases, and a leader of each version ends others."""
     released = unpack_program(tmp_path / "released")
     with ExitStack() as stack:
         cluster = stack.enter_context(MixedCluster(tmp_path / "nodes", released))
@@ -110,21 +111,28 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         }
         for process in load.values():
             stack.callback(process.kill)
+        wait_for_more(client, load, 1)
+        # When this lease has ended, those of the clients have lasted only because their renewals counted.
+        leave_key(client, "/dead/first", steady_client.TTL_SECONDS)
         leader = cluster.wait_for_leader()
         names = sorted(cluster.names, key=lambda name: name != leader)
         for round_number, (program, count) in enumerate(((ROOT, 2), (released, 2), (ROOT, 3))):
             for name in names[:count]:
                 assert {cluster.number(each, "rules") for each in names} == {LAST_CLUSTER_VERSION}
+                leave_key(client, f"/dead/{round_number}/{name}", DEAD_TTL_SECONDS)
                 cluster.replace(name, program)
                 client.cluster.move_leader(name)
                 wait_for_more(client, load)
                 check_metrics(client, cluster)
                 if name == leader:  # nodes of both versions run
+                    leave_key(client, "/dead/under one leader", DEAD_TTL_SECONDS)
                     check_new_user(program, cluster, f"user{round_number}")
+                    await_end(client, cluster, "/dead/under one leader")
         for name in names:
             cluster.wait_for(
                 "the raise", lambda each=name: cluster.number(each, "rules") == CLUSTER_VERSION, WAIT_SECONDS
             )
+        await_end(client, cluster, "/dead/")
         wait_for_more(client, load)
         client.put("/over", "")
         results = [finish(process) for process in load.values()]
@@ -136,6 +144,17 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         for older in ("0.3.0", "0.4.0", "0.5.0"):
             check_old_backups(client, cluster, unpack_program(tmp_path / older, older))
         check_way_back(client, cluster, released)
+
+
+def leave_key(client: Client, key: str, ttl_seconds: float) -> None:
+    """As a holder that dies after its put: nobody renews the lease any more."""
+    lease = client.lease(ttl_seconds)
+    client.put(key, "", lease=lease)
+    lease.release()
+
+
+def await_end(client: Client, cluster: MixedCluster, prefix: str) -> None:
+    cluster.wait_for(f"the end of {prefix}", lambda: not client.prefix(prefix).items, WAIT_SECONDS)
 
 
 def set_up_with_last_release(client: Client, cluster: MixedCluster, released: Path) -> int:
