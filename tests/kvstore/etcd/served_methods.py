@@ -49,6 +49,9 @@ class Desk:
 
     begin = answer
 
+    def may_send(self, method: Method, caller: Caller) -> bool:
+        return True
+
     async def answer_when_possible(self, method: Method, request: Any, caller: Caller) -> Any:
         self.has_time = True
         return await method.answer(self, request, caller)
