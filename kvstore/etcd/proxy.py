@@ -106,6 +106,7 @@ class Proxy:
         self.hashing = asyncio.Lock()  # held while the whole store is read for a checksum
         self.lists = Lists()
         self.watch_counts = WatchCounts()
+        self.won_puts: set[int] = set()  # revisions; see services/contender.py
         self.passwords = PasswordThreads(lambda: Refusal(*TOO_MANY_REQUESTS))
         self.password_checks = PasswordChecks(self.passwords)
         self.node = node

@@ -2,14 +2,15 @@
 
 Calls with the same lease share a key, as when a client repeats its call at another proxy. The key belongs to
 the call that has put it last, and a call deletes it only while it has the `mod_revision` of its own put. So
-a call that finds the key puts it again, which voids the cleanups of all calls before it.
+a call that finds the key puts it again, which voids the cleanups of all calls before it. It need not if
+this proxy knows that the call of the last put has won, and so will clean up nothing.
 
 May know: the steps of a place; no event loop.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from typing import Final
 
@@ -39,12 +40,13 @@ def _forever() -> float:
 class Contender(Place):
     """Run enter() to its end, even if the client goes. Then run take_turn(), and withdraw() if that fails."""
 
-    def __init__(self, name: bytes, value: bytes | None, lease: KeptLease) -> None:
-        """Without a `value`, a key that exists keeps its own."""
+    def __init__(self, name: bytes, value: bytes | None, lease: KeptLease, won: Container[int]) -> None:
+        """Without a `value`, a key that exists keeps its own. `won` has revisions of puts that have won."""
         super().__init__(name, value or b"", lease, FOREVER)
         self.is_given_up = False  # then it takes over no key
         self._keeps_value = value is None
-        self._put_revision = 0  # of its last put
+        self._won = won
+        self.put_revision = 0  # of its last put, or of the one that had won before
         self._seen_revision = 0  # the key's mod_revision at the last look
         self._removable_revision = 0  # of the put that it may take back; 0: it may take back none
 
@@ -53,14 +55,17 @@ class Contender(Place):
         while not self.is_given_up:
             yield from super().join(_forever)
             if self.former is None:
-                self._put_revision = self._removable_revision = self.token
+                self.put_revision = self._removable_revision = self.token
                 return
             if self.former.lease != self._lease.id:
                 raise NotHeld(self.key)
+            if self.former.mod_revision in self._won:
+                self.put_revision = self.former.mod_revision
+                return
             if not self.is_given_up and (yield from self._put_again()):
                 # If nobody is before the key, an earlier call may have told its client that it has the lock.
                 if (yield from self._those_before(FOREVER)):
-                    self._removable_revision = self._put_revision
+                    self._removable_revision = self.put_revision
                 return
             self.token = 0
 
@@ -70,7 +75,7 @@ class Contender(Place):
     def take_turn(self) -> Steps[None]:
         """Ends when the key is first, and no other call can take it back. Raises NotHeld if it is gone."""
         yield from self.wait_for_turn(_forever)
-        if self._seen_revision != self._put_revision and not (yield from self._put_again()):
+        if self._seen_revision != self.put_revision and not (yield from self._put_again()):
             raise NotHeld(self.key)
 
     def withdraw(self) -> Steps[None]:
@@ -94,7 +99,7 @@ class Contender(Place):
         if done.succeeded:
             *pages, _, own = done.results
             self._seen = done._replace(results=[own, *pages])
-            self._put_revision = self.revision = done.revision
+            self.put_revision = self.revision = done.revision
         return done.succeeded
 
     def _check_own(self, seen: TxnResult) -> None:

@@ -43,6 +43,7 @@ from kvstore.etcd.proxy import Proxy, lease_number, record
 from kvstore.etcd.services.contender import Contender, LeaseOfClient
 
 TTL_SECONDS: Final = 60  # of the lease that is granted to a contender without one
+MAX_WON_PUTS: Final = 10_000  # that are remembered; a repetition of another one costs a put
 OBSERVE_SECONDS: Final = 4.0  # until an observer reads again: perhaps no node serves its watch
 
 TIMED_OUT: Final = DEADLINE_EXCEEDED, "context deadline exceeded"
@@ -111,6 +112,9 @@ async def _wait_for_turn(proxy: Proxy, place: Contender, caller: Caller, lost: t
         if isinstance(error, TimeoutError):
             raise Refusal(*TIMED_OUT) from None
         raise
+    if len(proxy.won_puts) >= MAX_WON_PUTS:
+        proxy.won_puts.clear()
+    proxy.won_puts.add(place.put_revision)
 
 
 def _leave(leaving: Awaitable[Any]) -> None:
@@ -128,7 +132,7 @@ def _deletion(key: bytes, token: int) -> Call:
 @_with_unknown_code
 async def lock(proxy: Proxy, request: LockRequest, caller: Caller) -> LockResponse:
     async with _lease_of(proxy, request.lease, caller) as lease:
-        place = Contender(request.name, None, lease)
+        place = Contender(request.name, None, lease, proxy.won_puts)
         await _wait_for_turn(proxy, place, caller, LOCK_LOST)
     return LockResponse(header=proxy.header_of_write(place.revision), key=place.key)
 
@@ -145,8 +149,11 @@ async def unlock(proxy: Proxy, request: UnlockRequest, caller: Caller) -> Unlock
 @_with_unknown_code
 async def campaign(proxy: Proxy, request: CampaignRequest, caller: Caller) -> CampaignResponse:
     async with _lease_of(proxy, request.lease, caller) as lease:
-        place = Contender(request.name, request.value, lease)
+        place = Contender(request.name, request.value, lease, proxy.won_puts)
         await _wait_for_turn(proxy, place, caller, NOT_LEADER)
+    former = place.former
+    if former is not None and former.mod_revision == place.put_revision and former.value != request.value:
+        await _proclaim(proxy, place.key, place.token, request.value, caller)
     leader = LeaderKey(name=request.name, key=place.key, rev=place.token, lease=lease.id)
     return CampaignResponse(header=proxy.header_of_write(place.revision), leader=leader)
 
@@ -154,11 +161,16 @@ async def campaign(proxy: Proxy, request: CampaignRequest, caller: Caller) -> Ca
 @_with_unknown_code
 async def proclaim(proxy: Proxy, request: ProclaimRequest, caller: Caller) -> ProclaimResponse:
     leader = _named(request.leader)
-    change = transaction_call(queue.proclamation(leader.key, leader.rev, request.value), "linearizable")
+    revision = await _proclaim(proxy, leader.key, leader.rev, request.value, caller)
+    return ProclaimResponse(header=proxy.header_of_write(revision))
+
+
+async def _proclaim(proxy: Proxy, key: bytes, token: int, value: bytes, caller: Caller) -> int:
+    change = transaction_call(queue.proclamation(key, token, value), "linearizable")
     done: TxnResult = await proxy.ask(change, caller)
     if not done:
         raise Refusal(*NOT_LEADER)
-    return ProclaimResponse(header=proxy.header_of_write(done.revision))
+    return done.revision
 
 
 def _named(leader: LeaderKey | None) -> LeaderKey:

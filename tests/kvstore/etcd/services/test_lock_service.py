@@ -56,7 +56,7 @@ def test_contenders_hold_a_lock_one_after_the_other() -> None:
         first = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         assert first.key == b"L/b"
         again = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
-        assert (again.key, again.header.revision) == (b"L/b", first.header.revision + 1)  # put again
+        assert (again.key, again.header.revision) == (b"L/b", first.header.revision)
         second = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
         await queue_of(proxy, 2)
         assert not second.done()
@@ -271,6 +271,7 @@ def test_a_repeated_call_that_gives_up_removes_the_key_of_a_proxy_that_died(path
 def test_a_call_of_the_holder_that_gives_up_leaves_the_key(path, kind, writes, cleanups) -> None:
     async def scenario(proxy: CalledProxy) -> None:
         await proxy.call(path, kind(name=b"L", lease=11))
+        proxy.proxy.won_puts.clear()  # as at another proxy
         await give_up_unanswered(proxy, path, kind(name=b"L", lease=11), writes)
         await cleanups.pop()
         assert (await proxy.proxy.client.get("L/b")).version == writes
@@ -306,5 +307,16 @@ def test_an_outage_longer_than_a_look_refuses_no_waiter_and_loses_no_cleanup(mon
         monkeypatch.setattr(proxy.proxy.client, "_timeout_seconds", 30.0)
         await proxy.call(UNLOCK, UnlockRequest(key=held.key))
         assert (await staying).key == b"L/d"
+
+    with_leases(scenario)
+
+
+@both_services
+def test_a_late_cleanup_does_not_free_a_lock_that_was_free_at_both_calls(path, kind, cleanups) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        await give_up_unanswered(proxy, path, kind(name=b"L", lease=11), 1)
+        await proxy.call(path, kind(name=b"L", lease=11))
+        await cleanups.pop()
+        assert await proxy.proxy.client.get("L/b")
 
     with_leases(scenario)
