@@ -66,13 +66,10 @@ EXPECTED = (
     "killed behind a frame",
     "late answer",
     "leader",
-    "lease ended after an outage",
     "lease expired",
     "lease granted",
     "lease renewed",
     "lease revoked",
-    "local read refused during a replay",
-    "local read without a leader",
     "operation given up",
     "partition bridge",
     "partition deaf",
@@ -188,6 +185,12 @@ EXPECTED_OF_BEGINNINGS = (
     "strike at first entries",
     "strike at founding committed",
 )
+EXPECTED_OF_RETURNS = (
+    "event of a bare subscriber",
+    "lease ended after an outage",
+    "local read refused during a replay",
+    "local read without a leader",
+)
 # More than one run in a hundred that the second check could not decide is a failure to look.
 MAX_UNDECIDED = 0.01
 
@@ -244,7 +247,7 @@ class Campaign:
 
     def missing(self) -> list[str]:
         """What never happened, or too seldom. In runs of one kind much cannot: of them nothing is missed."""
-        expected = EXPECTED + EXPECTED_WITH_SEEDS + EXPECTED_OF_BEGINNINGS
+        expected = EXPECTED + EXPECTED_WITH_SEEDS + EXPECTED_OF_BEGINNINGS + EXPECTED_OF_RETURNS
         return missing_coverage(self.counts, expected) if self._shape is None else []
 
     def _note(self, outcome: Outcome) -> None:

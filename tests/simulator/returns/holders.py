@@ -23,6 +23,7 @@ GRACE_SECONDS = 10.0  # as the manual has it
 NOTICE_SECONDS = 1.1  # of an interruption, which may count
 UNSEEN_SECONDS = 0.7  # before an interruption, which may not count
 SLACK_SECONDS = 0.5
+WAIT_SECONDS = 0.3  # until a leader that can commit again has sent its entries once more
 # An interruption between these two may or may not be taken for an outage.
 ORDINARY_SECONDS, OUTAGE_SECONDS = 1.3, 3.0
 
@@ -129,8 +130,9 @@ class LeaseJudge:
     def _judge_end(self, lease: int) -> None:
         _, renewal = self._renewals.pop(lease)
         since, ttl_seconds = self._interruptions[renewal.interruptions :], renewal.ttl_seconds
-        # An interruption may still have been going on when the renewal was applied.
-        left = ttl_seconds - NOTICE_SECONDS * len(since) - SLACK_SECONDS
+        # The renewal may have waited in the log during an interruption that ended just before it was applied.
+        noticed = sum(each.served > renewal.served - WAIT_SECONDS for each in self._interruptions)
+        left = ttl_seconds - NOTICE_SECONDS * noticed - SLACK_SECONDS
         if (served := self._served - renewal.served) < left:
             raise Violation(f"an outage used up lease {lease} of {ttl_seconds} s: {served:.1f} s of service")
         if since and (last := since[-1]).seconds > OUTAGE_SECONDS and last.served - renewal.served < left:
