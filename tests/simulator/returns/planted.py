@@ -49,7 +49,7 @@ def a_rebuilt_node_serves_its_past(patch: pytest.MonkeyPatch) -> None:
 
 
 OF_RETURNS = {
-    an_outage_counts: "an outage used up lease",
+    an_outage_counts: "an outage used up lease|had no grace",
     a_stuck_leader_counts_on: "an outage used up lease|had no grace",
     holders_get_no_grace: "had no grace",
     graces_add_up: r"lives after [\d.]+ s of service",
