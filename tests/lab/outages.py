@@ -1,0 +1,191 @@
+"""`python -m tests.lab.outages --minutes 5 --seed 7`: judges how real nodes and clients come back.
+
+Each seed has a new cluster with a long log, and a minute of outages and restarts. `residents.py` has the
+programs, and `outage_judge.py` the checks. The logs of a failure stay.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from random import Random, SystemRandom
+from time import monotonic
+from typing import Any, Final
+
+from kvstore.client import AssentError, AsyncClient, Client
+from kvstore.protocol import EVENT_DELETE
+from tests.lab.files import write_whole
+from tests.lab.hosts import Lab
+from tests.lab.outage_judge import Facts, complaints_of
+from tests.lab.processes import WATCH_PORT, Nodes
+from tests.lab.residents import BASE, PATIENT_SECONDS, Residents
+from tests.lab.run import NODES
+
+KINDS: Final = "majority killed", "majority hangs", "all killed", "all stopped", "disks hang", "restart"
+TRIAL_SECONDS: Final = 60.0
+SHORTEST_SECONDS, LONGEST_SECONDS = 0.5, 30.0  # of an outage
+LOG_ENTRIES: Final = 20_000
+MAX_LOOKS = 1200  # for anything that has to come. Not seconds, because a slow machine slows the nodes, too
+LOOK_SECONDS: Final = 0.1
+
+
+class Trial:
+    """Owns the nodes and programs of one seed."""
+
+    def __init__(self, lab: Lab, directory: Path, seed: int, program: str) -> None:
+        self.facts, self.story = Facts(), []
+        self._rng = Random(seed)
+        hosts = [lab.hosts[name] for name in NODES]
+        nodes = Nodes(hosts, directory, directory / "status.json", has_names=False, program=program)
+        self._nodes, self._endpoints = nodes.by_name, nodes.endpoints
+        for node in self._nodes.values():
+            node.arguments += ["--snapshot-interval-entries", "1000000"]  # so that a restart replays it all
+            node.start()
+        self._ports = {host.name: f"tcp://{host.address}:{WATCH_PORT}" for host in hosts}
+        self.client = Client(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS)
+
+    def close(self) -> None:
+        self.client.close()
+
+    def play(self, trouble: Callable[[], None]) -> list[str]:
+        """The programs work while `trouble` goes on. Returns complaints."""
+        first = asyncio.run(self._write_long_log())
+        with closing(Residents(self.facts, self._endpoints, self._ports, self._rng)) as residents:
+            self.serve(3.0)
+            trouble()
+            self.serve(6.0)
+            residents.let_go()
+            if not _look_for(lambda: not self.client.leases().ids):
+                left = [self.client.lease_info(each, keys=True) for each in self.client.leases().ids]
+                self.facts.left += [f"a lease of {each.ttl_seconds} s with {each.keys}" for each in left]
+            self.serve(0.2)
+            residents.stop_observing()
+        self._read_deletions(first)
+        ended = [node for node in self._nodes.values() if node.exit_code() is not None]
+        return complaints_of(self.facts) + [
+            f"{each.name} ended by itself:\n{each.log_tail()}" for each in ended
+        ]
+
+    async def _write_long_log(self) -> int:
+        async with AsyncClient(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS) as client:
+            for _ in range(LOG_ENTRIES // 1000):
+                puts = await asyncio.gather(*(client.put(f"/log/{each}", "x") for each in range(1000)))
+        return puts[-1].revision
+
+    def _read_deletions(self, first: int) -> None:
+        last = self.client.put(f"{BASE}/end", "").revision
+        with self.client.watch(f"{BASE}/", prefix=True, start_revision=first, previous=True) as watch:
+            while (batch := watch.next(PATIENT_SECONDS)).revision < last:
+                gone = [event.previous for event in batch.events if event.type == EVENT_DELETE]
+                self.facts.deletions += [(batch.revision, each.key, each.value, each.lease) for each in gone]
+
+    def serve(self, seconds: float) -> None:
+        """Waits until the cluster answers, and leaves it alone for a while."""
+        now, pulses = monotonic(), self.facts.pulses
+        if not _look_for(lambda: pulses and pulses[-1].called > now):
+            raise TimeoutError(f"the cluster did not come back from: {', '.join(self.story)}")
+        time.sleep(seconds)
+
+    def draw_trouble(self) -> None:
+        """Some seeds have short outages every few seconds, whose extra time must not add up."""
+        rng = Random(self._rng.getrandbits(64))
+        longest, calm = rng.choice([(LONGEST_SECONDS, 10.0), (LONGEST_SECONDS, 10.0), (4.0, 3.0)])
+        left = TRIAL_SECONDS
+        while left > 0:
+            seconds = SHORTEST_SECONDS * (longest / SHORTEST_SECONDS) ** rng.random() ** 0.5
+            pause = rng.uniform(0.1, 1.0) * calm
+            with self.outage(rng.choice(KINDS), Random(rng.getrandbits(64)), seconds):
+                time.sleep(seconds)
+            self.serve(pause)
+            left -= seconds + pause + 2
+
+    @contextmanager
+    def outage(self, kind: str, rng: Random, seconds: float = 0.0) -> Iterator[None]:
+        """A sync that begins while the disks hang takes `seconds`."""
+        count = {"majority killed": 2, "majority hangs": 2, "restart": 1}.get(kind, 3)
+        victims = [self._nodes[name] for name in rng.sample(NODES, count)]
+        self.story.append(f"{kind} ({' '.join(each.name for each in victims)}) {seconds:.1f} s")
+        is_clean = kind == "all stopped" or (kind == "restart" and rng.random() < 0.5)
+        for node in victims:
+            if kind == "disks hang":
+                write_whole(node.host.directory / "slow", {"seconds": seconds})
+            elif kind == "majority hangs":
+                node.pause()
+            else:
+                self._end(node, is_clean=is_clean)
+        begun = monotonic()
+        yield
+        if count > 1:
+            ended = min(monotonic(), begun + seconds) if kind == "disks hang" else monotonic()
+            self.facts.outages.append((begun, ended))
+        for node in victims:
+            write_whole(node.host.directory / "slow", {})
+            node.resume()
+            node.start()
+
+    def _end(self, node: Any, *, is_clean: bool) -> None:
+        if node.exit_code() is not None:
+            raise RuntimeError(f"{node.name} ended by itself:\n{node.log_tail()}")
+        if is_clean:
+            node.process.terminate()
+            _look_for(lambda: node.exit_code() is not None)
+        if node.exit_code() != 0:
+            self.facts.crashes.append((node.name, monotonic()))
+        node.kill()
+
+
+def _look_for(is_there: Callable[[], object]) -> bool:
+    for _ in range(MAX_LOOKS):
+        with suppress(AssentError):
+            if is_there():
+                return True
+        time.sleep(LOOK_SECONDS)
+    return False
+
+
+@contextmanager
+def trial_in(directory: Path, seed: int, program: str = "tests.lab.ailing_node") -> Iterator[Trial]:
+    with (
+        Lab(directory / "hosts", NODES, isolated=False) as lab,
+        closing(Trial(lab, directory, seed, program)) as trial,
+    ):
+        yield trial
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.lab.outages", description=__doc__)
+    parser.add_argument("--minutes", type=float, default=5.0, help="0 runs one seed; by default %(default)g")
+    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000), help="the first one")
+    options = parser.parse_args()
+    seed, until, failures = options.seed, monotonic() + options.minutes * 60, 0
+    while seed == options.seed or monotonic() < until:
+        directory = Path(tempfile.mkdtemp(prefix=f"assent-outages-{seed}-"))
+        logging.basicConfig(filename=directory / "clients.log", format="%(asctime)s %(message)s", force=True)
+        with trial_in(directory, seed) as trial:
+            complaints = trial.play(trial.draw_trouble)
+        facts = trial.facts
+        seen = sum(map(len, [*facts.reads.values(), *facts.topics.values()]))
+        print(f"seed {seed}: {', '.join(trial.story)}")
+        print(
+            f"  {len(facts.leases)} leases, {len(facts.jobs)} jobs, {seen} local reads and events", flush=True
+        )
+        if complaints:
+            again = f"again: {parser.prog} --minutes 0 --seed {seed}"
+            print(*(f"  {each}" for each in (*complaints, f"logs: {directory}", again)), sep="\n", flush=True)
+        else:
+            shutil.rmtree(directory)
+        seed, failures = seed + 1, failures + bool(complaints)
+    print(f"{seed - options.seed} seeds, {failures} failures")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
