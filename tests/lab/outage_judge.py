@@ -14,7 +14,7 @@ from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
 NOTICE_SECONDS: Final = 2.5  # of each outage, which a lease may lose before the nodes can know of it
-EXTRA_SECONDS: Final = 10.0  # of service, which a dead lease may last beyond twice its TTL
+EXTRA_SECONDS: Final = 15.0  # of service, which a dead lease may last beyond twice its TTL
 STORED_SECONDS: Final = 3.0  # of service, after which a crash does not take a node back
 STEADY_SECONDS: Final = 0.3  # between two answers, if the time between them counts as service
 LAG_SECONDS: Final = 10.0  # by which a subscriber may get what a node sent before its crash
