@@ -47,6 +47,11 @@ campaign-service: $(VENV)/.test
 	$(BIN)/python -m tests.simulator --shape service --seeds $(SEEDS) --first $(FIRST)
 	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [FIRST=1] [MINUTES=15] Outages of any length and restarts behind a long log, with real nodes: no lease
+## ends early or lives for ever, no job is lost, and no node serves its past
+campaign-outages: $(VENV)/.test
+	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
+
 ## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
 ## then with real nodes and names; 25 minutes; needs namespaces
 campaign-forming: $(VENV)/.test
