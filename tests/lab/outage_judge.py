@@ -59,7 +59,7 @@ class Clocks:
     """Bounds on the time in which the cluster served."""
 
     def __init__(self, facts: Facts) -> None:
-        self.pulses = pulses = facts.pulses
+        self.pulses = pulses = facts.pulses[:]
         self._returns = [pulse.returned for pulse in pulses]
         gaps = (later - earlier for earlier, later in pairwise(self._returns))
         self._served = [0.0, *accumulate(gap if gap <= STEADY_SECONDS else 0.0 for gap in gaps)]
@@ -117,7 +117,8 @@ def no_lost_job(facts: Facts, _: Clocks) -> Iterator[str]:
 def no_past(facts: Facts, clocks: Clocks) -> Iterator[str]:
     """A node repeats no event and serves no older revision, except for the last moments before a crash."""
     for what, by_node, find in (("served", facts.reads, bisect_right), ("sent", facts.topics, bisect_left)):
-        for node, seen in by_node.items():
+        for node, growing in by_node.items():
+            seen = growing[:]
             highest = list(accumulate((revision for _, revision in seen), max))
             crashes = [at for name, at in facts.crashes if name == node]
             for place, (now, revision) in enumerate(seen):

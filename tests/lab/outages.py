@@ -43,6 +43,7 @@ class Trial:
     def __init__(self, lab: Lab, directory: Path, seed: int, program: str) -> None:
         self.facts, self.story = Facts(), []
         self._rng = Random(seed)
+        self._unread = 0  # the first revision whose deletions are not among the facts
         hosts = [lab.hosts[name] for name in NODES]
         nodes = Nodes(hosts, directory, directory / "status.json", has_names=False, program=program)
         self._nodes, self._endpoints = nodes.by_name, nodes.endpoints
@@ -57,7 +58,7 @@ class Trial:
 
     def play(self, trouble: Callable[[], None]) -> list[str]:
         """The programs work while `trouble` goes on. Returns complaints."""
-        first = asyncio.run(self._write_long_log())
+        self._unread = asyncio.run(self._write_long_log())
         with closing(Residents(self.facts, self._endpoints, self._ports, self._rng)) as residents:
             self.serve(3.0)
             trouble()
@@ -68,7 +69,7 @@ class Trial:
                 self.facts.left += [f"a lease of {each.ttl_seconds} s with {each.keys}" for each in left]
             self.serve(0.2)
             residents.stop_observing()
-        self._read_deletions(first)
+        self.read_deletions()
         ended = [node for node in self._nodes.values() if node.exit_code() is not None]
         return complaints_of(self.facts) + [
             f"{each.name} ended by itself:\n{each.log_tail()}" for each in ended
@@ -80,8 +81,10 @@ class Trial:
                 puts = await asyncio.gather(*(client.put(f"/log/{each}", "x") for each in range(1000)))
         return puts[-1].revision
 
-    def _read_deletions(self, first: int) -> None:
-        last = self.client.put(f"{BASE}/end", "").revision
+    def read_deletions(self) -> None:
+        """Adds those to the facts that have come since the last call."""
+        first, last = self._unread, self.client.put(f"{BASE}/end", "").revision
+        self._unread = last + 1
         with self.client.watch(f"{BASE}/", prefix=True, start_revision=first, previous=True) as watch:
             while (batch := watch.next(PATIENT_SECONDS)).revision < last:
                 gone = [event.previous for event in batch.events if event.type == EVENT_DELETE]

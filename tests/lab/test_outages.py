@@ -27,6 +27,10 @@ def honest() -> Facts:
     return facts
 
 
+def checks_in(complaints: list[str]) -> set[str]:
+    return {each.partition(" (")[0] for each in complaints}
+
+
 FAULTS: dict[str, tuple[str, Callable[[Facts], object]]] = {
     "an outage uses up a lease": ("early end", lambda facts: facts.deletions.append((401, b"/k", b"", 1))),
     "a lock is revoked at its loss": (
@@ -51,7 +55,7 @@ def test_a_cluster_without_faults_has_no_complaints_and_each_check_has_a_planted
 def test_a_planted_fault_is_seen_by_its_check_alone(fault: str) -> None:
     (check, plant), facts = FAULTS[fault], honest()
     plant(facts)
-    assert {each.partition(" (")[0] for each in complaints_of(facts)} == {check}
+    assert checks_in(complaints_of(facts)) == {check}
 
 
 def test_a_machine_that_stands_still_is_no_fault() -> None:
@@ -84,4 +88,26 @@ def test_a_worker_that_deletes_its_lost_job_is_seen_on_real_nodes_and_nothing_el
 
     with trial_in(tmp_path, 1) as trial:
         complaints = trial.play(trouble)
-    assert {each.partition(" (")[0] for each in complaints} == {"lost job"}, complaints
+    assert checks_in(complaints) == {"lost job"}, complaints
+
+
+def test_nodes_that_count_an_outage_and_serve_their_past_are_seen(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(residents, "TTLS", (5,))
+
+    def trouble() -> None:
+        """A slow machine may hide either bug, so outages go on until both have had their effect."""
+        for _ in range(10):
+            with trial.outage("majority hangs", Random(1)):
+                time.sleep(6.0)
+            trial.serve(0.5)
+            with trial.outage("all stopped", Random(1)):
+                pass
+            trial.serve(0.5)
+            trial.read_deletions()
+            if checks_in(complaints_of(trial.facts)) >= {"early end", "past"}:
+                return
+
+    with trial_in(tmp_path, 1, "tests.lab.forgetful_node") as trial:
+        assert checks_in(trial.play(trouble)) == {"early end", "past"}
