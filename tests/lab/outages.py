@@ -105,14 +105,12 @@ class Trial:
         while left > 0:
             seconds = SHORTEST_SECONDS * (longest / SHORTEST_SECONDS) ** rng.random() ** 0.5
             pause = rng.uniform(0.1, 1.0) * calm
-            with self.outage(rng.choice(KINDS), Random(rng.getrandbits(64)), seconds):
-                time.sleep(seconds)
+            self.outage(rng.choice(KINDS), Random(rng.getrandbits(64)), seconds)
             self.serve(pause)
             left -= seconds + pause + 2
 
-    @contextmanager
-    def outage(self, kind: str, rng: Random, seconds: float = 0.0) -> Iterator[None]:
-        """A sync that begins while the disks hang takes `seconds`."""
+    def outage(self, kind: str, rng: Random, seconds: float) -> None:
+        """Returns when the fault is over, which may be before the cluster is back."""
         count = {"majority killed": 2, "majority hangs": 2, "restart": 1}.get(kind, 3)
         victims = [self._nodes[name] for name in rng.sample(NODES, count)]
         self.story.append(f"{kind} ({' '.join(each.name for each in victims)}) {seconds:.1f} s")
@@ -125,10 +123,9 @@ class Trial:
             else:
                 self._end(node, is_clean=is_clean)
         begun = monotonic()
-        yield
+        time.sleep(seconds)
         if count > 1:
-            ended = min(monotonic(), begun + seconds) if kind == "disks hang" else monotonic()
-            self.facts.outages.append((begun, ended))
+            self.facts.outages.append((begun, begun + seconds))
         for node in victims:
             write_whole(node.host.directory / "slow", {})
             node.resume()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -80,8 +79,7 @@ def test_a_worker_that_deletes_its_lost_job_is_seen_on_real_nodes_and_nothing_el
         """An outage may come between two jobs, so they go on until one has had its effect."""
         for _ in range(10):
             before = stored_jobs()
-            with trial.outage("all stopped", Random(1)):
-                time.sleep(4.0)
+            trial.outage("all stopped", Random(1), 4.0)
             trial.serve(1.0)
             if not all(trial.facts.jobs[job] for job in before - stored_jobs()):
                 return
@@ -99,11 +97,9 @@ def test_nodes_that_count_an_outage_and_serve_their_past_are_seen(
     def trouble() -> None:
         """A slow machine may hide either bug, so outages go on until both have had their effect."""
         for _ in range(10):
-            with trial.outage("majority hangs", Random(1)):
-                time.sleep(6.0)
+            trial.outage("majority hangs", Random(1), 6.0)
             trial.serve(0.5)
-            with trial.outage("all stopped", Random(1)):
-                pass
+            trial.outage("all stopped", Random(1), 0.0)
             trial.serve(0.5)
             trial.read_deletions()
             if checks_in(complaints_of(trial.facts)) >= {"early end", "past"}:
