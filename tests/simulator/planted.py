@@ -170,7 +170,7 @@ def a_sent_command_ends_as_not_applied(patch: pytest.MonkeyPatch) -> None:
 
 OF_LIBRARY: dict[Plant, str] = {
     a_repeated_command_is_applied_again: "applies command .* (twice|after its command)",
-    a_snapshot_lacks_the_sessions: "applies something else|given up before its deadline",
+    a_snapshot_lacks_the_sessions: "has other sessions|applies something else|given up before its deadline",
     commands_go_on_during_a_lazy_snapshot: "has restored another state",
     a_sent_command_ends_as_not_applied: "a NotApplied",
 }
