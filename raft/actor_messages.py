@@ -25,7 +25,6 @@ class Reason(StrEnum):
     SHUTTING_DOWN = "shutting_down"  # this node is about to end: go to another
     EXPIRED = "expired"  # the deadline passed before it was proposed
     FENCED = "fenced"  # this node's state differs from the others': go to another node
-    CATCHING_UP = "catching_up"  # this node is applying what it had applied before: go to another
     # With these two, the command was proposed. It may have been applied, or may be applied later.
     CONFLICT_WITH_LEADER = "conflict_with_leader"  # a new leader overwrote it here (Raft figure 8)
     OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the deadline passed, before it was applied

@@ -43,6 +43,7 @@ from kvstore.gateway.pending_requests import (
 )
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL, Permissions
 from kvstore.gateway.refusals import (
+    CATCHING_UP,
     CAUSES,
     FOR_ROOT,
     NO_TURN,
@@ -50,6 +51,7 @@ from kvstore.gateway.refusals import (
     READ_TIMED_OUT,
     WRITE_AT_STOP,
     WRITE_TIMED_OUT,
+    CatchingUp,
     Cause,
     limit_cause,
     out_of_service,
@@ -182,6 +184,7 @@ class GatewayActor(Actor):
             Applied: self._on_applied,
             Spent: self._on_spent,
             Refused: self._on_refused,
+            CatchingUp: self._on_catching_up,
             Abandoned: self._on_abandoned,
             StatusReport: self._status_requests.on_report,
             RoleChanged: self._on_role_changed,
@@ -622,6 +625,10 @@ class GatewayActor(Actor):
         self._snapshot_requests.old_backups.forget(message.tickets)
         for ticket in message.tickets:
             self._refuse_ticket(ticket, Reason(message.reason))
+
+    def _on_catching_up(self, message: CatchingUp) -> None:
+        for frame in filter(None, map(self._remove, message.tickets)):
+            self._replies.refuse(frame, CATCHING_UP)
 
     def _on_abandoned(self, message: Abandoned) -> None:
         for ticket in message.tickets:

@@ -5,6 +5,7 @@ Pure: knows codes, membership roles and the messages of the node's actors. The g
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from kvstore import protocol
@@ -21,6 +22,13 @@ class Cause(NamedTuple):
     text: str
 
 
+@dataclass(slots=True)
+class CatchingUp:
+    """applier to gateway: these local reads would be answered from this node's past."""
+
+    tickets: list[int]
+
+
 CAUSES: Final = {
     Reason.NOT_LEADER: Cause(protocol.NOT_LEADER, "another node leads"),
     Reason.NO_LEADER: Cause(protocol.NO_LEADER, "no leader is known at the moment"),
@@ -28,10 +36,6 @@ CAUSES: Final = {
         protocol.TRANSFERRING, "leadership is being handed over: try again in a moment"
     ),
     Reason.OVERLOADED: Cause(protocol.OVERLOADED, "too much is waiting to be committed: try again later"),
-    # With this code, clients of every release take their local reads to another node.
-    Reason.CATCHING_UP: Cause(
-        protocol.OVERLOADED, "this node is still applying its log, or waits for its data: try again later"
-    ),
     Reason.SHUTTING_DOWN: Cause(protocol.SHUTTING_DOWN, "the node is stopping"),
     Reason.FENCED: Cause(protocol.FENCED, "the node's state is wrong: go to another node"),
     Reason.EXPIRED: Cause(protocol.EXPIRED, "the deadline passed before the write was proposed"),
@@ -53,6 +57,10 @@ NO_TURN: Final = Cause(
 )
 UNCONFIRMED: Final = "large answers were not confirmed"
 NO_MEMORY: Final = Cause(protocol.OVERLOADED, "the memory has no room for this answer: try again later")
+# With this code, clients of every release take their local reads to another node.
+CATCHING_UP: Final = Cause(
+    protocol.OVERLOADED, "this node is still applying its log, or waits for its data: try again later"
+)
 WRITE_AT_STOP: Final = Cause(protocol.OUTCOME_UNKNOWN, "the node is stopping")
 
 

@@ -17,6 +17,7 @@ from kvstore.gateway.cluster.membership_requests import ChangeVoters
 from kvstore.gateway.cluster.peers import Announce, MemberNews, StorageRefused
 from kvstore.gateway.connections import Forwarded, OpenChannels, Returned
 from kvstore.gateway.gateway_actor import Spent
+from kvstore.gateway.refusals import CatchingUp
 from kvstore.seeds.hello import Hello, Introduction
 from raft.message_tags import register_messages
 
@@ -37,7 +38,13 @@ PEER_TAGS: Final[dict[type, int]] = {
     OpenChannels: 150,
 }
 # These never leave the node, so their tags may change at any time.
-LOCAL_TAGS: Final[dict[type, int]] = {KnownKeys: 192, Spent: 193, VersionApplied: 194, ChangeVoters: 195}
+LOCAL_TAGS: Final[dict[type, int]] = {
+    KnownKeys: 192,
+    Spent: 193,
+    VersionApplied: 194,
+    ChangeVoters: 195,
+    CatchingUp: 196,
+}
 
 
 def make_codec() -> Codec:

@@ -26,6 +26,7 @@ from kvstore.gateway.audit import Audit
 from kvstore.gateway.cluster.cluster_version import VersionApplied
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.metrics import total
+from kvstore.gateway.refusals import CatchingUp
 from kvstore.gateway.relay import WatchFrames
 from kvstore.gateway.watchers import Watchers
 from kvstore.node.source_watch import Known
@@ -49,8 +50,6 @@ from raft.actor_messages import (
     LocalRead,
     QueryStatus,
     ReadReady,
-    Reason,
-    Refused,
     StateSize,
 )
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor
@@ -364,7 +363,7 @@ class StoreApplier(ApplierActor):
     def _tick(self) -> None:
         if held := [ticket for read in self._held_reads for ticket in read.tickets]:
             self._held_reads = []
-            self.send_local("gateway", Refused(held, Reason.CATCHING_UP, None))
+            self.send_local("gateway", CatchingUp(held))
         self.channels.tick()
         super()._tick()
         self._tell_attended()

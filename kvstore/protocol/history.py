@@ -25,7 +25,7 @@ PURGED_VALUE: Final = b"(purged)"
 
 # What caused a revision.
 BY_WRITE: Final = 0
-BY_EXPIRY: Final = 1  # a lease ran out, or its user was removed
+BY_EXPIRY: Final = 1  # a lease ran out, or a leader before release 0.7 ended that of a removed user
 BY_REVOKE: Final = 2  # the author ended a lease
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack

@@ -11,8 +11,7 @@ from collections import deque
 import msgpack
 
 from kvstore import protocol
-from kvstore.gateway.refusals import CAUSES
-from raft.actor_messages import Reason
+from kvstore.gateway.refusals import CATCHING_UP
 from tests.simulator.cluster import Cluster, SimulatedNode, watch_endpoint
 from tests.simulator.tracing import Violation
 
@@ -79,7 +78,7 @@ class Bystander:
                 [[_, revision, *_]] = protocol.split_results(reply.blob, reply.request_count)
                 if revision < self._past:
                     raise Violation(f"{name} answers from its past: {revision} after {self._past}")
-            elif reply.message == CAUSES[Reason.CATCHING_UP].text:
+            elif reply.message == CATCHING_UP.text:
                 counts["local read refused during a replay"] += 1
                 if reply.first_request_id in self._due and self._past > 1:
                     raise Violation(f"{name} refuses a local read after its replay")
