@@ -375,6 +375,6 @@ def test_what_is_encoded_of_one_revision_has_a_bound(is_full: bool, monkeypatch:
     changes: list[Change] = [(2, [(b"k%05d" % number, b"", 0, 2, 0, 0) for number in range(100)])]
     hub.feed(changes, lambda key, _: asked.append(key))
     told = [msgpack.unpackb(parts[2]) for parts in hub.announcements()]
-    assert sorted(map(len, told)) == [0] * 6 + [50, 51, 52, 53]
+    assert sorted(map(len, told)) == [0] * 2 * 6 + [50, 51, 52, 53]  # a heartbeat before each gap
     assert len(asked) == (206 if is_full else 0)
     assert hub.status()["large_frames"] == 6
