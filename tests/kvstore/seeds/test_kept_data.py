@@ -38,3 +38,10 @@ def test_a_fenced_node_asks_unless_it_is_contradicted(is_disputed):
 @pytest.mark.parametrize("founding", [OURS, THEIRS, ""])
 def test_only_a_leader_of_its_own_founding_can_tell_a_node_that_it_was_replaced(founding):
     assert asks(members(founding, 5)) is (founding == OURS)
+
+
+@pytest.mark.parametrize("own_id", [1, 5])
+def test_a_higher_index_speaks_against_the_leader_only_if_its_configuration_names_this_directory(own_id):
+    """The configuration from a snapshot has the snapshot's index, so it may be the leader's own."""
+    committed = members(OURS, own_id).encode()
+    assert asks(members(OURS, 5), committed_index=20, committed=committed) is (own_id == 5)
