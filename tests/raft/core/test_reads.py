@@ -137,12 +137,15 @@ def test_c3_an_answer_of_an_earlier_leadership_confirms_nothing() -> None:
     assert drain(core).reads == []
 
 
-def test_reads_that_wait_are_bounded() -> None:
-    core = settled_leader("abcde", config=RaftConfig(max_waiting_reads=2))
-    core.read_index(1)
+@pytest.mark.parametrize("limit", [2, 301])
+def test_reads_that_wait_are_bounded(limit: int) -> None:
+    core = settled_leader("abcde", config=RaftConfig(max_waiting_reads=limit))
+    for context in range(1, limit):
+        core.read_index(context)
     core.step("b", ReadIndexRequest(1, 100))
-    with pytest.raises(Overloaded):
-        core.read_index(3)
+    with pytest.raises(Overloaded) as refused:
+        core.read_index(limit + 1)
+    assert (refused.value.amount, refused.value.limit) == (limit + 1, limit)
     core.step("b", ReadIndexRequest(1, 101))
     assert outgoing(drain(core), ReadIndexRefused, to="b") == [ReadIndexRefused(1, 101)]
 
