@@ -101,6 +101,11 @@ campaign-kills: $(VENV)/.test
 campaign-mutants: $(VENV)/.test
 	$(BIN)/python -m tests.mutants --jobs $(WORKERS)
 
+## [COUNT=50] [SEED=1] [WITHOUT=COUNT:SEED] Cosmic Ray's mutants of founding, votes, reads, sessions and
+## forwarding, drawn at random, against their nearest tests; some minutes
+campaign-mutation: $(VENV)/.test $(VENV)/.tool-cosmic-ray
+	$(BIN)/python -m tests.campaigns.mutation --count $(or $(COUNT),50) --seed $(or $(SEED),1) --without $(WITHOUT)
+
 ## Measure which branches of raft/ the tests run; fails below 97 %
 campaign-coverage: $(VENV)/.test
 	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
