@@ -139,6 +139,15 @@ def test_only_the_answer_of_a_bound_member_keeps_an_empty_node_from_founding(log
     assert drain(core).right is (Right.JOINED if renounces else None)
 
 
+def test_a_new_right_is_given_to_the_disk_at_once_and_only_once():
+    core = started()
+    for is_news in (True, False):
+        assert not core.has_ready()
+        core.storages.change_right(Right.JOINED)
+        assert core.has_ready() is is_news
+        assert drain(core).right is (Right.JOINED if is_news else None)
+
+
 def test_the_label_tells_the_state_of_the_founding():
     assert started().founding.label() == Label(endpoint="memory://n1")
     assert founder().founding.label() == started(right=Right.JOINED).founding.label() == Label()

@@ -93,6 +93,17 @@ def test_a_round_that_was_lost_is_asked_again_with_the_next_heartbeat() -> None:
     assert drain(core).reads == [(1, 1)]
 
 
+@pytest.mark.parametrize(("name", "other"), ["ab", "ba"])
+def test_each_of_many_rounds_is_confirmed_by_its_own_answer(name: str, other: str) -> None:
+    core = make_leader(name, "ab")
+    core.step(other, AppendResponse(1, 1))
+    for number in range(1, 300):
+        core.read_index(number)
+        assert not drain(core).reads
+        core.step(other, HeartbeatResponse(1, number))
+        assert drain(core).reads == [(number, 1)]
+
+
 def test_a_single_voter_answers_at_once() -> None:
     core = make_leader(voters="a")
     core.read_index(7)
