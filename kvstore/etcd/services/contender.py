@@ -75,6 +75,8 @@ class Contender(Place):
     def take_turn(self) -> Steps[None]:
         """Ends when the key is first, and no other call can take it back. Raises NotHeld if it is gone."""
         yield from self.wait_for_turn(_forever)
+        # The client may have set a newer value since this call entered.
+        self._value, self._keeps_value = b"", True
         if self._seen_revision != self.put_revision and not (yield from self._put_again()):
             raise NotHeld(self.key)
 

@@ -290,6 +290,20 @@ def test_a_call_that_gives_up_before_its_claim_is_answered_leaves_no_key(path, k
     with_leases(scenario)
 
 
+def test_an_old_campaign_that_gets_its_turn_keeps_the_newer_value() -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        request = CampaignRequest(name=b"L", lease=12, value=b"old")
+        old = asyncio.ensure_future(proxy.call(f"{ELECTION}/Campaign", request))
+        await queue_of(proxy, 2)
+        await proxy.proxy.client.put("L/c", "new", lease=12)  # as its repetition at another proxy does
+        await proxy.call(UNLOCK, UnlockRequest(key=held.key))
+        await old
+        assert (await proxy.proxy.client.get("L/c")).value == b"new"
+
+    with_leases(scenario)
+
+
 def test_an_outage_longer_than_a_look_refuses_no_waiter_and_loses_no_cleanup(monkeypatch) -> None:
     monkeypatch.setattr(contender, "LOOK_AGAIN_SECONDS", 0.05)
 
