@@ -28,7 +28,7 @@ MAX_TOPIC_BYTES: Final = 32 << 20  # of all connections of one key, unless it ma
 # A key with too many refused topics loses its connections. It is then barred for this long, because a SUB
 # socket would send them all again.
 BARRED_SECONDS: Final = 300
-# When rights shrink, this many topics are judged at once, in about 15 milliseconds.
+# When rights change, this many topics are judged at once, in about 15 milliseconds.
 MAX_JUDGED_TOPICS: Final = 2048
 
 
@@ -97,7 +97,7 @@ class KeyedConnections:
         self.by_user_id: dict[object, KeyedConnection] = {}
         self.handles: set[bytes] = set()  # of the same connections
         self._subscribers: dict[bytes, int] = {}  # by topic: how many connections have it
-        # By key that has topics: its extent at the last judge_again(), or when it subscribed first.
+        # By key that has asked for topics: its extent at the last judge_again(), or when it subscribed first.
         self._extents: dict[int, Extent] = {}
         self._topic_bytes: Counter[int] = Counter()  # by key: of the topics of its open connections
         self._refused: defaultdict[int, RefusedTopics] = defaultdict(RefusedTopics)  # by key
@@ -192,17 +192,16 @@ class KeyedConnections:
             if self.guard.admit(self._port, key, -math.inf) != number
         }
         # There may be thousands of topics. To judge all after each change of any user would take too long.
-        subscribed = {
-            connection.key_number for connection in self._by_descriptor.values() if connection.topics
-        }
+        subscribed = {each.key_number for each in self._by_descriptor.values() if each.topics or each.refused}
         before, self._extents = self._extents, {key: self.guard.extent_of(key) for key in subscribed}
         shrunk = {key for key in subscribed if not before[key] <= self._extents[key]}
+        grown = {key for key in subscribed if not self._extents[key] <= before[key]}
         doomed = {
             descriptor
             for descriptor, connection in self._by_descriptor.items()
             if connection.key_number in removed
         }
-        doomed.update(self._overreaching(shrunk))
+        doomed.update(self._overreaching(shrunk), self._refused_in_vain(grown))
         if removed:
             self._key_numbers = {key: n for key, n in self._key_numbers.items() if n not in removed}
             # Nobody knows the key of a connection that has sent nothing yet.
@@ -226,6 +225,19 @@ class KeyedConnections:
             left -= len(connection.topics)
             if left < 0 or not self._may_keep_topics(connection):
                 yield connection.descriptor
+
+    def _refused_in_vain(self, key_numbers: Set[int]) -> Iterator[int]:
+        """Yields the descriptors of connections with these keys that were refused what they may have by now.
+
+        A node that restarts or lags judges by old rights, and a SUB socket asks again only on a new
+        connection. As above, those with too many topics for one turn are cut unjudged.
+        """
+        left, may = MAX_JUDGED_TOPICS, self.guard.may_subscribe
+        connections = [each for each in self._by_descriptor.values() if each.key_number in key_numbers]
+        for each in sorted(connections, key=lambda each: len(each.refused)):
+            left -= len(each.refused)
+            if left < 0 or any(may(each.key_number, topic) for topic in each.refused):
+                yield each.descriptor
 
     def _may_keep_topics(self, connection: KeyedConnection) -> bool:
         return all(self.guard.may_subscribe(connection.key_number, topic) for topic in connection.topics)
@@ -258,12 +270,15 @@ class KeyedConnections:
             ):
                 return False
             self._topic_bytes[connection.key_number] += topic_cost(topic)
-            if connection.key_number not in self._extents:
-                self._extents[connection.key_number] = self.guard.extent_of(connection.key_number)
+            self._note_extent(connection.key_number)
             self._forget_refused(connection, topic)
             connection.topics.add(topic)
             self._subscribers[topic] = self._subscribers.get(topic, 0) + 1
         return True
+
+    def _note_extent(self, key_number: int) -> None:
+        if key_number not in self._extents:
+            self._extents[key_number] = self.guard.extent_of(key_number)
 
     def note_refused(self, connection: KeyedConnection, topic: bytes, now: float) -> list[int] | None:
         """If this topic bars the key, forgets the key's connections, and returns their descriptors."""
@@ -273,6 +288,7 @@ class KeyedConnections:
         if topic not in (topics := self._refused_topics(connection)):
             topics.add(topic)
             self._refused[key_number].add(topic)
+            self._note_extent(key_number)
         if not self._refused[key_number].are_too_many(MAX_TOPIC_BYTES):
             return None
         self._barred_until[key_number] = now + BARRED_SECONDS

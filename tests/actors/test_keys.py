@@ -277,6 +277,19 @@ def test_only_those_whose_rights_have_shrunk_are_judged_again():
     assert connections.judge_again() == [8] == subscribers.asked
 
 
+def test_a_subscriber_is_cut_when_it_gets_the_right_to_a_topic_that_was_refused():
+    """Only on a new connection does its socket ask again."""
+    subscribers = Subscribers({7: 0, 8: 1})
+    connections, may = subscribers.connections, subscribers.may
+    for connection in connections.by_user_id.values():
+        assert not connections.subscribe(connection, b"5")
+        connections.note_refused(connection, b"5", 0.0)
+    may[7].add(4)
+    assert connections.judge_again() == []
+    may[7].add(5)
+    assert connections.judge_again() == [7]
+
+
 def test_a_change_has_a_limited_number_of_topics_judged_at_once(monkeypatch):
     """The others are cut. What they ask for when they come back is judged in the turns that follow."""
     monkeypatch.setattr(authenticated_connections, "MAX_JUDGED_TOPICS", 10)
