@@ -1,7 +1,8 @@
 """Finds out which cluster a node belongs to: from its data directory, its settings, or by waiting for one.
 
 Knows settings, the data directory, the client library (to ask a cluster for its id) and the waiting node. The
-answer is written into the data directory once. At every later start it overrides the settings.
+answer is written into the data directory, and overrides the settings at later starts. Only a list with which
+nothing was founded yet gives way to other settings.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import re
 import secrets
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
@@ -37,7 +38,7 @@ from raft.disk.data_directory import (
     read_founding,
 )
 from raft.disk.file_system import Files, OsFiles, failure_of
-from raft.storage import DamagedIdentity
+from raft.storage import DamagedIdentity, WrongDirectory
 
 log = logging.getLogger("assent.founding")
 
@@ -92,14 +93,22 @@ def open_directory(
         raise failure_of(error, "list_directory", settings.data_dir) from error
     if found is not None:
         check_ids(settings, found)
-        if settings.cluster and found.members in (None, settings.cluster):
-            # Only another cluster token gives another id, which DataDirectory refuses.
-            return _open(settings, f"{settings.cluster_id:016x}", None)
-        if settings.cluster:
-            log.info(
-                "cluster_setting=ignored reason='the data directory has a cluster' id=%s", found.cluster_id
-            )
-        return _open(settings, found.cluster_id, None)
+        kept = _open(settings, found.cluster_id, None)
+        with ExitStack() as undo:
+            undo.callback(kept.close)
+            if not has_outdated_list(settings, kept):
+                _compare_list(settings, found)
+                undo.pop_all()
+                return kept
+            if settings.join:
+                joined = _ask_cluster(settings.join, is_stopping, guard, {} if hosts is None else hosts)
+                if joined is None:
+                    return None
+                if joined == found.cluster_id:  # its leader may have recorded this directory
+                    kept.forget_members()
+                    undo.pop_all()
+                    return kept
+        _discard(settings)
     if settings.cluster:
         _check_port(settings.peer)
         return _open(settings, f"{settings.cluster_id:016x}", settings.cluster)
@@ -119,6 +128,36 @@ def open_directory(
     if directory is None and not is_stopping() and has_volume():
         return open_directory(settings, is_stopping, guard, manager, hosts)
     return directory
+
+
+def has_outdated_list(settings: NodeSettings, directory: DataDirectory) -> bool:
+    """Might the directory still found a cluster from its stored list, while the settings say otherwise?"""
+    stored = directory.founding.members
+    # Founders with seeds have promised their storage ids to each other.
+    if not stored or any(split_address(each)[1] for each in stored.values()):
+        return False
+    is_other = stored != settings.cluster if settings.cluster else bool(settings.join or settings.seeds)
+    return is_other and directory.right is not Right.JOINED and directory.is_without_log()
+
+
+def _compare_list(settings: NodeSettings, found: Founding) -> None:
+    if not settings.cluster:
+        return
+    if found.members not in (None, settings.cluster):
+        log.info("cluster_setting=ignored reason='the data directory has a cluster' id=%s", found.cluster_id)
+    elif (wanted := f"{settings.cluster_id:016x}") != found.cluster_id:  # by another cluster token
+        raise WrongDirectory(settings.data_dir, "cluster id", expected=wanted, found=found.cluster_id)
+
+
+def _discard(settings: NodeSettings) -> None:
+    """Empties a directory without a log. It gets another storage id, because it may have voted."""
+    with closing(SeededDirectory(settings.data_dir, settings.name, OsFiles(), SystemRandom())) as home:
+        home.prepare()
+        with closing(home.open()) as directory:
+            is_outdated = has_outdated_list(settings, directory)  # it was unlocked for a moment
+        if is_outdated:
+            home.discard()
+            home.use_identity()
 
 
 def rejoin(settings: NodeSettings, cluster_id: int, files: Files) -> None:

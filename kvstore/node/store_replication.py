@@ -88,7 +88,7 @@ class StoreReplication(ReplicationActor):
         self._local[ChangeVoters] = self._change_voters
         self._local[Heard] = self._note_heard
         self._news: tuple[Heard | None, float] = None, -inf
-        self._quiet_timeouts = ceil(QUIET_SECONDS / home.connect_seconds)
+        self._quiet_timeouts = ceil(QUIET_SECONDS / home.election_timeout_seconds)
         self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
         self._spare_after_timeouts = spare_after_timeouts

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,9 +18,9 @@ from raft.core.membership import has_bytes
 from raft.core.ready import Right
 from raft.disk.checksummed_json import decode_fields, write_fields
 from raft.disk.fence_mark_file import FENCE_DRAFT_NAME, FENCE_NAME, FileFence
-from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles
+from raft.disk.file_system import Descriptor, FailStop, Files, OsFiles, names_in
 from raft.disk.held_directory import Held, hold
-from raft.disk.segment import MAX_ID_BYTES, Identity
+from raft.disk.segment import MAX_ID_BYTES, Identity, segment_name, sequence_of
 from raft.disk.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 from raft.storage import (
     RECOVER_AGAIN,
@@ -149,6 +149,13 @@ class DataDirectory:
             drops_bodies=drops_bodies,
             check_owner=self.check_place,
         )
+
+    def is_without_log(self) -> bool:
+        """True if the directory has neither an entry nor a snapshot. To be asked before open_log()."""
+        if [*filter(sequence_of, names_in(self._disk, self.path / LOG_NAME))] != [segment_name(1)]:
+            return False  # a long log is not read twice
+        with closing(self.open_log(drops_bodies=True)) as log:
+            return not log.load().last_index
 
     def check_place(self) -> None:
         """Raise DirectoryChanged unless the path still leads here, and to no other node's identity."""

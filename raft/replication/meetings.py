@@ -23,6 +23,10 @@ from raft.core.ready import Right
 
 log = logging.getLogger("assent.replication")
 
+# A founder gives each member the time to be reached: TCP repeats a lost first packet after a second, and an
+# answer takes seven round trips with keys. An election timeout is meant to last three of them.
+REPEAT_SECONDS: Final = 1.0
+HANDSHAKE_TIMEOUTS: Final = 7 / 3
 ASK_SECONDS: Final = 0.05
 ASK_REFUSED_SECONDS: Final = 0.5  # once a member has refused this node: an operator needs time to act
 WARN_SECONDS: Final = 3.0  # until the first warning about a silent member; connections are back after two
@@ -35,7 +39,7 @@ MAX_CALLS: Final = 16  # connections to founders at one time; the others ask aga
 class Home(NamedTuple):
     """What the program around the core provides. In the remedies, {name} is this node's name."""
 
-    connect_seconds: float = 0.0  # after this time, there is a connection to every member that runs
+    election_timeout_seconds: float = 0.0
     keep_right: Callable[[Right], None] = lambda right: None  # durably
     forget_founders: Callable[[], None] = lambda: None  # durably: this node waits to be added
     # A displaced node has got its place in the cluster with this id, and is to begin again without data.
@@ -79,7 +83,8 @@ class Meetings:
 
     def start(self) -> None:
         now = self._host.now()
-        self._connected_at, self._warn_at = now + self.home.connect_seconds, now + WARN_SECONDS
+        self._connected_at = now + REPEAT_SECONDS + HANDSHAKE_TIMEOUTS * self.home.election_timeout_seconds
+        self._warn_at = now + WARN_SECONDS
         self.label_frames()
 
     def label_frames(self) -> None:

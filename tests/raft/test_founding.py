@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from actors import MemoryTransport
 from examples.counter import Counter
 from raft import Configuration
 from raft.changes import Verb
@@ -16,7 +17,7 @@ from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
 from raft.rehearsal import Rehearsal
 from raft.replica import Replica, ReplicaSettings, recover
-from raft.replication.meetings import STRANGER_SECONDS, Meetings
+from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Meetings
 
 
 class World(Rehearsal):
@@ -223,6 +224,42 @@ def test_a_member_that_was_reached_and_silent_blocks_the_founding(make, way_on, 
         world.stop("n2", "n3")
         world.start("n2"), world.start("n3")
     assert world.run_until(world.leaders)
+
+
+def test_founders_wait_for_the_handshake_with_a_distant_member_whose_first_packet_is_lost(make, monkeypatch):
+    world = make("n1", "n1")
+    world.add(5)
+    reached_at = world.clock.now() + 1 + 7 * ReplicaSettings().election_timeout_seconds / 3 - 0.05
+    reaches = MemoryTransport.reaches
+    monkeypatch.setattr(
+        MemoryTransport, "reaches", lambda own, node: node not in world.cut_off and reaches(own, node)
+    )
+    world.listed, world.cut_off = "n1 n2 n3", {"n1"}
+    world.start("n2"), world.start("n3")
+    world.run(reached_at - world.clock.now())
+    world.cut_off = set()
+    world.run(3)
+    assert world.leaders() == ["n1"]
+
+
+def test_founders_that_all_run_wait_for_nobody(make):
+    world = make()
+    assert world.run_until(world.leaders, seconds=REPEAT_SECONDS)
+
+
+def test_a_founder_that_got_another_directory_while_the_others_waited_is_renewed(make):
+    world = make("n1 n2", "n1 n2 n3 n4 n5")
+    world.run(0.2)
+    world.wipe("n2")
+    for name in ("n2", "n3", "n4", "n5"):
+        world.start(name)
+    world.run(0.1)
+    world.core("n1").campaign()
+    world.add(5)
+    assert (world.leaders(), world.totals()["n2"]) == (["n1"], 0)
+    world.finish(world.leader().change(Verb.RENEW, "n2"))
+    world.add(1)
+    assert {*world.totals().values()} == {6}
 
 
 @pytest.mark.parametrize("pause_seconds", [0, 0.3, 4])

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 from actors import Actor, Address, Clock, Codec, System, Transport
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.find_own_cluster import check_ids
+from kvstore.node.find_own_cluster import check_ids, has_outdated_list
 from kvstore.node.node_without_cluster import CLIENT_PORT
 from kvstore.node.seeded.directory import SeededDirectory
 from kvstore.node.seeded.superseded import Superseded
@@ -66,9 +66,15 @@ class RunLoop:
         directory = self._home.open()
         try:
             check_ids(self._settings, directory.founding)
+            is_outdated = has_outdated_list(self._settings, directory)
         except StorageError:
             directory.close()
             raise
+        if is_outdated:
+            directory.close()
+            self._home.discard()
+            self._home.sign_lock()
+            return None
         self._served = int(directory.identity.cluster_id, 16)
         self._successor = self._successor_of_served(is_starting=True)
         if self._successor:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import errno
 import logging
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +15,10 @@ from kvstore.errors import Unreachable
 from kvstore.node import find_own_cluster
 from kvstore.node.config.settings import NodeSettings, load_settings
 from kvstore.node.find_own_cluster import open_directory
-from raft.disk.data_directory import DataDirectory
+from kvstore.node.seeded.run_loop import RunLoop
+from raft.core.entries import EntryBatch, EntryKind, HardState
+from raft.core.ready import Right
+from raft.disk.data_directory import DataDirectory, Founding, read_founding
 from raft.disk.file_system import OsFiles
 from raft.storage import DamagedIdentity, StorageFailed
 
@@ -139,3 +143,58 @@ def test_who_joins_learns_from_the_first_member_where_the_others_are(
     open_directory(load_settings(flags, {}), lambda: False, hosts=hosts)
     assert hosts == members
     assert cluster.asked == [first]
+
+
+def begun(path: Path, state: str = "empty") -> Founding:
+    """Leaves the directory of a node that was once started with a list."""
+    with closing(open_directory(settings_of(path, names_cluster=True), lambda: False)) as directory:
+        if state == "joined":
+            directory.keep_right(Right.JOINED)
+        with closing(directory.open_log()) as log:
+            log.load()
+            if state != "empty":
+                log.append(HardState(1, "n2", 0), None)
+            if state == "written":
+                log.append(None, EntryBatch(1, [(1, EntryKind.NOOP, b"")]))
+            log.sync()
+        return directory.founding
+
+
+def changed(path: Path, **flags: object) -> NodeSettings:
+    return load_settings({"name": "n1", "data_dir": str(path), "peer": MEMBERS["n1"], **flags}, {})
+
+
+@pytest.mark.parametrize("state", ["empty", "voted", "joined", "written"])
+@pytest.mark.parametrize("now", ["cluster", "join", "seeds", "nothing"])
+def test_the_settings_decide_while_a_directory_may_still_found_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, now: str
+) -> None:
+    before = begun(tmp_path, state)
+    Answers(monkeypatch, {"tcp://127.0.0.1:1": "voter"})
+    flags = {"cluster": f"n1={MEMBERS['n1']}", "join": "tcp://127.0.0.1:1", "seeds": "127.0.0.1"}
+    settings = changed(tmp_path, **{name: flag for name, flag in flags.items() if name == now})
+    if now == "seeds":
+        with closing(RunLoop(settings, OsFiles(), SimpleNamespace(rng=Random(1)))) as loop:
+            directory = loop.open()
+    else:
+        directory = open_directory(settings, lambda: False)
+    if directory is not None:
+        directory.close()
+    after = read_founding(tmp_path)
+    if state in ("joined", "written") or now == "nothing":
+        assert after == before
+    elif now == "seeds":
+        assert after is directory is None
+    else:
+        assert after.members == settings.cluster
+        assert after.cluster_id != before.cluster_id and after.storage_id != before.storage_id
+
+
+def test_a_founder_that_joins_the_cluster_of_its_list_keeps_its_storage_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before, member = begun(tmp_path, "voted"), "tcp://127.0.0.1:1"
+    Answers(monkeypatch, {member: "voter"}).fields[member] = {"cluster_id": before.cluster_id}
+    assert open_directory(changed(tmp_path, join=member), lambda: True) is None
+    open_directory(changed(tmp_path, join=member), lambda: False).close()
+    assert read_founding(tmp_path) == before._replace(members={})

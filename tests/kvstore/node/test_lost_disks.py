@@ -9,6 +9,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.protocol.admin import AddMember, DemoteMember, MoveLeader, ReplaceMember, encode_admin
+from raft.replication.meetings import HANDSHAKE_TIMEOUTS, REPEAT_SECONDS
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 
 TIMEOUT_SECONDS = 0.4  # of elections
@@ -111,10 +112,13 @@ def test_nodes_that_a_cluster_has_answered_found_nothing_when_it_is_gone(is_othe
 
 
 @pytest.mark.parametrize("absent", [None, "n1", "n3"])
-def test_a_new_cluster_begins_after_one_election_timeout_also_without_a_member(absent: str | None) -> None:
+def test_a_new_cluster_begins_after_one_election_timeout_or_without_a_member_after_a_handshake(
+    absent: str | None,
+) -> None:
     cluster = MemoryCluster(seed=5)
     if absent:
         cluster.crash(absent)
+        cluster.run(REPEAT_SECONDS + (HANDSHAKE_TIMEOUTS - 1) * TIMEOUT_SECONDS)
     cluster.run(2.2 * TIMEOUT_SECONDS)
     assert "leader" in {cluster.status(name)["role"] for name in cluster.systems}
 

@@ -100,6 +100,7 @@ class ListedCluster(Cluster):
             read_founding=partial(read_founding, files=node.disk),
             secrets=SimpleNamespace(randbits=lambda _: node.storage_id),
             _check_port=lambda _: None,
+            _discard=lambda _: self._discard(node),
             _ask_cluster=lambda *_: self._ask_cluster(hosts),
         ):
             directory = find_own_cluster.open_directory(settings, lambda: False)
@@ -107,6 +108,12 @@ class ListedCluster(Cluster):
         origin = find_own_cluster.origin_of(directory, settings)
         origin = replace(origin, hosts=hosts, rejoin=partial(self._rejoins.__setitem__, node.name))
         self._serve(node, settings, directory, origin)
+
+    def _discard(self, node: SimulatedNode) -> None:
+        """For the witnesses, a directory with another storage id is another disk."""
+        node.lose_disk()
+        self.has_lost_disks = True
+        raise Killed("its list is outdated")
 
     def _ask_cluster(self, hosts: dict[str, str]) -> str:
         if not (members := self.members()):
