@@ -151,7 +151,8 @@ REMEDIES: Final = {
         "{subject} has data of another cluster",
         "Find out which of the two clusters is the right one. Stop the nodes of the other one, move their "
         "data directories away, and start them again. With --seeds they then join by themselves, and "
-        "otherwise by `assent member replace`.",
+        "otherwise by `assent member replace`. If the right one has lost its majority, run "
+        "`assent cluster recover` on the directory of a node that has its data.",
         # A name server may still have an address that another cluster has taken over.
         alarm_after_seconds=30.0,
     ),

@@ -13,11 +13,16 @@ _KEEP_ASIDE: Final = (
     "Keep that folder: it may be the only copy of some writes. Find out why the data was moved, and check "
     "that the cluster has all your data. To end this warning, move the folder to another disk."
 )
+_TWO_CLUSTERS: Final = (
+    "Before you change any member, find out which of the two clusters is the right one: the one with a "
+    'leader may be new and empty. See "other_cluster" in docs/operations.md, and `assent cluster recover`.'
+)
 
 
 class Remark(NamedTuple):
     found: str
     remedy: str = ""  # empty: nobody has to do anything
+    is_error: bool = False
 
 
 def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
@@ -33,14 +38,14 @@ def remarks(statuses: Collection[NodeStatus]) -> Iterator[Remark]:
         new, old = " and ".join(newest.incoming), " and ".join(newest.outgoing)
         found = f"{new} is to replace {old}. Until it has caught up, no other member is changed or rebuilt"
         yield Remark(found, f"If {new} does not run, start it, or call this off with `assent member remove`.")
-    if newest.leader and newest.unrecorded:
-        names = " and ".join(newest.unrecorded)
-        found = f"the cluster does not know the data directory of {names}, so one lost disk could lose writes"
-        yield Remark(found, f"Start {names}, or remove what will never run: `assent member remove`.")
     foundings = {status.node: status.founding for status in statuses if status.founding is not None}
     if others := sorted(name for name, its in foundings.items() if its != foundings.get(newest.node, its)):
         found = f"the data of {' and '.join(others)} is of another founding than that of {newest.node}"
-        yield Remark(found, 'See "other_cluster" in docs/operations.md.')
+        yield Remark(found, _TWO_CLUSTERS, is_error=True)
+    elif newest.leader and newest.unrecorded:  # the advice would take the side of one of two clusters
+        names = " and ".join(newest.unrecorded)
+        found = f"the cluster does not know the data directory of {names}, so one lost disk could lose writes"
+        yield Remark(found, f"Start {names}, or remove what will never run: `assent member remove`.")
     voters = sum(role == "voter" for role in newest.members.values())
     if voters < newest.voters_wanted and not newest.rebuilding:
         remedy = f"Start more nodes, or want fewer voters: `assent cluster voters {voters}`"

@@ -49,12 +49,13 @@ _REMEDIES: Final[dict[str, Any]] = {
     "if_disk_lost": "check that the volume of {name} is mounted, and start it on the directory that it had. "
     "If that is lost, run `assent member replace {name}`, and this node gets all data from the others. Only "
     "if a majority has lost its data for good, restore a backup, or run `assent cluster recover` on the "
-    "directory of a member that still has its own",
+    "directory of a member that still has its own. For a new cluster, stop all nodes and empty their "
+    "directories",
     "if_unanswered": "if a cluster exists, start {name} on an empty directory with --join and the client "
     "endpoints of its members, and run `assent member replace {name}`, or `assent member add` for a new "
     "name. If a restore by hand is under way, restore this node too, into an empty directory. Otherwise "
     "start the silent members with the same --cluster, and check that they reach this node's --peer. If "
-    "they are gone for good, restart {name}",
+    "they are gone for good, restart {name}. For a new cluster, stop all nodes and empty their directories",
     "if_founded": "start the voters that have had data. If a majority of them has lost it for good, run "
     "`assent cluster recover` on the directory of one that still has its own. If the cluster was restored, "
     "recovered, or began with another --cluster, start {name} on an empty directory with --join and the "

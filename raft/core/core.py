@@ -79,6 +79,7 @@ class Core:
         # The last configuration in the log, committed or not (Raft §6).
         self.configuration: Configuration = self.configurations.in_force
         self.is_removed = False  # a member or the committed configuration says that this node was removed
+        self.claims_priority = True  # if not, no leader hands over to this node for its priority
         self.is_withdrawn = False  # this node ignores all messages and sends none; see withdraw()
         self.upcoming = Ready()  # collects what ready() will return
         self.founding = Founding(self, configuration)

@@ -223,7 +223,8 @@ class Follower:
         # append.
         if commit_index <= self._acknowledged_index or core.log.term_at(commit_index) == core.term:
             core.commit_to(commit_index)
-        answer = HeartbeatResponse(core.term, message.round, core.config.priority, core.snapshots.holds_back)
+        priority = core.config.priority if core.claims_priority else min(core.config.priority, 1)
+        answer = HeartbeatResponse(core.term, message.round, priority, core.snapshots.holds_back)
         core.send(leader_id, answer)
         # A request without an answer since the last heartbeat was probably lost. Asking twice is harmless.
         for number in self._asked_reads:

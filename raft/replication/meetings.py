@@ -46,15 +46,18 @@ class Home(NamedTuple):
     rejoin: Callable[[int], None] = lambda cluster_id: None
     if_disk_lost: str = (
         "start {name} on the directory that it had. If that is lost, call change(Verb.RENEW, {name!r}) at "
-        "the leader or a member that forwards, and this replica gets all data from the others"
+        "the leader or a member that forwards, and this replica gets all data from the others. "
+        "For a new cluster, stop all replicas and empty their directories"
     )
     if_unanswered: str = (
         "if a cluster exists, start {name} with its cluster_id and joins=True, and add it at the leader. "
         "Otherwise start the silent members, and check that they reach {name}. If they are gone for good, "
-        "restart {name}"
+        "restart {name}. For a new cluster, stop all replicas and empty their directories"
     )
     if_founded: str = (
-        "start a majority of its voters. If {name} is no member yet, call change(Verb.ADD_VOTER, ...) at the "
+        "start a majority of its voters. If a majority has lost its data for good, call recover() on the "
+        "directory of one that still has its own. "
+        "If {name} is no member yet, call change(Verb.ADD_VOTER, ...) at the "
         "leader: a longer list of members adds nobody. If the cluster has another cluster_id, first start "
         "{name} with that one on an empty directory. For a new cluster, stop all replicas and empty their "
         "directories"
@@ -127,7 +130,10 @@ class Meetings:
             return
         cluster = label.founding or f"{sender.cluster_id:016x}"
         if sender.node not in known:
-            remedy = "find out which cluster is the right one, and stop the nodes of the other"
+            remedy = (
+                "find out which cluster is the right one, and stop the nodes of the other. If the right one "
+                "has lost its majority, recover it"
+            )
             log.warning("event=other_cluster node=%r cluster=%s remedy=%r", sender.node, cluster, remedy)
         offered_id = sender.storage_id if label.is_displaced else 0
         self._strangers[sender.node] = _Stranger(self._host.now(), cluster, offered_id)

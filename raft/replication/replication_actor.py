@@ -195,6 +195,7 @@ class ReplicationActor(Actor):
         self._drive()
         if core.role is Role.FOLLOWER and self._has_heard_leader(batch):
             self._tell_contact()  # after the answer to the leader has left
+            core.claims_priority = core.claims_priority or self._stuck.claims_priority(self.now())
 
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
         if batch and self.meetings.lets_in(batch[0][0]):
@@ -383,6 +384,7 @@ class ReplicationActor(Actor):
                 remedy = "check the network from this node to the others, above all its MTU"
                 log.warning("event=leader_stuck reason='no quorum stores its entries' remedy=%r", remedy)
                 self._core.become_follower(self._core.term, None)
+                self._core.claims_priority = False
 
     def _check_health(self) -> None:
         """To be called before check_quorum(), which forgets who was active."""

@@ -5,6 +5,7 @@ Pure: reads the core, and is told the time. A transfer is no way out, since its 
 
 from __future__ import annotations
 
+from math import inf
 from typing import Final
 
 from raft.core import Core, Role
@@ -12,6 +13,7 @@ from raft.core import Core, Role
 PATIENCE_SECONDS: Final = 10.0
 SLOWEST_BYTES_PER_SECOND: Final = 70_000  # large appends get the time that such a link takes
 SKIPPED_CAMPAIGNS: Final = 2  # its log is the longest, so it would win again
+MODEST_SECONDS: Final = 600.0  # in which it claims no priority: as a follower, it looks healthy
 
 
 class StuckLeader:
@@ -24,6 +26,7 @@ class StuckLeader:
         # Doubles until this node commits as a leader: if all links are slow, a new leader only begins anew.
         self._patience_seconds = PATIENCE_SECONDS
         self._skips: list[int] = []  # the term, once for each campaign that is left to the others
+        self._modest_seconds, self._modest_until = MODEST_SECONDS, -inf  # the time doubles with each use
 
     def gives_up(self, now: float) -> bool:
         """To be called in each election timeout. True if entries have long waited in vain for a quorum."""
@@ -43,6 +46,8 @@ class StuckLeader:
         elif now >= self._due_at:
             self._patience_seconds *= 2
             self._skips = [core.term] * SKIPPED_CAMPAIGNS
+            self._modest_until = now + self._modest_seconds
+            self._modest_seconds *= 2
             return True
         return False
 
@@ -54,6 +59,9 @@ class StuckLeader:
         core = self._core
         reached = core.configuration.quorum_value({**matches, core.node_id: core.last_index})
         return reached + sum(min(index, reached) for index in matches.values())
+
+    def claims_priority(self, now: float) -> bool:
+        return now >= self._modest_until
 
     def skips_campaign(self) -> bool:
         return bool(self._skips) and self._skips.pop() == self._core.term

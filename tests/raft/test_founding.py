@@ -178,6 +178,7 @@ def test_a_replica_answers_founders_that_it_does_not_know_and_they_never_found(m
         assert not world.run_until(world.leaders, seconds=3)
         world.stop("n2", "n3")
     assert "event=not_counted" in caplog.text and "event=may_not_begin" not in caplog.text
+    assert "call recover()" in caplog.text
 
 
 def test_a_founder_that_was_answered_may_be_added_and_the_answer_leaves_no_connection(make):
@@ -216,7 +217,7 @@ def test_a_member_that_was_reached_and_silent_blocks_the_founding(make, way_on, 
     world.run(0.1)
     world.stop("n1")
     assert not world.run_until(world.leaders, seconds=4)
-    assert "event=may_not_begin silent=n1" in caplog.text
+    assert "event=may_not_begin silent=n1" in caplog.text and "empty their directories" in caplog.text
     if way_on == "it answers":
         world.wipe("n1")
         world.start("n1")

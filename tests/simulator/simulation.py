@@ -11,6 +11,7 @@ from collections.abc import Callable
 from random import Random
 
 from raft.replication.disk_space_check import CHECK_SECONDS, CHECKS_AFTER_FAILURE
+from raft.replication.meetings import HANDSHAKE_TIMEOUTS, REPEAT_SECONDS
 from tests.simulator.audience import Audience, bounded_watches
 from tests.simulator.clocks import Schedule
 from tests.simulator.cluster import Cluster, SimulatedNode
@@ -137,7 +138,10 @@ class Simulation:
         self.nemesis.end(spared)
         # A slow sync that has begun takes its time: to cut it short would set the node's clock back.
         self.schedule.run_until(max(self.schedule.now, *(node.busy_until for node in spared)))
-        self._wait(LEADER_TIMEOUTS, lambda: self._has_leader(spared), "there is no leader")
+        timeouts = float(LEADER_TIMEOUTS)
+        if not self.oracles.committed and len(spared) < len(self.cluster.nodes):
+            timeouts += REPEAT_SECONDS / self.swarm.election_seconds + HANDSHAKE_TIMEOUTS  # founders wait
+        self._wait(timeouts, lambda: self._has_leader(spared), "there is no leader")
         self.nemesis.relieve_bent_leader()
         self._finish(spared)
 

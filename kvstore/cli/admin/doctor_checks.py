@@ -61,9 +61,9 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     absent = _absent_members(cluster)
     for name, absence in sorted(absent.items()):
         yield CheckResult(WARNING, "members", f"{name} takes no part: {absence.why}", absence.remedy)
-    for found, remedy in remarks(cluster.statuses):
+    for found, remedy, is_error in remarks(cluster.statuses):
         if found not in (absence.why for absence in absent.values()):
-            yield CheckResult(WARNING if remedy else OK, "members", found, remedy)
+            yield CheckResult(ERROR if is_error else WARNING if remedy else OK, "members", found, remedy)
     yield from doctor_time.rebuilds(cluster)
     yield from _quorum(cluster, absent)
     if all(status.role == "waiting" for status in cluster.statuses):
@@ -242,6 +242,11 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
             remedy += _IF_LOST
         if not voters and newest.has_seeds:
             remedy = f"{_IF_NOT_NEW} See above what the nodes wait for."
+        elif not voters and _with_data(cluster):  # `cluster init` refuses a node that has a directory
+            remedy = (
+                f"{_IF_NOT_NEW} Otherwise start the members that have data. For a new cluster, stop all "
+                "nodes, empty their directories, and start them again."
+            )
         elif not voters:
             remedy = (
                 f"{_IF_NOT_NEW} Otherwise begin a cluster with `assent cluster init`, or add the node: "

@@ -1,11 +1,13 @@
 """A leader whose log no quorum stores makes way, and one that is only slow does not."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from raft import Configuration
 from raft.core import Role
+from raft.replication import stuck_leader
 from raft.replication.stuck_leader import StuckLeader
 from tests.raft.replicas import HandCluster
 
@@ -23,6 +25,8 @@ def gives_up_at(*, voters="abc", learners="", size_bytes=0, last_index=999, stor
             core.progress[name].match_index = index
         if stuck.gives_up(now):
             assert [stuck.skips_campaign() for _ in range(3)] == [True, True, False]
+            until = now + stuck_leader.MODEST_SECONDS * 2 ** len(times)
+            assert stuck.claims_priority(until) and not stuck.claims_priority(until - 1)
             times.append(now)
             core.term += 1
     return times
@@ -52,9 +56,12 @@ def test_a_leader_stays_while_a_needed_voter_catches_up_from_behind_a_dead_one()
     assert not gives_up_at(voters="abcde", stored=stored, is_live=False)
 
 
-def test_another_replica_leads_if_the_large_packets_of_the_leader_vanish(caplog):
+def test_another_replica_leads_if_the_large_packets_of_the_leader_vanish(caplog, monkeypatch):
+    monkeypatch.setattr(stuck_leader, "MODEST_SECONDS", 8.0)
     cluster = HandCluster()
     sick, deliver = cluster.leader(), cluster.network.route
+    core = sick._system._by_name["replication"].actor._core
+    core.config = replace(core.config, priority=2)
     cluster.run(0.5)
 
     def route(frame):
@@ -68,3 +75,5 @@ def test_another_replica_leads_if_the_large_packets_of_the_leader_vanish(caplog)
     assert "event=leader_stuck" in caplog.text
     assert cluster.leader() is not sick
     assert cluster.finish(cluster.leader().propose(large)) == b"1"
+    assert not cluster.run_until(lambda: sick.is_leader, seconds=4), "its priority does not count for a time"
+    assert cluster.run_until(lambda: sick.is_leader)

@@ -494,9 +494,18 @@ def test_a_voter_whose_directory_is_not_recorded_is_a_warning() -> None:
     assert troubles(seen(1, unrecorded=("n3",)), seen(2), seen(3)) == [(WARNING, "members")]
 
 
-def test_a_node_of_another_founding_is_a_warning_and_one_that_does_not_say_is_none() -> None:
-    assert troubles(seen(1, founding="a"), seen(2), seen(3, founding="")) == [(WARNING, "members")]
+def test_a_node_of_another_founding_is_an_error_and_one_that_does_not_say_is_none() -> None:
+    assert troubles(seen(1, founding="a"), seen(2), seen(3, founding="")) == [(ERROR, "members")]
+    twin = only("members", seen(1, founding="a", unrecorded=("n3",)), seen(2), seen(3, founding="b"))
+    assert "cluster recover" in twin.remedy and "member remove" not in twin.remedy
     assert not troubles(seen(1, founding="a"), seen(2), seen(3, founding="a"))
+
+
+def test_nodes_that_wait_on_a_directory_are_not_advised_to_initialise() -> None:
+    nodes = [seen(number, role="follower", member="waiting", members={}, leader=None) for number in (1, 2, 3)]
+    found = findings(*nodes, read_error=errors.Unreachable(ENDPOINTS))
+    [remedy] = [each.remedy for each in found if "no majority" in each.found]
+    assert "empty their directories" in remedy and "cluster init" not in remedy
 
 
 def test_a_contradicted_node_is_an_error_and_no_rebuild_is_promised() -> None:
