@@ -165,7 +165,7 @@ def test_status_tells_a_node_of_another_cluster_from_one_that_is_down(cluster: F
         ["n2", "other", "cluster"],
         ["n3", "unreachable", "-"],
     ]
-    assert f"{ENDPOINTS[1]} is of cluster c2" in result.stderr and "--cluster-token" in result.stderr
+    assert f"{ENDPOINTS[1]} is of cluster c2" in result.stderr and "--join" in result.stderr
 
 
 def test_status_finds_the_others_from_one_endpoint(cluster: FakeCluster) -> None:
