@@ -199,7 +199,8 @@ def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_tol
                 [result] = protocol.split_results(reply.blob, 1)
                 assert result[0] == protocol.OK
                 revisions.append(result[1])
-    assert refusals == {protocol.NO_LEADER, protocol.NOT_LEADER}
+    # Local reads are refused as overloaded until the first leader has recorded the new directories.
+    assert refusals == {protocol.NO_LEADER, protocol.NOT_LEADER, protocol.OVERLOADED}
     assert revisions and min(revisions) > 10**12
     cluster.run(0.5)
     assert len({cluster.status(name)["revision"] for name in cluster.names}) == 1
