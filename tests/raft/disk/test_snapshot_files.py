@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -76,10 +77,11 @@ def test_every_flipped_bit_and_every_cut_is_found(tmp_path: Path) -> None:
     damaged.append(good[:first] + swapped + good[first + 144 :])
     for data in damaged:
         path.write_bytes(data)
-        with pytest.raises(CorruptSnapshot, match="damaged"):
-            open_file(tmp_path).verify()
+        with pytest.raises(CorruptSnapshot, match="damaged"), closing(open_file(tmp_path)) as reader:
+            reader.verify()
     path.write_bytes(good)
-    open_file(tmp_path).verify()
+    with closing(open_file(tmp_path)) as reader:
+        reader.verify()
 
 
 def test_slices_of_the_size_of_a_chunk_become_chunks(tmp_path: Path) -> None:
