@@ -6,7 +6,9 @@ Knows the blocking client. So a program follows the store even if it reads its s
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterable
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import click
@@ -73,41 +75,72 @@ def run(
     invocation: Invocation = ctx.obj
     with invocation.client() as client:
         root = normal_path(path_bytes(client, path)) + SEPARATOR
-        settings = Settings(client, root, allowed)
-        revision, variables = settings.read()
-        with client.watch(root, prefix=True, start_revision=revision + 1) as changes:
+        with closing(Follower(client, root, Settings(client, root, allowed), command[0])) as follower:
             while True:
+                variables = follower.variables
                 environment = {**os.environb, **invocation.child_environment(), **variables}
                 with ChildCommand(command, environment, grace_seconds=grace_seconds) as child:
-                    before = variables
-                    while variables == before:
-                        if _wait_for_change(changes, child):
-                            variables = _read_again(settings, before, command[0])
+                    while follower.variables == variables:
+                        follower.look()
                         if (code := child.exit_code()) is not None:
                             ctx.exit(code)
                 output.say(f"assent: {path} has changed: {command[0]} starts again")
 
 
-def _read_again(settings: Settings, before: dict[bytes, bytes], command: str) -> dict[bytes, bytes]:
-    """Returns the current variables, or `before` if a key cannot be turned into a variable."""
-    try:
-        return settings.read()[1]
-    except BadKey as error:
-        output.say(f"assent: {error}. {command} goes on with what it has")
-        return before
+class Follower:
+    """Keeps the variables up to date. No outage or compaction ends that, because the command would end."""
+
+    def __init__(self, client: Client, root: bytes, settings: Settings, command: str) -> None:
+        self._client, self._root, self._settings, self._command = client, root, settings, command
+        revision, self.variables = settings.read()
+        self._changes: BlockingWatch | None = client.watch(root, prefix=True, start_revision=revision + 1)
+        self._is_outdated = False
+        self._has_told_of_outage = False
+
+    def look(self) -> None:
+        """Waits a moment for changes, and reads the keys again if they may have changed."""
+        from kvstore.client import ClusterMismatch, Compacted, KeyRefused, RequestRefused, Unreachable
+
+        try:
+            self._follow()
+        except Compacted:
+            self.close()
+        except (KeyRefused, ClusterMismatch):
+            raise
+        except (Unreachable, RequestRefused) as error:
+            if not self._has_told_of_outage:
+                output.say(f"assent: {error}. {self._command} goes on until the keys can be read again")
+            self._has_told_of_outage = True
+            time.sleep(_LOOK_SECONDS)
+
+    def _follow(self) -> None:
+        if self._changes is None:
+            # The watch begins first, so it misses nothing that the read does not have.
+            self._changes, self._is_outdated = self._client.watch(self._root, prefix=True), True
+        if _has_changed(self._changes) or self._is_outdated:
+            self._is_outdated = True
+            try:
+                self.variables = self._settings.read()[1]
+            except BadKey as error:
+                output.say(f"assent: {error}. {self._command} goes on with what it has")
+            self._is_outdated = self._has_told_of_outage = False
+
+    def close(self) -> None:
+        if self._changes is not None:
+            self._changes.cancel()
+        self._changes = None
 
 
-def _wait_for_change(changes: BlockingWatch, child: ChildCommand) -> bool:
-    """Returns True when keys have changed and no more changes come, and False when the command has ended."""
-    while child.exit_code() is None:
-        batch = changes.next(timeout_seconds=_LOOK_SECONDS)
-        if batch is not None and batch.events:
-            seen = 0
-            while batch is not None and seen < _MAX_CHANGES:
-                seen += len(batch.events)
-                batch = changes.next(timeout_seconds=_QUIET_SECONDS)
-            return True
-    return False
+def _has_changed(changes: BlockingWatch) -> bool:
+    """Returns True when keys have changed and no more changes come, and False if none came for a moment."""
+    batch = changes.next(timeout_seconds=_LOOK_SECONDS)
+    if batch is None or not batch.events:
+        return False
+    seen = 0
+    while batch is not None and seen < _MAX_CHANGES:
+        seen += len(batch.events)
+        batch = changes.next(timeout_seconds=_QUIET_SECONDS)
+    return True
 
 
 class Settings:

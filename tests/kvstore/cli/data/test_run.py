@@ -7,14 +7,16 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from kvstore.cli import exit_codes
-from kvstore.cli.data.run import Settings
+from kvstore.cli.data.run import Follower, Settings
 from kvstore.cli.exit_codes import BadKey
-from kvstore.client import Client
+from kvstore.client import Client, Compacted, NoLeader
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.fake_clients import FakeCluster, WatchBatch, event
@@ -84,6 +86,23 @@ def test_a_command_keeps_its_path_unless_a_key_may_set_it(nodes: ProcessCluster)
         )
         assert f"PATH={path}" in done.stdout.splitlines() and "LD_PRELOAD" not in done.stdout
         assert "--allow LD_PRELOAD" in done.stderr
+
+
+@pytest.mark.parametrize("trouble", ["outage", "compaction"])
+def test_the_variables_follow_through_an_outage_and_a_compaction(nodes, trouble, monkeypatch, capsys) -> None:
+    root = f"/{trouble}/".encode()
+    with Client(nodes.endpoints, timeout_seconds=30) as client:
+        keys = Settings(client, root, ())
+        with closing(Follower(client, root, keys, "serve")) as follower, monkeypatch.context() as patch:
+            if trouble == "outage":
+                patch.setattr(keys, "read", failing := Mock(side_effect=NoLeader("no leader")))
+            else:
+                patch.setattr(follower._changes, "next", failing := Mock(side_effect=Compacted("gone", 1)))
+            client.put(root + b"name", "new")
+            wait_for(lambda: follower.look() or failing.called)
+            patch.undo()
+            wait_for(lambda: follower.look() or follower.variables == {b"NAME": b"new"})
+    assert ("serve goes on" in capsys.readouterr().err) == (trouble == "outage")
 
 
 def test_a_command_runs_once_for_each_event(tmp_path: Path) -> None:
