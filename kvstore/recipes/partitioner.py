@@ -116,6 +116,7 @@ class Share(Held[Face]):
             if self._own != self._told or seconds <= 0:
                 self._told = self._own
                 return dict(self._own)
+            seconds = min(seconds, self.remaining())  # the cluster may keep a lease that was lost
             yield change._replace(timeout_seconds=deadline.answer_seconds(), wait_seconds=seconds)
 
     def is_owner(self, partition: int) -> Compare:
@@ -139,6 +140,8 @@ class Share(Held[Face]):
 
     def _balance(self, deadline: Deadline) -> Steps[Change | None]:
         """Gives up or takes partitions, or returns the change after which it may have to do so."""
+        if self.remaining() <= 0:
+            raise NotHeld(self._held.key)  # without waiting for the cluster, which may be out of reach
         seen = yield from find_all(self._name + b"/members", deadline.answer_seconds())
         members = [item.create_revision for item in seen.items]
         if self.token not in members or self.remaining() <= 0:

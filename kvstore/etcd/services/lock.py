@@ -85,7 +85,7 @@ async def _lease_of(proxy: Proxy, number: int, caller: Caller) -> AsyncIterator[
         yield lease
         await client.keep_alive(lease)
     except BaseException:
-        _leave(lease.revoke())
+        _leave(lease.__aexit__())  # revokes it also after an outage: nobody else knows this lease
         raise
     lease.release()
 

@@ -206,3 +206,14 @@ def test_only_an_error_that_passes_is_followed_by_another_attempt(error: AssentE
     given_up.add(7, None)
     given_up.settle(7, error)
     assert given_up.batch() == left
+
+
+def test_a_share_that_waits_for_a_change_ends_with_its_lease(face, cluster):
+    client = face.client()
+    share = face.do(Partitioner(client, "/it", 2, ttl_seconds=2).join)
+    face.do(share.partitions)
+    cut = threading.Timer(0.2, cluster.lead, [None])
+    cut.start()
+    with pytest.raises(NotHeld):
+        face.do(lambda: share.partitions(wait_seconds=600))
+    cut.join()

@@ -304,6 +304,24 @@ def test_an_old_campaign_that_gets_its_turn_keeps_the_newer_value() -> None:
     with_leases(scenario)
 
 
+def test_a_waiter_without_a_lease_that_gives_up_in_an_outage_leaves_no_lease(monkeypatch) -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        client = proxy.proxy.client
+        await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        before = (await client.leases()).ids
+        leaving = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L")))
+        await queue_of(proxy, 2)
+        monkeypatch.setattr(client, "_timeout_seconds", 0.05)
+        proxy.cluster.lead(None)
+        await give_up(leaving)
+        assert (await proxy.refused(UNLOCK, UnlockRequest(key=b"none"), 0.3))[0] == UNAVAILABLE
+        proxy.cluster.lead("n1")
+        while (await client.leases(timeout_seconds=30)).ids != before:
+            await asyncio.sleep(0.005)
+
+    with_leases(scenario)
+
+
 def test_an_outage_longer_than_a_look_refuses_no_waiter_and_loses_no_cleanup(monkeypatch) -> None:
     monkeypatch.setattr(contender, "LOOK_AGAIN_SECONDS", 0.05)
 
