@@ -21,7 +21,8 @@ class StuckLeader:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._stored = 0, 0  # the term, and the result of _needed(), for which `_due_at` was set
+        # The term, the result of _needed() and the received bytes of snapshots, for which `_due_at` was set.
+        self._stored = 0, 0, 0
         self._due_at: float | None = None
         # Doubles until this node commits as a leader: if all links are slow, a new leader only begins anew.
         self._patience_seconds = PATIENCE_SECONDS
@@ -36,14 +37,18 @@ class StuckLeader:
         peers = {name: peer for name, peer in core.progress.items() if name in core.configuration.electorate}
         if core.log.term_at(core.commit_index) == core.term:
             self._patience_seconds = PATIENCE_SECONDS
-        able = {name for name, peer in peers.items() if peer.is_live and peer.sender is None}
-        stored = core.term, self._needed({name: peer.match_index for name, peer in peers.items()})
+        able = {name for name, peer in peers.items() if peer.is_live}
+        senders = [peer.sender for peer in peers.values() if peer.sender is not None]
+        needed = self._needed({name: peer.match_index for name, peer in peers.items()})
+        stored = core.term, needed, sum(sender.received_bytes for sender in senders)
+        # Each chunk of a snapshot is acknowledged, so a slow link shows progress after one of them.
+        chunk_seconds = core.config.snapshot_chunk_bytes / SLOWEST_BYTES_PER_SECOND if senders else 0.0
         if core.commit_index == core.last_index or not core.configuration.has_quorum(able):
             self._due_at = None  # nothing waits, or the others could do no better
         elif self._due_at is None or stored != self._stored:
             seconds = max(peer.inflights.bytes for peer in peers.values()) / SLOWEST_BYTES_PER_SECOND
             self._stored, self._due_at = stored, now + self._patience_seconds + seconds
-        elif now >= self._due_at:
+        elif now >= self._due_at + chunk_seconds:
             self._patience_seconds *= 2
             self._skips = [core.term] * SKIPPED_CAMPAIGNS
             self._modest_until = now + self._modest_seconds

@@ -7,6 +7,7 @@ import pytest
 
 from raft import Configuration
 from raft.core import Role
+from raft.core.raft_config import RaftConfig
 from raft.replication import stuck_leader
 from raft.replication.stuck_leader import StuckLeader
 from tests.raft.replicas import HandCluster
@@ -17,6 +18,7 @@ def gives_up_at(*, voters="abc", learners="", size_bytes=0, last_index=999, stor
     peer = {"match_index": 1, "is_live": True, "sender": None, "inflights": SimpleNamespace(bytes=size_bytes)}
     core = SimpleNamespace(node_id="a", role=Role.LEADER, term=1, commit_index=1, last_index=last_index)
     core.configuration, core.log = Configuration(voters, learners), SimpleNamespace(term_at=lambda _: 1)
+    core.config = RaftConfig()
     core.progress = {name: SimpleNamespace(**peer) for name in voters[1:] + learners}
     vars(core.progress["c"]).update(of_c)
     stuck, times = StuckLeader(core), []
@@ -41,7 +43,17 @@ def test_a_leader_stays_while_nothing_waits_or_a_quorum_advances_or_the_others_a
     assert not gives_up_at(last_index=1)
     assert not gives_up_at(stored=lambda now: {"b": now // 9 + 1})
     assert not gives_up_at(is_live=False)
-    assert not gives_up_at(sender=object())
+
+
+def test_a_voter_that_awaits_a_snapshot_keeps_a_leader_in_office_only_while_chunks_arrive():
+    sender = SimpleNamespace(received_bytes=0)
+    assert gives_up_at(sender=sender) == [14, 39, 84]
+
+    def slowly(now):
+        sender.received_bytes = now // 13
+        return {}
+
+    assert not gives_up_at(sender=sender, stored=slowly)
 
 
 @pytest.mark.parametrize(("voters", "learners"), [("abc", "d"), ("abcde", "")])
