@@ -183,7 +183,8 @@ class Replica(OperatorApi):
         applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
         system.add(self._make_proposer(session_name, applier.version))
         withdraw_behind(fence, core)
-        home = Home(settings.election_timeout_seconds, directory.keep_right) if directory else None
+        timeout, cluster_id = settings.election_timeout_seconds, settings.cluster_id
+        home = Home(timeout, directory.keep_right, cluster_id=cluster_id) if directory else None
         system.add(IntroducingReplication(core, self._storage, home=home))
         applier.load(self._storage, recovered)
         system.add(applier)

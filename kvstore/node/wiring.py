@@ -285,7 +285,12 @@ def _make_replication(
         core,
         storage,
         home=Home(
-            settings.election_timeout_ms / 1000, origin.keep_right, origin.forget_members, origin.rejoin
+            settings.election_timeout_ms / 1000,
+            origin.keep_right,
+            origin.forget_members,
+            origin.rejoin,
+            cluster_id=origin.cluster_id,
+            endpoint_in=lambda address: split_address(address)[0],
         ),
         spare_after_timeouts=ceil(settings.spare_after_seconds * 1000 / settings.election_timeout_ms),
         clocks=clocks,

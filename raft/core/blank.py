@@ -12,6 +12,10 @@ It must not found a second cluster beside the one that it has forgotten. So, whi
 5. A member whose founding is committed says so, at the endpoint in this node's label. Then this directory
    never founds a cluster (founding.py).
 
+A founder with only the snapshot of a restore is blank, too, until it takes part or hears of a committed
+founding. Only one under its own cluster id counts, and silent members do not hold it up for long: the cluster
+that it replaces may still run.
+
 None of this applies to a node without a storage id, or to one that finds its own in a configuration: its disk
 is the one that the members know.
 
@@ -26,6 +30,7 @@ from typing import TYPE_CHECKING, Final
 
 from raft.core.entries import NodeId
 from raft.core.label import Label
+from raft.core.membership import PENDING
 from raft.core.messages import AppendEntries, PreVoteResponse, Removed, RequestPreVote, RequestVote
 from raft.core.ready import Right
 
@@ -52,7 +57,8 @@ def note_refused(core: Core) -> None:
 def blank_of(core: Core) -> Blank | None:
     """Returns the state of a core that starts blank, and None for any other."""
     first, storages = core.configuration, core.storages
-    if not storages.own_id or core.last_index or storages.is_named_in(first):
+    is_restored = first.founding == PENDING and storages.right is Right.NEW
+    if not storages.own_id or (core.last_index and not is_restored) or storages.is_named_in(first):
         return None
     if core.term and not storages.records:
         return None
@@ -69,6 +75,7 @@ class Blank:
         "_heard",
         "_is_campaign_due",
         "_kept",
+        "_last_index",
         "_may_vote",
         "_term",
         "_unanswered",
@@ -77,7 +84,7 @@ class Blank:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._term = core.term
+        self._term, self._last_index = core.term, core.last_index
         # The members that have answered this node, and those that have not.
         self._heard = {core.node_id}
         self.unheard = set(core.configuration.members - self._heard)
@@ -151,5 +158,5 @@ class Blank:
                 core.campaign()
             self._kept.clear()
             self._may_vote = False
-        if core.term > self._term or core.last_index or not (self.awaited or self.waits):
+        if core.term > self._term or core.last_index > self._last_index or not (self.awaited or self.waits):
             core.blank = None  # it has taken part and remembers that, or all have let it in

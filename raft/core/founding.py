@@ -102,6 +102,8 @@ class Founding:
         core = self._core
         if core.storages.right is Right.NEW:
             core.storages.change_right(Right.JOINED)
+            if core.last_index:
+                core.blank = None  # a restored founder has asked for nothing else
             if core.role is not Role.FOLLOWER and not core.is_same_member(core.configuration):
                 core.become_follower(core.term, None)
 
@@ -146,10 +148,14 @@ class Founding:
         self._core.become_follower(term, None)
         self._core.truncate_from(self._index())
 
-    def hear_answer(self, sender: NodeId, label: Label) -> None:
-        """A node has answered at the endpoint in this node's label. Its cluster id may be another one."""
+    def hear_answer(self, sender: NodeId, label: Label, *, has_same_id: bool = False) -> None:
+        """A node has refused this one, or has answered at the endpoint in its label.
+
+        A restore is meant to replace a cluster, so it yields only to one with the same cluster id.
+        """
         core = self._core
-        if label.is_bound and not core.last_index and sender in core.configuration.members:
+        yields = not core.last_index or (has_same_id and core.configuration.founding == PENDING)
+        if label.is_bound and yields and sender in core.configuration.members:
             self.renounce()
 
     def meet_stranger(self, sender: NodeId, message: object, label: Label) -> None:

@@ -62,6 +62,8 @@ class Home(NamedTuple):
         "{name} with that one on an empty directory. For a new cluster, stop all replicas and empty their "
         "directories"
     )
+    cluster_id: int = 0
+    endpoint_in: Callable[[str], str] = lambda address: address  # of a configuration
 
 
 class _Stranger(NamedTuple):
@@ -96,6 +98,7 @@ class Meetings:
         own, ids = core.founding.label(), core.configuration.storage_ids
         if core.storages.records and (own, ids) != self._told:
             self._told = own, ids
+            own = own._replace(endpoint=self.home.endpoint_in(own.endpoint))
             # Only labels tell such a cluster from the old one, and release 0.5 sends none.
             needs_label = core.configuration.founding.startswith(RECOVERED)
             self._host.label_frames(
@@ -168,7 +171,9 @@ class Meetings:
                 calls[label.endpoint] = self._host.now() + STRANGER_SECONDS
 
     def hear_answer(self, sender: Address) -> None:
-        self._core.founding.hear_answer(sender.node, decode_label(getattr(sender, "label", "")) or Label())
+        label = decode_label(getattr(sender, "label", "")) or Label()
+        has_same_id = getattr(sender, "cluster_id", 0) == self.home.cluster_id
+        self._core.founding.hear_answer(sender.node, label, has_same_id=has_same_id)
 
     # -- while this node has no data -------------------------------------------------------------------
 
@@ -177,6 +182,7 @@ class Meetings:
         is_new = self._core.storages.right is Right.NEW or bool(self._core.configuration.members)
         if label.is_bound and (is_new or type(message) in FROM_LEADERS):
             self.note_refusal(node, f"{label.receiver_id:016x}")
+        self._core.founding.hear_answer(node, label, has_same_id=True)  # release 0.6 gives no other answer
         if type(message) is Heartbeat and not self._core.is_withdrawn:
             self._core.send(node, QUESTION)
 
@@ -202,6 +208,9 @@ class Meetings:
     def release(self, blank: Blank) -> None:
         """A first member that was reached stays in reach: it may have data, and be restarting."""
         now, host = self._host.now(), self._host
+        if self._core.last_index:  # restored: a silent member may be of the cluster that it replaces
+            blank.release(lambda node: now < self._connected_at)
+            return
         for node in filter(host.reaches, sorted(blank.awaited & self._core.configuration.members)):
             self._reached_at.setdefault(node, now)
         blank.release(lambda node: now < self._connected_at or node in self._reached_at or host.reaches(node))

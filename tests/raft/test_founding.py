@@ -11,10 +11,13 @@ from actors import MemoryTransport
 from examples.counter import Counter
 from raft import Configuration
 from raft.changes import Verb
+from raft.core.entries import SnapshotMeta
 from raft.core.errors import ConfigurationRefused, Fenced
+from raft.core.membership import PENDING
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
+from raft.disk.directory_from_snapshot import restore_directory
 from raft.rehearsal import Rehearsal
 from raft.replica import Replica, ReplicaSettings, recover
 from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Meetings
@@ -179,6 +182,30 @@ def test_a_replica_answers_founders_that_it_does_not_know_and_they_never_found(m
         world.stop("n2", "n3")
     assert "event=not_counted" in caplog.text and "event=may_not_begin" not in caplog.text
     assert "call recover()" in caplog.text
+
+
+def restore(world, names, cluster_id):
+    first = Configuration(["n1", "n2", "n3"], addresses={f"n{i}": f"memory://n{i}" for i in (1, 2, 3)})
+    meta = SnapshotMeta(300, 1, first.founded(PENDING).encode(), 0, 0)
+    for name in names.split():
+        storage_id = f"{world.rng.getrandbits(63):016x}"
+        restore_directory(world.home / name, "0" * 16, name, storage_id, meta, [b"0"])
+        world.start(name, cluster_id=cluster_id)
+
+
+@pytest.mark.parametrize("cluster_id", [7, 8], ids=["same id", "new token"])
+def test_a_restore_that_is_repeated_beside_a_survivor_begins_only_under_another_id(make, cluster_id):
+    world = make("")
+    restore(world, "n1 n2", 7)
+    world.add(5)
+    restore(world, "n3", 7)  # a late founder takes its place
+    assert world.run_until(lambda: "n3" in world.leader().members.storage_ids)
+    world.run(0.5)
+    world.finish(world.leader().change(Verb.DEMOTE, "n1"))  # it never campaigns, so it only answers
+    world.run(0.5)
+    world.wipe("n2", "n3")
+    restore(world, "n2 n3", cluster_id)
+    assert bool(world.run_until(world.leaders, seconds=4)) is (cluster_id == 8)
 
 
 def test_a_founder_that_was_answered_may_be_added_and_the_answer_leaves_no_connection(make):

@@ -114,6 +114,8 @@ def test_a_restored_founder_votes_by_name_only_for_a_log_that_has_no_founding(la
     snapshot = SnapshotMeta(300, 1, LISTED.founded(PENDING).encode(), 0, 0)
     core = Core("n1", LISTED, Recovered(HardState(1), 301, [], 1, snapshot), storage_id=OWN, right=Right.NEW)
     tell(core, "n2", RequestVote, TERM, last_index, 2)
+    assert core.voted_for is None, "it asks first"
+    core.blank.release(lambda _: False)
     assert (core.voted_for == "n2") is votes
 
 

@@ -71,7 +71,7 @@ class Meetings:
             self._check_raise(node)
         if node.witness.is_bound:
             self._bound.add((node.name, node.life))
-        elif node.core.blank is not None:
+        elif node.core.blank is not None and not node.core.last_index:
             self._note_reach(node)
 
     def _note_reach(self, node: SimulatedNode) -> None:
