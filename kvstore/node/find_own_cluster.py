@@ -38,7 +38,7 @@ from raft.disk.data_directory import (
     read_founding,
 )
 from raft.disk.file_system import Files, OsFiles, failure_of
-from raft.storage import DamagedIdentity, WrongDirectory
+from raft.storage import TAKE_ITS_OWN, DamagedIdentity, WrongDirectory
 
 log = logging.getLogger("assent.founding")
 
@@ -146,7 +146,13 @@ def _compare_list(settings: NodeSettings, found: Founding) -> None:
     if found.members not in (None, settings.cluster):
         log.info("cluster_setting=ignored reason='the data directory has a cluster' id=%s", found.cluster_id)
     elif (wanted := f"{settings.cluster_id:016x}") != found.cluster_id:  # by another cluster token
-        raise WrongDirectory(settings.data_dir, "cluster id", expected=wanted, found=found.cluster_id)
+        remedy = (
+            "The id follows from --cluster and --cluster-token, so check the token. If the first start had a "
+            f"wrong one, and this node has no data yet, empty the directory. {TAKE_ITS_OWN}"
+        )
+        raise WrongDirectory(
+            settings.data_dir, "cluster id", expected=wanted, found=found.cluster_id, remedy=remedy
+        )
 
 
 def _discard(settings: NodeSettings) -> None:
@@ -231,17 +237,24 @@ def _ask_cluster(
 ) -> str | None:
     """Asks these client endpoints until a member answers, and returns the id of its cluster.
 
-    `hosts` gets the peer endpoints of its members.
+    `hosts` gets the peer endpoints of its members. A member with data goes first: an empty founder may have
+    another cluster id than the cluster whose disk it has lost.
     """
     from kvstore.client import Client  # slow to load, and most nodes ask nobody
 
     log.info("joining=%s", ",".join(endpoints))
     warn_at = time.monotonic() + FIRST_ANSWER_SECONDS  # then soon, because an endpoint may be mistyped
     keys = guard.keys.root_client() if guard is not None else ""  # no key, whatever the environment says
-    with Client(endpoints, timeout_seconds=ASK_SECONDS, keys=keys) as client:
+    with ExitStack() as stack:
+        # One for each endpoint, because a client keeps to the cluster id of the first node that answers it.
+        clients = {
+            each: stack.enter_context(Client((each,), timeout_seconds=ASK_SECONDS, keys=keys))
+            for each in endpoints
+        }
         while not is_stopping():
             answers: dict[str, str] = {}
-            for endpoint in endpoints:
+            best = None
+            for endpoint, client in clients.items():
                 if is_stopping():
                     return None
                 try:
@@ -249,10 +262,16 @@ def _ask_cluster(
                 except AssentError as error:
                     answers[endpoint] = str(error) or type(error).__name__
                     continue
-                if status.member not in _OF_NO_CLUSTER:
-                    hosts.update({status.node: status.peer_endpoint, **status.peer_endpoints})
-                    return status.cluster_id
-                answers[endpoint] = f"{status.node} {_OF_NO_CLUSTER[status.member]}"
+                if status.member in _OF_NO_CLUSTER:
+                    answers[endpoint] = f"{status.node} {_OF_NO_CLUSTER[status.member]}"
+                elif status.last_index:
+                    best = status
+                    break
+                elif best is None:
+                    best = status
+            if best is not None:
+                hosts.update({best.node: best.peer_endpoint, **best.peer_endpoints})
+                return best.cluster_id
             if time.monotonic() >= warn_at:
                 warn_at = time.monotonic() + WARN_AGAIN_SECONDS
                 for endpoint, answer in answers.items():

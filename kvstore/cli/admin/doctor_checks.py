@@ -236,6 +236,8 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         if empty := {each.node for each in cluster.statuses if each.member == "waiting"} & voters:
             remedy = f"{_mounted(empty)} A node without its data has no vote."
             remedy += f" Start {missing}." if missing else ""
+            if newest.founding is None and newest.snapshot_index:
+                remedy += f" If a restore by hand is under way, stop {_listed(empty)} and restore there, too."
         if any(isinstance(node.error, ClusterMismatch) for node in cluster.nodes):
             remedy = f"First find out which of the clusters is the right one. If it is this one: {remedy}"
         elif len(heard - empty) <= len(voters) // 2:

@@ -85,7 +85,8 @@ class Answers:
         clock = SimpleNamespace(monotonic=lambda: self.now, sleep=lambda _seconds: None)
         monkeypatch.setattr(find_own_cluster, "time", clock)
 
-    def __call__(self, *_: object, **__: object) -> AbstractContextManager[Answers]:
+    def __call__(self, endpoints: tuple[str, ...], **_: object) -> AbstractContextManager[Answers]:
+        assert len(endpoints) == 1, "a client would refuse nodes with another cluster id than the first"
         return nullcontext(self)
 
     def status(self, endpoint: str) -> SimpleNamespace:
@@ -94,7 +95,7 @@ class Answers:
             self.now += find_own_cluster.ASK_SECONDS
             raise Unreachable((endpoint,))
         status = {"node": "n2", "cluster_id": "c1", "peer_endpoint": MEMBERS["n2"], "peers": {}}
-        status |= {"member": self.answers[endpoint], "peer_endpoints": {}}
+        status |= {"member": self.answers[endpoint], "peer_endpoints": {}, "last_index": 1}
         return SimpleNamespace(**status | self.fields.get(endpoint, {}))
 
 
@@ -143,6 +144,17 @@ def test_who_joins_learns_from_the_first_member_where_the_others_are(
     open_directory(load_settings(flags, {}), lambda: False, hosts=hosts)
     assert hosts == members
     assert cluster.asked == [first]
+
+
+@pytest.mark.parametrize(("last_index", "joined"), [(9, "c1"), (0, "e0")])
+def test_who_joins_takes_the_id_of_an_empty_founder_only_if_no_member_has_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, last_index: int, joined: str
+) -> None:
+    empty, other = "tcp://127.0.0.1:1", "tcp://127.0.0.1:2"
+    cluster = Answers(monkeypatch, {empty: "voter", other: "voter"})
+    cluster.fields = {empty: {"cluster_id": "e0", "last_index": 0}, other: {"last_index": last_index}}
+    monkeypatch.setattr(find_own_cluster, "_open", lambda _settings, cluster_id, _members: cluster_id)
+    assert open_directory(changed(tmp_path, join=f"{empty},{other}"), lambda: False) == joined
 
 
 def begun(path: Path, state: str = "empty") -> Founding:

@@ -450,6 +450,13 @@ def test_empty_voters_are_asked_about_their_mounts_first() -> None:
     assert len(remedies) == 3 and all("mounted" in each.partition(". ")[0] for each in remedies)
 
 
+@pytest.mark.parametrize("founding", [None, "a"])
+def test_empty_voters_beside_a_restored_founder_are_to_be_restored_too(founding: str | None) -> None:
+    nodes = seen(1, **LEADERLESS, founding=founding, snapshot_index=9), seen(2, **WAITS), seen(3, **WAITS)
+    remedy = only("quorum", *nodes, read_error=errors.NoLeader("no leader is known at the moment")).remedy
+    assert ("stop n2, n3 and restore there" in remedy) is (founding is None)
+
+
 def test_data_that_was_moved_aside_is_to_be_kept() -> None:
     [found] = [each for each in findings(seen(1, aside=("/aside/first",)), seen(2), seen(3)) if each.remedy]
     assert "only copy" in found.remedy and "delete" not in found.remedy

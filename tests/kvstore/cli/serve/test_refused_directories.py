@@ -71,6 +71,7 @@ def test_the_directory_of_another_node_or_cluster_is_named_with_what_to_do(node:
     code, said = node.refused(**changed.get(what, {what: "other"}))
     assert code == exit_codes.DATA_DIRECTORY
     assert node.flags["--data-dir"] in said and "Give this node the directory" in said
+    assert ("--cluster-token" in said) is (what == "cluster_token")
 
 
 def test_a_directory_without_its_identity_is_not_taken_over(node: Node) -> None:
