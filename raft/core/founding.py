@@ -130,15 +130,15 @@ class Founding:
         is_new = label.founding is not None and not self.is_bound and label.founding != self.label().founding
         if is_new and label.is_bound:
             self.renounce()
-        if is_from_leader and core.storages.is_denied_by(label):
-            return False  # it is meant for the directory that was lost
-        if is_new and not self.is_open:
+        is_denied = is_from_leader and core.storages.is_denied_by(label)
+        # A denied node gives its founding up, too: as a stranger, it could never get the member's place.
+        if is_new and not self.is_open and (label.is_bound or not is_denied):
             term = core.term + (core.role is Role.LEADER)  # a leader's log never shrinks in its term
             if label.is_bound and (is_from_leader or core.storages.is_named_by(label)):
                 self._give_up(term)
             elif is_from_leader and message.term >= term:
                 self._give_up(message.term)
-        return True
+        return not is_denied  # such a message is meant for the directory that was lost
 
     def _give_up(self, term: int) -> None:
         """Makes way for another founding. The two may have equal terms, because founders vote by name.

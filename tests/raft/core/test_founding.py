@@ -6,7 +6,8 @@ import pytest
 
 from raft.core import Role
 from raft.core.entries import EntryKind
-from raft.core.messages import FROM_LEADERS, AppendEntries, AppendResponse
+from raft.core.label import Label
+from raft.core.messages import FROM_LEADERS, AppendEntries, AppendResponse, Heartbeat
 from tests.raft.core.changes import ask, grown
 from tests.raft.core.network import Mail, Network
 from tests.raft.core.shipped import id_of
@@ -65,6 +66,15 @@ def test_a_voter_keeps_an_acknowledged_founding_when_it_hears_the_leader_of_an_o
     assert (voter.leader_id, voter.configuration.founding) == ("b", real.configuration.founding)
     network.heartbeats(3)
     assert voter.commit_index == 1 and not voter.is_withdrawn
+
+
+def test_an_uncommitted_founding_is_given_up_for_a_leader_that_knows_another_directory() -> None:
+    """Otherwise that leader takes the node for one of another cluster, and cannot renew it."""
+    first = Rivalry().elect("a")
+    label = Label("0123456789abcdef", is_bound=True, receiver_id=id_of("a") + 1)
+    first.step("b", Heartbeat(1, 0, 0), id_of("b"), label)
+    assert first.founding.label().founding is None and first.last_index == 0
+    assert first.leader_id is None and not first.may_campaign()
 
 
 def test_a_leader_that_was_not_told_a_newcomers_id_records_it_before_the_newcomer_votes() -> None:
