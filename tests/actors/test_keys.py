@@ -496,14 +496,17 @@ def test_no_connection_with_the_former_key_is_left(world):
     link(second, first)
     for node, guard in zip(nodes, guards):
         guard.pair, guard.peer_keys = new, [new.public, old.public]
-        lost = [len(each.recorder.connections) for each in nodes]
+        other = second if node is first else first
+        before = len(other.recorder.connections)
         node.system._transport.judge_again()
-        # Each has lost its connection to the other, and found it again.
+        # The other one has lost its connection, and found it again with the new key. This node's own may be
+        # replaced between two of its turns, so that it sees no gap.
         pump(
             [first.system, second.system],
-            lambda lost=lost: all(
-                len(each.recorder.connections) >= before + 2 and each.recorder.connections[-1][0] == "found"
-                for each, before in zip(nodes, lost)
+            lambda node=node, other=other, before=before: (
+                len(other.recorder.connections) >= before + 2
+                and other.system.reaches(node.name)
+                and node.system.reaches(other.name)
             ),
         )
     # Two connections come from the other node: an ordinary one, and one for express frames.
