@@ -68,7 +68,7 @@ class YoungNemesis(StrikingNemesis):
         self._kinds += [(mean / unit, begin) for mean, begin in self._own]
         self._events = {name: most for name, most in EVENTS.items() if rng.random() < 0.4}
         self._stalls = {kind: most for kind, most in STALLS.items() if rng.random() < 0.5}
-        self.rivals = 0  # so many more leaders of uncommitted foundings go unheard
+        self.rivals = 0  # how many more leaders of uncommitted foundings are to go unheard
         self._first_leaders: dict[tuple[str, int], set[str]] = {}  # by name and term: who never hears each
         cluster.leaving = self._see_off
 
